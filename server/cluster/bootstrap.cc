@@ -4,7 +4,6 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <set>
 #include <utility>
 
 #include "base/check.h"
@@ -34,15 +33,6 @@ bool SameFounders(const Founders& left, const Founders& right) {
 // Extends the advice "empty the data directory" if that would delete a restored backup.
 std::string_view RestoreAgain(std::string_view backup) {
   return backup.empty() ? "" : " and restore the backup there again";
-}
-
-// Maps each distinct backup on `disks` to the names of the disks that hold it.
-std::map<std::string, std::vector<std::string>> BackupsOf(const Founders& disks) {
-  std::map<std::string, std::vector<std::string>> backups;
-  for (const Founder& disk : disks) {
-    if (!disk.backup().empty()) backups[disk.backup()].push_back(disk.name());
-  }
-  return backups;
 }
 
 // Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
@@ -153,11 +143,6 @@ bool Bootstrap::JoinsAsAdded() const {
          (options_.cluster_exists || identity_.state == State::kMember);
 }
 
-const ListedMember* Bootstrap::FindPeer(const std::string& name) const {
-  const auto at = peers_.find(name);
-  return at == peers_.end() ? nullptr : &at->second.listed;
-}
-
 std::vector<ListedMember> Bootstrap::peers() const {
   std::vector<ListedMember> peers;
   for (const auto& [name, peer] : peers_) peers.push_back(peer.listed);
@@ -190,8 +175,7 @@ void Bootstrap::SayHello(Output& output) {
     std::erase_if(peer.answers,
                   [this](const auto& answer) { return answer.first + kRoundsKept <= round_; });
     if (peer.member && peer.member_round + kRoundsKept <= round_) peer.member.reset();
-    output.requests.push_back(
-        {.kind = Request::Kind::kHello, .to = name, .round = round_, .record = {}});
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = name, .round = round_});
   }
 }
 
@@ -201,7 +185,7 @@ void Bootstrap::SayHello(Output& output) {
 void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output) {
   if (std::exchange(joining_, true)) return;
   output.requests.push_back(
-      {.kind = Request::Kind::kJoin, .to = names[join_requests_++ % names.size()], .record = {}});
+      {.kind = Request::Kind::kJoin, .to = names[join_requests_++ % names.size()]});
 }
 
 JoinRequest Bootstrap::MakeJoinRequest() const {
@@ -421,15 +405,16 @@ std::optional<Founders> Bootstrap::AnsweringFounders() const {
     if (!good || required_.empty()) continue;
     Founders founders;
     std::set<std::string> uuids;
+    std::set<std::string> backups;
     for (const ListedMember& listed : required_) {
       const Peer* peer = listed.name == options_.name ? nullptr : &peers_.at(listed.name);
       if (peer != nullptr && !peer->answers.contains(round)) continue;
       Founder& founder = *founders.Add();
       founder = FounderOf(peer == nullptr ? self : peer->answers.at(round), listed.peer_urls);
       uuids.insert(founder.node_uuid());
+      if (!founder.backup().empty()) backups.insert(founder.backup());
     }
-    if (std::ssize(uuids) != founders.size()) continue;
-    if (BackupsOf(founders).size() > 1) continue;
+    if (std::ssize(uuids) != founders.size() || backups.size() > 1) continue;
     return ChooseFounders(std::move(founders), founders_);
   }
   return std::nullopt;
@@ -445,8 +430,9 @@ Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   return output;
 }
 
+// Requires a backup on this disk.
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
-  return BackupsOf(member.promise().founders()).contains(options_.backup);
+  return std::ranges::count(member.promise().founders(), options_.backup, &Founder::backup) > 0;
 }
 
 bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
@@ -480,20 +466,19 @@ absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
                    "down, run \"kvctl member add\", and ");
 }
 
-Founders Bootstrap::RequiredDisks() const {
-  Founders disks;
-  disks.Add()->set_name(options_.name);
-  disks[0].set_backup(options_.backup);
+std::map<std::string, std::vector<std::string>> Bootstrap::RequiredBackups() const {
+  std::map<std::string, std::vector<std::string>> backups = {{options_.backup, {options_.name}}};
   for (const auto& [name, peer] : peers_) {
-    if (peer.required && !peer.answers.empty())
-      disks.Add(FounderOf(peer.answers.rbegin()->second, {}));
+    if (!peer.required || peer.answers.empty()) continue;
+    backups[peer.answers.rbegin()->second.backup()].push_back(name);
   }
-  return disks;
+  backups.erase("");
+  return backups;
 }
 
 absl::Status Bootstrap::CheckNoUnlistedBackup() const {
   if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
-  if (BackupsOf(RequiredDisks()).contains(unlisted_->backup())) return absl::OkStatus();
+  if (RequiredBackups().contains(unlisted_->backup())) return absl::OkStatus();
   return FailedPrecondition(
       "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
       "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
@@ -501,7 +486,7 @@ absl::Status Bootstrap::CheckNoUnlistedBackup() const {
 }
 
 absl::Status Bootstrap::CheckBackupsEqual() const {
-  const auto backups = BackupsOf(RequiredDisks());
+  const auto backups = RequiredBackups();
   if (backups.size() < 2) return absl::OkStatus();
   std::vector<std::string> held;
   for (const auto& [backup, names] : backups) {
@@ -536,8 +521,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash() == options_.token_hash &&
                      SameFounders(identity_.record->founders(), *founders) && !IsMarkedAsFormed();
-  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders)),
-               .promised = {}};
+  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders))};
   if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
   AskPromises(output);
   FoundIfAllPromised(output);
@@ -584,7 +568,7 @@ Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
     proposal_.reset();
     return output;
   }
-  proposal_->promised[name] = true;
+  proposal_->promised.insert(name);
   FoundIfAllPromised(output);
   return output;
 }
@@ -600,7 +584,7 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
   if (!proposal_) return;
   for (const Founder& founder : record.founders()) {
     if (founder.name() == options_.name) continue;
-    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name(), .record = {}});
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name()});
   }
   proposal_.reset();
 }
@@ -724,7 +708,7 @@ std::vector<std::string> Bootstrap::Missing() const {
 std::vector<std::string> Bootstrap::MissingToFound() const {
   std::vector<std::string> missing;
   if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
-      (options_.automatic_restore || !HoldsBackup(RequiredDisks())))
+      (options_.automatic_restore || RequiredBackups().empty()))
     missing.push_back(backup_.wait);
   for (const auto& [name, peer] : peers_) {
     if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;

@@ -38,6 +38,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -109,9 +110,9 @@ class Bootstrap {
   struct Request {
     enum class Kind { kHello, kPrepare, kJoin };
     Kind kind = Kind::kHello;
-    std::string to;                        // A name among peers().
-    uint64_t round = 0;                    // The round of a Hello, for OnHelloResponse.
-    std::optional<FoundingRecord> record;  // The record to prepare.
+    std::string to;                          // A name among peers().
+    uint64_t round = 0;                      // The round of a Hello, for OnHelloResponse.
+    std::optional<FoundingRecord> record{};  // The record to prepare.
   };
 
   // The actions for the driver, in this order.
@@ -171,7 +172,9 @@ class Bootstrap {
   JoinRequest MakeJoinRequest() const;
   // The other processes that may appear in Request::to.
   std::vector<ListedMember> peers() const;
-  const ListedMember* FindPeer(const std::string& name) const;  // Returns null if it is unknown.
+  const std::vector<std::string>& PeerUrls(const std::string& name) const {
+    return peers_.at(name).listed.peer_urls;
+  }
 
   // The processes and facts that this disk waits for, each with the reason, for example
   // `m2 (http://10.0.0.2:2380): connection refused`.
@@ -190,7 +193,7 @@ class Bootstrap {
   // The coordinator's record, and the founders that have promised it.
   struct Proposal {
     FoundingRecord record;
-    std::map<std::string, bool, std::less<>> promised;
+    std::set<std::string> promised{};
   };
   // Reasons to wait that Missing() reports under discovery. Empty if they do not apply.
   struct Waits {
@@ -232,7 +235,8 @@ class Bootstrap {
   absl::Status CheckRecord(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
   absl::Status BackupBesideCluster(const NodeStatus& member) const;
-  Founders RequiredDisks() const;  // Only the name and the backup of each disk are reliable.
+  // Maps each distinct backup on this disk and the required ones to the disks that hold it.
+  std::map<std::string, std::vector<std::string>> RequiredBackups() const;
   absl::Status CheckNoUnlistedBackup() const;
   absl::Status CheckBackupsEqual() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;

@@ -58,11 +58,9 @@ absl::Status CheckFields(const Identity& identity) {
                  ? absl::OkStatus()
                  : absl::DataLossError("a promise without a record");
     case State::kMember:
-      return has_ids ? absl::OkStatus() : absl::DataLossError("a member without ids");
     case State::kRemoved:
-      return has_ids ? absl::OkStatus() : absl::DataLossError("a removed member without ids");
     case State::kStale:
-      return has_ids ? absl::OkStatus() : absl::DataLossError("an old member without ids");
+      return has_ids ? absl::OkStatus() : absl::DataLossError("a member without ids");
     case State::kHalted:
       break;
   }

@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include <utility>
+
 #include "base/status.h"
 
 namespace kv::cluster {
@@ -27,7 +29,8 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
     return {};
   }
   const bool own = marker->phase != Marker::Phase::kNone && marker->cluster_id == cluster_id_;
-  if (own && marker->phase == Marker::Phase::kFormed) return formed_ ? Output() : Learn();
+  if (own && marker->phase == Marker::Phase::kFormed)
+    return {.formed = !std::exchange(formed_, true)};
   if (IsSupersededIn(*marker)) return {.superseded_by = marker->cluster_id};
   const bool takes_over = supersedes_ != 0 && marker->phase == Marker::Phase::kFormed &&
                           marker->cluster_id == supersedes_;
@@ -59,15 +62,10 @@ bool MarkerProtocol::IsSupersededIn(const Marker& marker) const {
 
 MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& status) {
   asking_ = false;
-  if (status.ok()) return formed_ ? Output() : Learn();
+  if (status.ok()) return {.formed = !std::exchange(formed_, true)};
   // The write may still have succeeded. The next read of the marker will tell.
   reason_ = fmt::format("the marker was not written: {}", Message(status));
   return {};
-}
-
-MarkerProtocol::Output MarkerProtocol::Learn() {
-  formed_ = true;
-  return {.formed = true};
 }
 
 std::string MarkerProtocol::Waits() const { return formed_ ? "" : reason_; }

@@ -48,7 +48,6 @@ class MarkerProtocol {
   std::string Waits() const;
 
  private:
-  Output Learn();
   bool IsSupersededIn(const Marker& marker) const;
 
   const uint64_t cluster_id_;

@@ -39,11 +39,11 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
   Update(facts);
   const MemberId id = wanted.member;
   // A learner may always stop, because it does not count for the quorum.
-  if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted, .reason = {}};
+  if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted};
   requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
   const bool has_it =
       facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
-  if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .reason = {}};
+  if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted};
   if (facts.held && facts.held->member != id) {
     return {.verdict = Verdict::kWait,
             .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
@@ -60,7 +60,7 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
   // With one or two voters, skip the quorum check, because it could never pass.
   const bool few = facts.members.voters.size() <= 2;
   if (few || IsMajority(active, facts.members.voters)) {
-    return {.verdict = Verdict::kRecord, .reason = {}};
+    return {.verdict = Verdict::kRecord};
   }
   return {
       .verdict = Verdict::kWait,

@@ -32,7 +32,7 @@ class Permits {
   };
   struct Decision {
     Verdict verdict = Verdict::kWait;
-    std::string reason;  // Why the member must wait.
+    std::string reason{};  // Why the member must wait.
   };
 
   Decision DecidePermit(const StopPermit& wanted, const Facts& facts);

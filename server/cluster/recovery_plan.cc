@@ -536,21 +536,18 @@ class RecoveryPlanner {
         "accept writes");
   }
 
+  // Warns of ancestors whose backups continue beyond the point at which they were replaced, and of
+  // other clusters with higher revisions.
   void AddLaterBackups(const NodeStatus& disk) {
-    AddForkedBackups(disk.cluster_id(), disk.ancestors());
-    AddHigherBackups(disk.cluster_id(), disk.holds().revision(), disk.ancestors());
-  }
-
-  // Warns of ancestors whose backups continue beyond the point at which they were replaced.
-  void AddForkedBackups(uint64_t cluster_id, const Ancestors& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {
-      const Ancestor* ancestor = FindAncestor(ancestors, backup.cluster_id);
+      const Ancestor* ancestor = FindAncestor(disk.ancestors(), backup.cluster_id);
       if (ancestor == nullptr || !IsNewer(backup.last, ToPosition(ancestor->kept()))) continue;
       Step(
           "the backup of the former cluster {0:x} may have writes that cluster {1:x} lacks; if you "
           "need them, find them with \"kvctl backup history\" and --cluster-id {0:x}",
-          backup.cluster_id, cluster_id);
+          backup.cluster_id, disk.cluster_id());
     }
+    AddHigherBackups(disk.cluster_id(), disk.holds().revision(), disk.ancestors());
   }
 
   // Warns of other clusters whose backups have a higher revision. This cluster may be left over

@@ -60,26 +60,22 @@ void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
     if (options_.slot) {
       waits_for_ = "the desired number of members";
     } else {
-      Begin(now, Plan::kRestart, output);
+      Begin(now, PermitReason::kRestart, output);
     }
   } else if (step_ == Step::kReadCount && now - step_began_ >= kReadCountMax) {
     output.lines.emplace_back("cannot read the desired number of members; assuming a restart");
-    Begin(now, Plan::kUnknown, output);
+    Begin(now, PermitReason::kUnknown, output);
   }
-}
-
-ShutdownPolicy::Plan ShutdownPolicy::PlanFor(const DesiredCount& count) const {
-  if (count.kind == DesiredCount::Kind::kEnding) return Plan::kStopAll;
-  if (count.kind != DesiredCount::Kind::kCount) return Plan::kUnknown;
-  if (count.count == 0) return Plan::kStopAll;
-  return count.Wants(*options_.slot) ? Plan::kRestart : Plan::kLeave;
 }
 
 ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const DesiredCount& count) {
   Output output;
   if (step_ == Step::kDone || !options_.slot) return output;
-  const Plan plan = PlanFor(count);
-  if (plan == Plan::kUnknown) {
+  if (count.kind == DesiredCount::Kind::kEnding) {
+    Finish(fmt::format("all members are being stopped: {}", count.reason), output);
+    return output;
+  }
+  if (count.kind != DesiredCount::Kind::kCount) {
     // The read failed, so keep the current plan and retry. But if access is denied before any count
     // is known, assume a restart now, because retries would fail too.
     if (step_ == Step::kReadCount && count.kind == DesiredCount::Kind::kDenied) {
@@ -87,33 +83,32 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
           fmt::format("no permission to read the desired number of members, as during an "
                       "uninstall; assuming a restart: {}",
                       count.reason));
-      Begin(now, Plan::kUnknown, output);
+      Begin(now, PermitReason::kUnknown, output);
     }
     return output;
   }
+  if (count.count == 0) {
+    Finish("the desired number of members is 0: all stop and remain members", output);
+    return output;
+  }
+  const PermitReason plan =
+      count.Wants(*options_.slot) ? PermitReason::kRestart : PermitReason::kLeave;
   if (step_ != Step::kReadCount && plan == plan_) return output;
-  if (plan == Plan::kLeave) {
+  if (plan == PermitReason::kLeave) {
     output.lines.push_back(fmt::format(
         "leaving the cluster: {} members are desired, from slot {} on, and this is slot {}",
         count.count, count.first, *options_.slot));
-  }
-  if (plan == Plan::kStopAll) {
-    Finish(count.kind == DesiredCount::Kind::kEnding
-               ? fmt::format("all members are being stopped: {}", count.reason)
-               : "the desired number of members is 0: all stop and remain members",
-           output);
-    return output;
   }
   Begin(now, plan, output);
   return output;
 }
 
-void ShutdownPolicy::Begin(absl::Duration now, Plan plan, Output& output) {
+void ShutdownPolicy::Begin(absl::Duration now, PermitReason plan, Output& output) {
   plan_ = plan;
   step_began_ = now;
   asked_.reset();
   reported_.reset();
-  if (plan == Plan::kLeave) {
+  if (plan == PermitReason::kLeave) {
     step_ = Step::kLeave;
     waits_for_ = "its removal from the cluster";
     return;
@@ -131,11 +126,7 @@ void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
   if (step_ != Step::kPermit && step_ != Step::kLeave) return;
   if (asked_ && now - *asked_ < kAskPeriod) return;
   asked_ = now;
-  if (step_ == Step::kLeave) {
-    output.ask_permit = PermitReason::kLeave;
-  } else {
-    output.ask_permit = plan_ == Plan::kUnknown ? PermitReason::kUnknown : PermitReason::kRestart;
-  }
+  output.ask_permit = plan_;
 }
 
 absl::Duration ShutdownPolicy::LeaveDeadline() const {

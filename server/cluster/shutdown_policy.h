@@ -71,20 +71,18 @@ class ShutdownPolicy {
 
  private:
   enum class Step { kBegin, kReadCount, kPermit, kLeave, kDelay, kDone };
-  enum class Plan { kRestart, kUnknown, kLeave, kStopAll };
 
   void AwaitCount(absl::Duration now, Output& output);
-  void Begin(absl::Duration now, Plan plan, Output& output);
+  void Begin(absl::Duration now, PermitReason plan, Output& output);
   void Ask(absl::Duration now, Output& output);
   void CheckTimeouts(absl::Duration now, Output& output);
   void BeginDelay(absl::Duration now, std::string_view why, Output& output);
   void Finish(std::string_view why, Output& output);
-  Plan PlanFor(const DesiredCount& count) const;
   absl::Duration LeaveDeadline() const;
 
   const ShutdownOptions options_;
   Step step_ = Step::kBegin;
-  Plan plan_ = Plan::kRestart;
+  PermitReason plan_ = PermitReason::kRestart;
   absl::Duration step_began_;
   std::optional<absl::Duration> asked_;  // Time of the last request in this step.
   std::optional<absl::Duration> read_;   // Time of the last read of the desired count.

@@ -19,14 +19,6 @@ constexpr absl::Duration kCallTimeout = absl::Seconds(2);
 constexpr absl::Duration kJoinTimeout = absl::Seconds(5);
 constexpr absl::Duration kReportInterval = absl::Seconds(10);
 
-template <typename Decode>
-auto DecodeAnswer(const absl::StatusOr<std::string>& answer, Decode decode)
-    -> decltype(decode(*answer)) {
-  // Map all call errors to UNAVAILABLE, because FAILED_PRECONDITION would mean a refusal.
-  if (!answer.ok()) return absl::UnavailableError(answer.status().message());
-  return decode(*answer);
-}
-
 }  // namespace
 
 BootstrapDriver::BootstrapDriver(NodeContext& context, DataDirectory& disk,
@@ -101,15 +93,17 @@ void BootstrapDriver::Finish(const Bootstrap::Output& last) {
 
 void BootstrapDriver::Send(const Bootstrap::Request& request) {
   using Kind = Bootstrap::Request::Kind;
-  const std::vector<std::string>& urls = bootstrap_.FindPeer(request.to)->peer_urls;
+  const std::vector<std::string>& urls = bootstrap_.PeerUrls(request.to);
   // Stay with a URL while it works: founding needs answers in two rounds in a row.
   const size_t choice = url_choices_[request.to];
-  const auto call = [&](const char* method, std::string body, absl::Duration timeout, auto done) {
-    const auto answered = [this, to = request.to, choice,
-                           done](const absl::StatusOr<std::string>& answer) {
-      if (!answer.ok() && url_choices_[to] == choice) ++url_choices_[to];
-      done(answer);
+  const auto call = [&](const char* method, std::string body, auto decode, auto input) {
+    const auto answered = [=, this, to = request.to](const absl::StatusOr<std::string>& answer) {
+      if (answer.ok()) return CarryOut(input(decode(*answer)));
+      if (url_choices_[to] == choice) ++url_choices_[to];
+      // Map all call errors to UNAVAILABLE, because FAILED_PRECONDITION would mean a refusal.
+      CarryOut(input(absl::UnavailableError(answer.status().message())));
     };
+    const absl::Duration timeout = request.kind == Kind::kJoin ? kJoinTimeout : kCallTimeout;
     context_.network.Call(urls[choice % urls.size()], method, std::move(body), timeout,
                           OnLoop(handle_, answered));
   };
@@ -117,64 +111,48 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
     case Kind::kHello:
       return call(
           cluster::kHelloCall, cluster::EncodeHello(bootstrap_.node_status(), request.to),
-          kCallTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
-            CarryOut(bootstrap_.OnHelloResponse(request.to, request.round,
-                                                DecodeAnswer(answer, cluster::DecodeHelloAnswer)));
-          });
+          cluster::DecodeHelloAnswer,
+          std::bind_front(&Bootstrap::OnHelloResponse, &bootstrap_, request.to, request.round));
     case Kind::kPrepare:
-      return call(cluster::kPrepareCall, cluster::EncodeRecordRequest(*request.record),
-                  kCallTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
-                    CarryOut(bootstrap_.OnPrepareResponse(
-                        request.to, *request.record, DecodeAnswer(answer, cluster::DecodeVerdict)));
-                  });
+      return call(
+          cluster::kPrepareCall, cluster::EncodeRecordRequest(*request.record),
+          cluster::DecodeVerdict,
+          std::bind_front(&Bootstrap::OnPrepareResponse, &bootstrap_, request.to, *request.record));
     case Kind::kJoin:
       return call(cluster::kJoinCall, bootstrap_.MakeJoinRequest().SerializeAsString(),
-                  kJoinTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
-                    CarryOut(bootstrap_.OnJoinResponse(
-                        request.to, DecodeAnswer(answer, cluster::DecodeJoinAnswer)));
-                  });
+                  cluster::DecodeJoinAnswer,
+                  std::bind_front(&Bootstrap::OnJoinResponse, &bootstrap_, request.to));
   }
 }
 
 // Starts the marker write and the platform reads that `output` asks for. Each completes once.
-
 void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
+  const NodeConfig& config = context_.config;
   if (output.write_marker) {
-    context_.config.marker->Write(*output.write_marker,
-                                  [this, handle = handle_](absl::Status status) {
-                                    FAILPOINT("founding.marked", status.ok());
-                                    handle->Post([this, status = std::move(status)] {
-                                      if (Forgotten forgotten = std::exchange(forgotten_, nullptr))
-                                        std::move(forgotten)(status);
-                                      CarryOut(bootstrap_.OnMarkerWritten(status));
-                                    });
-                                  });
+    config.marker->Write(*output.write_marker, [this, handle = handle_](absl::Status status) {
+      FAILPOINT("founding.marked", status.ok());
+      handle->Post([this, status = std::move(status)] {
+        if (Forgotten forgotten = std::exchange(forgotten_, nullptr)) std::move(forgotten)(status);
+        CarryOut(bootstrap_.OnMarkerWritten(status));
+      });
+    });
   }
-  if (output.read_marker && !std::exchange(reading_marker_, true)) {
-    context_.config.marker->ReadForBootstrap(
-        OnLoop(handle_, [this](const absl::StatusOr<cluster::Marker>& marker) {
-          reading_marker_ = false;
-          CarryOut(bootstrap_.OnMarkerRead(marker));
-        }));
-  }
-  if (output.read_names && !std::exchange(reading_names_, true)) {
-    cluster::ReadNames(
-        context_.config.names,
-        OnLoop(handle_, [this](const absl::StatusOr<std::vector<std::string>>& names) {
-          reading_names_ = false;
-          CarryOut(bootstrap_.OnNames(names));
-        }));
-  }
-  if (output.read_desired && !std::exchange(reading_desired_, true)) {
-    const auto done = [this](const cluster::DesiredCount& desired) {
-      reading_desired_ = false;
-      CarryOut(bootstrap_.OnDesiredCount(desired));
-    };
-    if (context_.config.desired != nullptr) {
-      context_.config.desired->Read(OnLoop(handle_, done));
-    } else {
-      done({.reason = "no source of the number of members is configured"});
-    }
+  // Returns the callback of a read, which clears `*reading` and passes the result to `input`.
+  const auto then = [this](bool* reading, auto input) {
+    return OnLoop(handle_, [this, reading, input](const auto& result) {
+      *reading = false;
+      CarryOut(std::invoke(input, bootstrap_, result));
+    });
+  };
+  if (output.read_marker && !std::exchange(reading_marker_, true))
+    config.marker->ReadForBootstrap(then(&reading_marker_, &Bootstrap::OnMarkerRead));
+  if (output.read_names && !std::exchange(reading_names_, true))
+    cluster::ReadNames(config.names, then(&reading_names_, &Bootstrap::OnNames));
+  if (output.read_desired && config.desired == nullptr) {
+    CarryOut(
+        bootstrap_.OnDesiredCount({.reason = "no source of the number of members is configured"}));
+  } else if (output.read_desired && !std::exchange(reading_desired_, true)) {
+    config.desired->Read(then(&reading_desired_, &Bootstrap::OnDesiredCount));
   }
 }
 

@@ -5,7 +5,6 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
-#include <functional>
 #include <iterator>
 #include <span>
 #include <utility>

@@ -267,10 +267,10 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
 
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (!context_.active()) return;
-  if (probation_->DelaysClients()) {
-    return context_.After(
-        kDataPoll, [this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
-  }
+  const auto look_again = [&] {
+    context_.After(kDataPoll, std::bind_front(&Node::LookForData, this, std::move(done)));
+  };
+  if (probation_->DelaysClients()) return look_again();
   const bool trusted = machine_->IsTrusted();
   const Position applied = machine_->applied();
   const bool replays =
@@ -284,8 +284,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
                   {!trusted  ? "its state is damaged, and it waits for a sound copy"
                    : replays ? "the replay of its log"
                              : "the data of the cluster, from its leader"});
-  context_.After(kDataPoll,
-                 [this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
+  look_again();
 }
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {

@@ -212,7 +212,8 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
-  options.outbox_bytes_max = config_.node.raft.max_log_bytes;  // Room for all in-flight entries.
+  options.outbox_bytes_max =
+      config_.node.replica.raft.max_log_bytes;  // Room for all in-flight entries.
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {

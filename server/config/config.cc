@@ -151,15 +151,15 @@ void ShareMemory(Config& config) {
       std::max(log_share, std::min(4 * config.services.request_bytes_max, memory / 5));
   const uint64_t caches = memory - (writes - log_share) - log;
   NodeConfig& node = config.node;
-  node.raft.max_log_bytes = log;
+  node.replica.raft.max_log_bytes = log;
   node.log_memtable_bytes = writes - 2 * log_share;
   // During a flush, the memtables take up to 2.5 times this size.
   node.memtable_bytes = log_share / 2;
   node.block_cache_bytes = caches / 3 * 2;
   node.record_cache_bytes = caches / 3;
   // The next two limits cost no extra memory, because they count entries already in the log.
-  node.flush_log_bytes = log / 2;
-  node.raft.max_inflight_bytes = std::min(raft::Options().max_inflight_bytes, log / 2);
+  node.replica.flush_log_bytes = log / 2;
+  node.replica.raft.max_inflight_bytes = std::min(raft::Options().max_inflight_bytes, log / 2);
 }
 
 // Derives memory and thread settings from the limits of the container.
@@ -183,7 +183,7 @@ void FillLimits(const ConfigSources& sources, Config& config) {
         std::min(kRequestsInMemory * config.services.request_bytes_max, sources.memory_bytes / 2));
   }
   ShareMemory(config);
-  const uint64_t fitting = config.node.raft.max_log_bytes / 4;
+  const uint64_t fitting = config.node.replica.raft.max_log_bytes / 4;
   if (fitting >= config.services.request_bytes_max) return;
   config.warnings.push_back(fmt::format(
       "--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
@@ -510,13 +510,13 @@ absl::Status RefuseBitnamiPassword(const Variables& environment, const Config& c
 
 // Checks rules between several settings.
 absl::Status Validate(const Config& config) {
-  if (config.services.election_timeout < 5 * config.node.tick) {
+  if (config.services.election_timeout < 5 * config.node.replica.tick) {
     return InvalidArgument(
         "--election-timeout={} must be at least 5 times --heartbeat-interval={}; raise "
         "the timeout to {} or more, or lower the interval",
         absl::ToInt64Milliseconds(config.services.election_timeout),
-        absl::ToInt64Milliseconds(config.node.tick),
-        5 * absl::ToInt64Milliseconds(config.node.tick));
+        absl::ToInt64Milliseconds(config.node.replica.tick),
+        5 * absl::ToInt64Milliseconds(config.node.replica.tick));
   }
   std::map<Url, std::string_view> bound;
   for (const auto& [flag, urls] : {std::pair<std::string_view, const std::vector<Url>*>{
@@ -533,7 +533,7 @@ absl::Status Validate(const Config& config) {
       }
     }
   }
-  const uint64_t log_bytes = config.node.raft.max_log_bytes;
+  const uint64_t log_bytes = config.node.replica.raft.max_log_bytes;
   if (log_bytes < 4 * config.services.request_bytes_max) {
     return InvalidArgument(
         "--max-request-bytes={} is too large for --memory-bytes={}: the log gets {} bytes of it "
@@ -550,7 +550,7 @@ void DeriveLeaderPriority(Config& config) {
   const auto& listed = discovery.on() ? discovery.join : config.initial_cluster;
   for (const auto& [name, priority] : config.leader_priorities) {
     if (name == config.name) {
-      config.node.leader_priority = priority;
+      config.node.replica.leader_priority = priority;
     } else if (std::ranges::count(listed, name, &ListedMember::name) == 0 &&
                !name.starts_with(discovery.statefulset + "-")) {
       config.warnings.push_back(fmt::format(
@@ -578,7 +578,8 @@ void DeriveOptions(Config& config) {
   if (config.discovery.on()) DeriveDiscovery(config);
   if (config.force_name == config.name) node.force_new_cluster = config.force_cluster_id;
   node.restore_order.mark_compacted = node.restore_order.bump > 0;
-  node.raft.election_ticks = static_cast<int>(services.election_timeout / node.tick);
+  node.replica.raft.election_ticks =
+      static_cast<int>(services.election_timeout / node.replica.tick);
   node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
   config.stop.leaderless_max = 10 * services.election_timeout;
 

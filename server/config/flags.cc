@@ -36,7 +36,7 @@ absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& targ
 
 absl::Status ReadLeaderPriority(std::string_view text, Config& config) {
   if (text.find('=') == std::string_view::npos) {
-    return ReadNumber(text, 0U, kLeaderPriorityMax, "", config.node.leader_priority);
+    return ReadNumber(text, 0U, kLeaderPriorityMax, "", config.node.replica.leader_priority);
   }
   for (const std::string& item : SplitAtCommas(text)) {
     const std::vector<std::string> pair = Split(item, '=');
@@ -279,7 +279,7 @@ Flags UsedFlags(Config& config) {
       {"initial-cluster-state", Into(config, ReadInitialClusterState),
        "new: create a cluster; existing: join a cluster after \"kvctl member add\"", "new",
        kCluster},
-      {"heartbeat-interval", Into(config.node.tick, ReadMilliseconds, 10000),
+      {"heartbeat-interval", Into(config.node.replica.tick, ReadMilliseconds, 10000),
        "milliseconds between heartbeats of the leader; up to twice as many while it is idle", "100",
        kConsensus},
       {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),

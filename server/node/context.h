@@ -80,13 +80,9 @@ struct NodeConfig {
   std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_backup;
   backup::Options backup;
 
-  absl::Duration tick = absl::Milliseconds(100);
-  raft::Options raft;
-  uint32_t leader_priority = kDefaultLeaderPriority;
+  ReplicaOptions replica;                         // Node sets `data_dir` and the fields after it.
   std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
-  size_t inflight_bytes_max = size_t{64} << 20;
   size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
-  size_t flush_log_bytes = size_t{16} << 20;
   size_t log_memtable_bytes = size_t{16} << 20;
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;

@@ -91,7 +91,8 @@ void Node::Run(MemberData data) {
   // The lease manager must exist before the replica starts, because replica and machine call it.
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, *machine_, *replica_,
-      context_.config.tick * context_.config.raft.election_ticks, context_.config.lease_metrics);
+      context_.config.replica.tick * context_.config.replica.raft.election_ticks,
+      context_.config.lease_metrics);
   if (context_.config.backup.store != nullptr) {
     uploader_ = std::make_unique<backup::Uploader>(
         backup::Parts{context_.config.backup, context_.runtime, *replica_, *machine_, context_.env,
@@ -126,12 +127,7 @@ void Node::MakeReplica(MemberData data) {
                      .machine_version = config.machine_version,
                      .oldest_machine_version = kOldestMachineVersion,
                      .peer_urls = disk_.peer_urls()};
-  ReplicaOptions options;
-  options.tick = config.tick;
-  options.raft = config.raft;
-  options.leader_priority = config.leader_priority;
-  options.inflight_bytes_max = config.inflight_bytes_max;
-  options.flush_log_bytes = config.flush_log_bytes;
+  ReplicaOptions options = config.replica;
   options.data_dir = disk_.Path("member");
   options.founding_version = FoundingVersion(identity(), config.machine_version);
   options.quarantined = data.unconfirmed.members;

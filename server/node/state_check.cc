@@ -246,7 +246,7 @@ Task<absl::Duration> StateCheck::Compare() {
     const bool grew = replica_.Status().last.index != index;
     if (!std::exchange(busy_, grew) && grew) continue;
     if (!Evaluate(round)) co_return kPauseFactor* took;
-    co_await context_.Sleep(context_.config.tick);
+    co_await context_.Sleep(context_.config.replica.tick);
   }
   differed_.clear();
   co_return absl::ZeroDuration();

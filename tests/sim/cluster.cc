@@ -192,20 +192,20 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.peer_urls = {host.url};
   config.client_urls = {"http://" + host.name + ":2379"};
   config.version = "sim";
-  config.tick = options_.tick;
-  config.raft = options_.raft;
+  config.replica.tick = options_.tick;
+  config.replica.raft = options_.raft;
   config.machine_version =
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
-  if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
+  if (host.election_ticks != 0) config.replica.raft.election_ticks = host.election_ticks;
   const auto at = static_cast<size_t>(host.number - 1);
   if (at < options_.leader_priorities.size())
-    config.leader_priority = options_.leader_priorities[at];
+    config.replica.leader_priority = options_.leader_priorities[at];
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
   // The steps of a scrub depend on the files, and so on the threads of RocksDB.
   if (options_.real_rocksdb) config.scrub_interval = absl::ZeroDuration();
   config.acknowledged_interval = absl::Nanoseconds(options_.acknowledged_interval);
-  config.inflight_bytes_max = options_.inflight_bytes_max;
-  config.flush_log_bytes = options_.flush_log_bytes;
+  config.replica.inflight_bytes_max = options_.inflight_bytes_max;
+  config.replica.flush_log_bytes = options_.flush_log_bytes;
   config.record_cache_bytes = size_t{64} << 10;
   config.memtable_bytes = size_t{1} << 20;
   config.block_cache_bytes = size_t{1} << 20;
@@ -225,7 +225,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     });
   };
   if (configure) configure(host, config);
-  process->priority = config.leader_priority;
+  process->priority = config.replica.leader_priority;
   return config;
 }
 

@@ -119,9 +119,9 @@ std::string Show(const Config& config, std::string_view what) {
       {"cluster", [&] { return Join(config.initial_cluster); }},
       {"token", [&] { return config.node.initial_cluster_token; }},
       {"exists", [&] { return fmt::format("{}", config.node.initial_cluster_exists); }},
-      {"heartbeat", [&] { return Milliseconds(config.node.tick); }},
+      {"heartbeat", [&] { return Milliseconds(config.node.replica.tick); }},
       {"election", [&] { return Milliseconds(config.services.election_timeout); }},
-      {"ticks", [&] { return fmt::format("{}", config.node.raft.election_ticks); }},
+      {"ticks", [&] { return fmt::format("{}", config.node.replica.raft.election_ticks); }},
       {"quota", [&] { return fmt::format("{}", config.services.quota_bytes); }},
       {"request", [&] { return fmt::format("{}", config.services.request_bytes_max); }},
       {"ops", [&] { return fmt::format("{}", config.services.txn_ops_max); }},
@@ -529,9 +529,9 @@ TEST_CASE("a leader priority is a number, or a list by name") {
   const auto load = [](const std::string& value) {
     return Load({"--name=a", "--leader-priority=" + value}, {});
   };
-  CHECK(load("0")->config.node.leader_priority == 0);
-  CHECK(load("b=2,a=7")->config.node.leader_priority == 7);
-  CHECK(load("b=2")->config.node.leader_priority == 1);
+  CHECK(load("0")->config.node.replica.leader_priority == 0);
+  CHECK(load("b=2,a=7")->config.node.replica.leader_priority == 7);
+  CHECK(load("b=2")->config.node.replica.leader_priority == 1);
   CHECK(load("a=2")->config.warnings.empty());
   CHECK(load("b=2")->config.warnings.at(0).starts_with("--leader-priority names b, but"));
   CHECK(Error(load("a=1,a=1")).find("must name a only once") != std::string::npos);
@@ -1568,13 +1568,14 @@ TEST_CASE("--help and --version ignore all other arguments") {
 TEST_CASE("the shares of --memory-bytes add up, and write buffers have a limit") {
   for (const uint64_t memory : {uint64_t{32} << 20, uint64_t{1} << 30, uint64_t{1} << 40}) {
     const NodeConfig node = Load({fmt::format("--memory-bytes={}", memory)})->config.node;
-    const uint64_t log_bytes = node.raft.max_log_bytes;
+    const uint64_t log_bytes = node.replica.raft.max_log_bytes;
     const uint64_t sum = log_bytes + node.log_memtable_bytes + 2 * node.memtable_bytes +
                          node.block_cache_bytes + node.record_cache_bytes;
     CHECK(sum <= memory);
     CHECK(sum >= memory / 100 * 99);
-    CHECK(node.flush_log_bytes == log_bytes / 2);
-    CHECK(log_bytes >= 2 * node.raft.max_inflight_bytes);  // An outbox is as large as the log.
+    CHECK(node.replica.flush_log_bytes == log_bytes / 2);
+    // An outbox is as large as the log.
+    CHECK(log_bytes >= 2 * node.replica.raft.max_inflight_bytes);
     CHECK(log_bytes <= 64 << 20);
   }
 }

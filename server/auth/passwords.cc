@@ -17,7 +17,6 @@ constexpr size_t kPasswordBytesMax = 72;
 constexpr size_t kHashBytes = 60;
 constexpr int kImportedCostMax = 14;  // A hash of this cost takes about a second.
 constexpr size_t kRememberedMax = 50'000;
-constexpr size_t kJobsForShortcutMax = 8;  // A client with this many jobs bypasses the cache.
 
 absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password"); }
 absl::Status ClientLeft() { return absl::CancelledError("the client canceled the request"); }
@@ -92,9 +91,7 @@ bool Passwords::WasRight(const Job& job) const {
 void Passwords::Add(const ConnectionId& from, Job job) {
   {
     const MutexLock lock(mutex_);
-    // Use the cache only if the client has few jobs queued, so it cannot test many users at once.
-    const bool shortcut = job.user && !closed_.contains(*job.user) && queue_.SizeOf(from) == 0 &&
-                          queue_.SizeOf(from.client) < kJobsForShortcutMax;
+    const bool shortcut = job.user && !closed_.contains(*job.user) && right_.contains(job.hash);
     if (shortcut && WasRight(job)) {
       Trust(from.client);
     } else {

@@ -60,6 +60,14 @@ TEST_CASE("a client that tries many passwords delays nobody, and gets no shortcu
   CHECK(logins.Finish() == "k+zoanaaa+");
 }
 
+TEST_CASE("guesses from the same address don't delay a known password of another user") {
+  Logins logins;
+  for (int i = 0; i < 20; ++i) logins.Try(1, "a", "ann", "wrong");
+  logins.Try(1, "b", "bob", "right");
+  CHECK(logins.answers == "b+");
+  logins.Finish();
+}
+
 TEST_CASE("each guess for a user costs a hash, from whichever address it comes") {
   Logins logins;
   const auto left = std::make_shared<std::atomic<bool>>(true);

@@ -9,6 +9,7 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -21,13 +22,26 @@ namespace {
 
 constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
 constexpr size_t kReceivedMax = 64 << 10;
-// An address with more open handshakes gets no reserved place.
-constexpr size_t kFewHandshakes = 8;
-// While no reserved place is free, a client has only this long to continue a running handshake.
-constexpr absl::Duration kPatience = absl::Seconds(3);
+// How long a handshake may keep its slot while others wait for one.
+constexpr absl::Duration kPatience = absl::Seconds(1);
+constexpr absl::Duration kWaitMax = absl::Minutes(1);  // For a slot.
 constexpr absl::Duration kTick = absl::Milliseconds(100);
 // The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
 constexpr uint64_t kOwnCalls = UINT64_MAX;
+
+// Whether `bytes` begin with a complete TLS record: type, version, length (RFC 8446 §5.1) and data.
+bool HasWholeRecord(std::string_view bytes) {
+  constexpr size_t kHeaderBytes = 5;
+  if (bytes.size() < kHeaderBytes) return false;
+  const size_t length =
+      static_cast<uint8_t>(bytes[3]) * size_t{256} + static_cast<uint8_t>(bytes[4]);
+  return bytes.size() >= kHeaderBytes + length;
+}
+
+void Remove(std::map<uint64_t, std::set<uint64_t>>& by_address, uint64_t address, uint64_t number) {
+  by_address[address].erase(number);
+  if (by_address[address].empty()) by_address.erase(address);
+}
 
 // Fails if a waiting handshake must end. recv() cannot tell that the client has closed the
 // connection, because its ClientHello is still unread.
@@ -50,8 +64,8 @@ struct Handshaker::Handshake {
   RemoteAddress from = {.number = kOwnCalls};
   uint64_t number = 0;
   bool ready = false;
-  bool waits = false;       // It has entered `waiting_`.
-  size_t* place = nullptr;  // Points to `reserved_` or `shared_` while it has such a place.
+  bool has_asked = false;                         // For a slot.
+  std::optional<absl::Duration> slot_since = {};  // The uptime at which it got its slot.
   size_t received = 0;
   std::string unsent = {};
   std::shared_ptr<void> watch = nullptr;  // It must be destroyed before the socket.
@@ -101,18 +115,23 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
   });
 }
 
-// Ends a handshake of the address with the most: the oldest that does not run, or else the oldest.
+// Drops one handshake from the address that has the most: its oldest, preferably without a slot.
 void Handshaker::MakeRoom() {
   const std::set<uint64_t>& most =
       std::ranges::max_element(by_address_, {}, [](const auto& entry) {
         const auto& [address, open] = entry;
         return std::pair(address == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
       })->second;
-  const auto idle = std::ranges::find_if(
-      most, [this](uint64_t each) { return open_.at(each)->place == nullptr; });
-  End(idle != most.end() ? *idle : *most.begin(),
-      ResourceExhausted("{} handshakes are open, and its address has begun the most",
-                        options_.open_max));
+  const auto idle =
+      std::ranges::find_if(most, [this](uint64_t each) { return !open_.at(each)->slot_since; });
+  Evict(idle != most.end() ? *idle : *most.begin(),
+        ResourceExhausted("{} handshakes are open, and its address has begun the most",
+                          options_.open_max));
+}
+
+void Handshaker::Evict(uint64_t number, const absl::Status& reason) {
+  if (options_.on_evicted) options_.on_evicted(open_.at(number)->from);
+  End(number, reason);
 }
 
 void Handshaker::OnReady(uint64_t number) {
@@ -154,9 +173,13 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
       handshake.received = received.size();
       return absl::UnauthenticatedError("it does not use TLS");
     }
-    if (!handshake.calls() && !TakePlace(handshake)) {
-      RETURN_IF_ERROR(CheckWaiting(socket.get(), received.size()));
-      return false;
+    if (!handshake.calls()) {
+      if (HasWholeRecord(received) || received.size() > kWaitingBytesMax) AskForSlot(handshake);
+      if (!handshake.slot_since) {
+        RETURN_IF_ERROR(CheckWaiting(socket.get(), received.size()));
+        return false;
+      }
+      handshake.slot_since = runtime_->Uptime();  // Waiting for this thread was not its fault.
     }
     stream = std::make_unique<Stream>(std::move(context), handshake.options);
   }
@@ -177,42 +200,34 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   return ResourceExhausted("it has sent more than {} bytes", kReceivedMax);
 }
 
-// Returns whether an incoming handshake may run now. Otherwise it waits, without a timeout.
-bool Handshaker::TakePlace(Handshake& handshake) {
-  if (handshake.place == nullptr && !handshake.waits) {
-    const bool few = by_address_.at(handshake.from.number).size() <= kFewHandshakes;
-    if (few && 2 * reserved_ < options_.running_max) {
-      handshake.place = &reserved_;
-      ++reserved_;
-    } else {
-      handshake.waits = true;
-      waiting_.Push({.item = handshake.number, .from = {.client = handshake.from.number}});
-      WakeWaiting();
-    }
-  }
-  const bool runs = handshake.place != nullptr;
-  handshake.deadline = runs ? runtime_->Uptime() + options_.timeout : absl::InfiniteDuration();
-  return runs;
+void Handshaker::AskForSlot(Handshake& handshake) {
+  if (std::exchange(handshake.has_asked, true)) return;
+  handshake.deadline = runtime_->Uptime() + kWaitMax;
+  waiting_[handshake.from.number].insert(handshake.number);
+  FillSlots();
 }
 
-void Handshaker::WakeWaiting() {
-  while (!waiting_.empty() && 2 * shared_ < options_.running_max) {
-    const auto next = open_.find(waiting_.Pop());
-    if (next == open_.end()) continue;
-    next->second->place = &shared_;
-    ++shared_;
-    OnReady(next->first);
+void Handshaker::FillSlots() {
+  while (!waiting_.empty() && running_ < options_.running_max) {
+    auto next = waiting_.upper_bound(last_served_);
+    if (next == waiting_.end()) next = waiting_.begin();
+    last_served_ = next->first;
+    Handshake& handshake = *open_.at(*next->second.rbegin());
+    Remove(waiting_, last_served_, handshake.number);
+    ++running_;
+    handshake.slot_since = runtime_->Uptime();
+    handshake.deadline = runtime_->Uptime() + options_.timeout;
+    OnReady(handshake.number);
   }
 }
 
 void Handshaker::End(uint64_t number, const absl::Status& result) {
   const std::unique_ptr<Handshake> handshake = std::move(open_.extract(number).mapped());
   handshake->watch.reset();
-  std::set<uint64_t>& of_address = by_address_.at(handshake->from.number);
-  of_address.erase(number);
-  if (of_address.empty()) by_address_.erase(handshake->from.number);
-  if (handshake->place != nullptr) --*handshake->place;
-  WakeWaiting();
+  Remove(by_address_, handshake->from.number, number);
+  Remove(waiting_, handshake->from.number, number);
+  if (handshake->slot_since) --running_;
+  FillSlots();
   if (result.ok()) return std::move(handshake->done)(std::move(handshake->connection));
 
   std::move(handshake->done)(result);
@@ -225,17 +240,21 @@ void Handshaker::End(uint64_t number, const absl::Status& result) {
 
 void Handshaker::Tick() {
   const absl::Duration now = runtime_->Uptime();
-  const auto ended = [this](uint64_t number) { return !open_.contains(number); };
-  waiting_.RemoveIf(ended);
-  ready_.RemoveIf(ended);
-  const bool full = !waiting_.empty() && 2 * reserved_ >= options_.running_max;
+  ready_.RemoveIf([this](uint64_t number) { return !open_.contains(number); });
   std::vector<uint64_t> late;
+  std::vector<uint64_t> stalled;
   for (const auto& [number, handshake] : open_) {
-    const bool blocks = full && handshake->place != nullptr && !handshake->ready;
-    const absl::Duration began = handshake->deadline - options_.timeout;
-    if (now >= (blocks ? began + kPatience : handshake->deadline)) late.push_back(number);
+    if (now >= handshake->deadline) {
+      late.push_back(number);
+    } else if (!handshake->ready && now >= handshake->slot_since.value_or(now) + kPatience) {
+      stalled.push_back(number);
+    }
   }
   for (const uint64_t number : late) End(number, absl::DeadlineExceededError("timeout"));
+  for (const uint64_t number : stalled) {
+    if (waiting_.empty()) break;
+    Evict(number, absl::DeadlineExceededError("it stalled while other handshakes were waiting"));
+  }
   ticks_ = !open_.empty();
   if (ticks_) loop_->PostAfter(kTick, [this] { Tick(); });
 }

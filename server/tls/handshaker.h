@@ -1,15 +1,17 @@
 // Runs the TLS handshakes of one port on a thread of its own, and hands over finished connections.
 // A signature takes milliseconds, which would delay all requests of a loop.
 //
-// Only a limited number of handshakes run, because they need memory. The others wait in a
-// FairQueue, and a newer handshake never ends one that runs. Half of the places are reserved for
-// addresses with few handshakes, so that neither a crowd nor an attack delays them.
+// A handshake needs memory, so only a limited number run at once. An incoming one asks for a slot
+// when its ClientHello has arrived. If none is free, the addresses take turns, each with its newest
+// handshake, so that a new client never waits behind a backlog of stalled ones. While any handshake
+// waits, one that has held its slot for a second without finishing gives way.
 //
 // Thread-safe. The destructor closes open handshakes without a callback.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <set>
@@ -20,6 +22,7 @@
 #include "absl/time/time.h"
 #include "base/descriptor.h"
 #include "base/log_limit.h"
+#include "base/socket_address.h"
 #include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
 #include "server/tls/credentials.h"
@@ -43,8 +46,10 @@ class Handshaker {
   struct Options {
     size_t open_max = 128;                       // The limit for all handshakes.
     size_t running_max = 128;                    // The limit for those that run.
-    absl::Duration timeout = absl::Seconds(10);  // For incoming ones. Waiting does not count.
+    absl::Duration timeout = absl::Seconds(10);  // For each step of an incoming one.
     bool http2 = true;                           // See Stream::Options.
+    // Called on the handshaker's thread when a handshake is dropped to make room. May be null.
+    std::function<void(const RemoteAddress&)> on_evicted = nullptr;
   };
   // `runtime` must be a ThreadRuntime. Both pointers must outlive the handshaker.
   Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options);
@@ -68,8 +73,9 @@ class Handshaker {
   void OnReady(uint64_t number);
   void RunNext();
   absl::StatusOr<bool> Advance(Handshake& handshake);
-  bool TakePlace(Handshake& handshake);
-  void WakeWaiting();
+  void AskForSlot(Handshake& handshake);
+  void FillSlots();
+  void Evict(uint64_t number, const absl::Status& reason);
   void End(uint64_t number, const absl::Status& result);
   void Tick();
 
@@ -79,15 +85,15 @@ class Handshaker {
 
   // Only the loop's thread uses the fields below.
   uint64_t last_number_ = 0;
-  std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // The key is the handshake's number.
-  std::map<uint64_t, std::set<uint64_t>> by_address_;  // The numbers of each address's handshakes.
-  // The two queues may contain handshakes that have ended. Tick removes them.
-  FairQueue<uint64_t> waiting_;                 // The handshakes that wait for a shared place.
-  FairQueue<uint64_t> ready_;                   // The handshakes whose sockets are ready.
-  size_t reserved_ = 0;                         // The reserved places that are in use.
-  size_t shared_ = 0;                           // The shared places that are in use.
-  bool runs_ = false;                           // RunNext is posted.
-  bool ticks_ = false;                          // Tick is posted.
+  std::map<uint64_t, std::unique_ptr<Handshake>> open_;      // The key is the handshake's number.
+  using ByAddress = std::map<uint64_t, std::set<uint64_t>>;  // Handshake numbers; no empty sets.
+  ByAddress by_address_;                                     // All handshakes.
+  ByAddress waiting_;                                        // Those that wait for a slot.
+  uint64_t last_served_ = 0;                                 // The address that last got a slot.
+  size_t running_ = 0;                                       // The slots that are in use.
+  FairQueue<uint64_t> ready_;  // Those whose sockets are ready. Tick removes any that have ended.
+  bool runs_ = false;          // RunNext is posted.
+  bool ticks_ = false;         // Tick is posted.
   std::map<std::string, LogLimit> log_limits_;  // One for each of the few reasons of a failure.
   const std::unique_ptr<Loop> loop_;
 };

@@ -177,6 +177,7 @@ api::AdminOptions Server::MakeAdminOptions() {
   api::AdminOptions options;
   options.urls = Texts(config_.listen_metrics_urls);
   options.tls = security_.client();
+  options.budget = client_memory_;
   options.idle = [this] { return !node_.membership_status().waits.empty(); };
   options.waits_for = [this] { return Waits(); };
   options.stopping = [this] {
@@ -193,7 +194,6 @@ api::AdminHandlers Server::MakeHandlers() {
   handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
                             api::Done<kvd::v1::DebugInfoResponse> done) {
     scrape({}, [this, done = std::move(done)](api::HttpResponse page) mutable {
-      if (page.code != 200) return std::move(done)(absl::ResourceExhaustedError(page.body));
       kvd::v1::DebugInfoResponse info;
       info.set_metrics(std::move(page.body));
       info.mutable_settings()->insert(config_.shown_fixed.begin(), config_.shown_fixed.end());
@@ -298,6 +298,8 @@ void Server::WatchDisk() {
 }
 
 absl::Status Server::Start() {
+  options_.http.tls = security_.client();
+  options_.http.budget = client_memory_;
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
@@ -352,7 +354,7 @@ void Server::OpenWaitingPort() {
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeHandlers(), [this] { return Waits(); }, config_.services.auth,
       config_.services.audit);
-  const absl::Status status = waiting_port_->Start(options_.http.listen_urls, security_.client());
+  const absl::Status status = waiting_port_->Start(options_.http);
   if (!status.ok())
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
 }
@@ -370,7 +372,6 @@ void Server::Serve() {
   waiting_port_.reset();
   if (phase_ == Phase::kShuttingDown) return;
   options_.routes = admin_.RoutesForClientPort();
-  options_.http.tls = security_.client();
   options_.measure_disk = [directory = config_.data_dir,
                            last = std::optional<DiskSpace>()]() mutable {
     return last = MeasureDiskSpace(directory, last);

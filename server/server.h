@@ -104,6 +104,9 @@ class Server {
   std::unique_ptr<tracing::SpanExporter> spans_;  // Start sets it, if distributed tracing is on.
   Platform platform_{&runtime_, config_};
   PortSecurity security_;
+  // The client port and the admin port share it. The peer port has its own.
+  const std::shared_ptr<api::MemoryBudget> client_memory_ =
+      std::make_shared<api::MemoryBudget>(config_.services.http.memory_bytes_max);
   api::AdminServer admin_;
   PeerNetwork network_;
   LoginSources logins_{&runtime_, &config_.services.auth, &platform_};

@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "server/http/plain_http.h"
+#include "server/limits/throttle.h"
 #include "storage/disk/disk_watch.h"
 
 namespace kv::api {
@@ -18,7 +19,7 @@ namespace {
 
 constexpr std::string_view kJson = "application/json";
 constexpr std::string_view kPrometheus = "text/plain; version=0.0.4; charset=utf-8";
-constexpr int kOpenRequestsMax = 256;  // The limit for each route of the client port.
+constexpr uint64_t kRunningPerRoute = 16;
 
 std::string_view NameOf(ProbeKind kind) { return kind == ProbeKind::kLive ? "livez" : "readyz"; }
 
@@ -74,31 +75,35 @@ HttpRoutes AdminServer::Routes(const std::string& console_folder) {
   return routes;
 }
 
-HttpRoutes AdminServer::RoutesForClientPort() {
-  HttpRoutes routes;
-  for (const auto& route : Routes("/ui/")) {
-    routes[route.first] = [this, handler = route.second,
-                           open = std::make_shared<std::atomic<int>>(0)](const HttpRequest& request,
-                                                                         HttpRespond respond) {
-      if (*open >= kOpenRequestsMax) {
-        return std::move(respond)(
-            {429, "too many requests for this path; retry later, or use the admin port\n"});
-      }
-      ++*open;
-      routes_loop_->Post([handler, open, request, respond = std::move(respond)]() mutable {
-        handler(request, [open, respond = std::move(respond)](HttpResponse response) mutable {
-          --*open;
-          std::move(respond)(std::move(response));
-        });
-      });
+// Each route has a queue of its own, so that a flood of scrapes doesn't delay the probes.
+HttpHandler AdminServer::OnRoutesThread(HttpHandler handler) {
+  return [this, handler = std::move(handler), throttle = std::make_shared<Throttle>()](
+             const HttpRequest& request, HttpRespond respond) {
+    auto begin = [=, this, respond = std::move(respond)](Throttle::Ticket ticket) mutable {
+      if (ticket == nullptr) return;  // The client has left.
+      // A pair destroys its second element first, so the throttle outlives the ticket.
+      HttpRespond release = [held = std::pair(throttle, std::move(ticket)),
+                             respond = std::move(respond)](HttpResponse response) mutable {
+        std::move(respond)(std::move(response));
+        held.second = nullptr;
+      };
+      routes_loop_->Post(std::bind_front(handler, request, std::move(release)));
     };
-  }
+    const Call own;
+    throttle->Acquire(request.call != nullptr ? *request.call : own,
+                      Throttle::kCostMax / kRunningPerRoute, std::move(begin));
+  };
+}
+
+HttpRoutes AdminServer::RoutesForClientPort() {
+  HttpRoutes routes = Routes("/ui/");
+  for (auto& [path, handler] : routes) handler = OnRoutesThread(std::move(handler));
   return routes;
 }
 
 void AdminServer::Stop() {
-  routes_loop_->Stop();
   server_.Stop(absl::ZeroDuration());
+  routes_loop_->Stop();
 }
 
 absl::Status AdminServer::Start() {
@@ -111,7 +116,10 @@ absl::Status AdminServer::Start() {
   http.connections_max = options_.connections_max;
   http.handshake_timeout = http.idle_call_timeout = options_.request_timeout;
   http.handler_timeout = options_.probe_timeout;
-  return server_.Start(runtime_, http, {}, Routes("/"));
+  http.budget = options_.budget;
+  HttpRoutes routes = Routes("/");
+  routes["/metrics"] = OnRoutesThread(std::move(routes["/metrics"]));
+  return server_.Start(runtime_, http, {}, std::move(routes));
 }
 
 // /livez and /readyz ask all probes of their kind; /readyz/NAME asks one.

@@ -26,6 +26,7 @@ struct AdminOptions {
   size_t connections_max = 256;           // At the limit, a new connection evicts another.
   absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of probers.
+  std::shared_ptr<MemoryBudget> budget = nullptr;     // See HttpOptions.
   bool console_read_only = false;
   // The functions below are optional, and run on any thread.
   //
@@ -59,6 +60,7 @@ class AdminServer {
 
  private:
   HttpRoutes Routes(const std::string& console_folder);
+  HttpHandler OnRoutesThread(HttpHandler handler);
   void AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond);
   void AnswerHealth(const HttpRequest& request, HttpRespond respond);
 

@@ -34,6 +34,9 @@ class HttpLoop;
 struct PlainHttp;
 class RpcCall;
 
+// The size limit for a request, a token or a URL from a client that has not authenticated.
+inline constexpr size_t kAnonymousBytesMax = 8 << 10;
+
 struct RpcMethod {
   // If true, the method starts when the request headers are complete, with an empty `message`, and
   // reads its messages from the call. Otherwise it starts when the client has sent one message and
@@ -43,6 +46,13 @@ struct RpcMethod {
   // The messages of a JSON method are JSON texts. With kJsonLines, it may send more than one.
   enum class Format { kGrpc, kJson, kJsonLines };
   Format format = Format::kGrpc;
+  // Checks the credentials of a request that grows beyond kAnonymousBytesMax on an anonymous
+  // connection. The request is held back until `done` runs on the connection's loop, and an error
+  // ends the call. If this is null, the port has no users, and any request identifies its client.
+  using Checked = absl::AnyInvocable<void(absl::Status) &&>;
+  std::function<void(std::shared_ptr<RpcCall> call, Checked done)> authenticate = nullptr;
+  // How long a call may last if its client sets no earlier deadline.
+  absl::Duration timeout = absl::InfiniteDuration();
 };
 
 struct PathHash {
@@ -157,6 +167,7 @@ class HttpCall final : public RpcCall,
   int64_t large_out_bytes_ = 0;    // The size of `out_`, as reported to ResizeResponse.
   size_t request_bytes_ = 0;       // The size of the message that the service works on.
   size_t status_bytes_ = 0;        // The size of the final headers, until they are sent.
+  bool authenticating_ = false;    // RpcMethod::authenticate has not answered yet.
   bool running_ = false;           // The service has started and has not sent its status.
   bool ended_ = false;             // The status for the client is already chosen.
 

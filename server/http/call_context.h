@@ -57,6 +57,7 @@ struct Call {
   uint16_t port = 0;             // The client's port, or 0 for a Unix socket.
   bool require_leader = false;   // The client has sent the metadata `hasleader: true`.
   bool local = false;            // The client has connected over the loopback interface.
+  bool anonymous = false;        // The connection was anonymous when the call arrived.
   bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
   bool long_running = false;     // A service sets it to raise the server's timeout.
   Principal principal;           // The Authenticator sets it before the service starts.

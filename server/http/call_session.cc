@@ -24,6 +24,7 @@ constexpr size_t kStatusBytesMax = 2 << 10;
 // If a call holds at least 1/kHeavyCall of its connection's memory, Shed drops that call instead of
 // the connection. So a client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
+constexpr size_t kQuotedBytesMax = 64;      // Of a header value that an error repeats.
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
 // A closed connection may have 100 000 calls. To end them at once would pause all other clients.
 constexpr size_t kCancelsPerBatch = 1024;
@@ -58,9 +59,13 @@ HttpCall& CallSession::NewCall() {
   call->call_.address = connection_->peer().text;
   call->call_.port = connection_->peer().port;
   call->call_.connection = {.client = connection_->memory()->client(), .session = this};
+  call->call_.anonymous = connection_->memory()->anonymous();
   call->call_.fields_max = loop_->options().message_fields_max;
   call->last_progress_ = loop_->now();
   if (const tls::Stream* tls = connection_->tls()) call->call_.common_name = tls->common_name();
+  call->call_.client_waits =
+      ClientWaits(std::shared_ptr<const std::atomic<bool>>(call, &call->cancelled_));
+  call->call_.memory = std::shared_ptr<CallMemory>(call, &call->memory_);
   call->Recount();
   calls_.push_back(std::move(call));
   return *calls_.back();
@@ -87,19 +92,19 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
       call.call_.timeout = *timeout;
       call.deadline_at_ = call.loop_->now() + *timeout;
     } else {
-      call.refusal_ = InternalError("malformed grpc-timeout: {}", value);
+      call.refusal_ = InternalError("malformed grpc-timeout: {}", value.substr(0, kQuotedBytesMax));
     }
   } else if (name == "grpc-encoding") {
     if (value == "gzip") {
       call.in_.AcceptGzip();
     } else if (value != "identity") {
       call.refusal_ = Unimplemented(
-          "this server cannot decompress messages with grpc-encoding {}; it accepts {}", value,
-          kGrpcEncodings);
+          "this server cannot decompress messages with grpc-encoding {}; it accepts {}",
+          value.substr(0, kQuotedBytesMax), kGrpcEncodings);
     }
   } else if (name == "origin" && call.plain_ != nullptr) {
-    call.plain_->origin = value;
-    call.kept_header_bytes_ += value.size();
+    call.plain_->origin = value.substr(0, kAnonymousBytesMax);
+    call.kept_header_bytes_ += call.plain_->origin.size();
   } else if (name == "sec-fetch-site" && call.plain_ != nullptr) {
     call.plain_->same_origin = value == "same-origin";
   } else {
@@ -112,16 +117,20 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
   constexpr absl::string_view kBearer = "bearer ";
   if (call.plain_ != nullptr && name.starts_with(kJsonPrefix))
     name.remove_prefix(kJsonPrefix.size());
+  // No valid token is this long, so cutting it changes no answer. Services and the JSON gateway
+  // each keep a copy of it.
+  const auto keep_token = [&call](std::string_view token) {
+    call.call_.token = token.substr(0, kAnonymousBytesMax);
+    call.kept_header_bytes_ += call.call_.token.size() * (call.plain_ == nullptr ? 2 : 3);
+  };
   if (name == "hasleader") {
     call.call_.require_leader = value == "true";
   } else if (name == "token" && !value.empty()) {
-    call.call_.token = value;
-    call.kept_header_bytes_ += value.size();
+    keep_token(value);
   } else if (name == "authorization" && call.call_.token.empty()) {
     const bool bearer = absl::StartsWithIgnoreCase({value.data(), value.size()}, kBearer);
     if (bearer) value.remove_prefix(kBearer.size());
-    call.call_.token = value;
-    call.kept_header_bytes_ += value.size();
+    keep_token(value);
   } else if (name == "client-api-version") {
     call.from_etcd_client_ = true;
     call.call_.api_version_ok = Utf8Bytes(value) == value.size();
@@ -135,8 +144,15 @@ void CallSession::OnPath(HttpCall& call, std::string_view path) {
   if (call.method_ != nullptr && call.method_->format == RpcMethod::Format::kGrpc) return;
   call.method_ = nullptr;
   call.plain_ = std::make_unique<PlainHttp>();
-  call.plain_->target = path;
-  call.kept_header_bytes_ += path.size();
+  OnTarget(call, path);
+}
+
+void CallSession::OnTarget(HttpCall& call, std::string_view target) {
+  if (target.size() > kAnonymousBytesMax) {
+    call.refusal_ = InvalidArgument("the URL is longer than {} bytes", kAnonymousBytesMax);
+  }
+  call.plain_->target = target.substr(0, kAnonymousBytesMax);
+  call.kept_header_bytes_ += call.plain_->target.size();
 }
 
 // Prevents CSRF: a browser lets any page post to any address, even with its client certificate.
@@ -207,7 +223,8 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
 void CallSession::Route(HttpCall& call) {
   if (call.verb_ == HttpCall::Verb::kOptions) return Respond(call, {200, ""});
   if (!call.refusal_.ok()) return Fail(call, call.refusal_);
-  const HttpRequest request = ParseTarget(call.plain_->target);
+  HttpRequest request = ParseTarget(call.plain_->target);
+  request.call = &call.call_;
   const HttpRoutes& routes = loop_->routes();
   auto route = routes.find(request.path);
   if (const size_t slash = request.path.rfind('/'); route == routes.end() && slash > 0) {
@@ -222,11 +239,9 @@ void CallSession::Route(HttpCall& call) {
     return Respond(call, {405, "Method Not Allowed\n"});
   }
   call.plain_->respond_by = loop_->now() + loop_->options().handler_timeout;
-  route->second(request, [event_loop = loop_->event_loop(),
-                          weak = call.weak_from_this()](HttpResponse response) {
-    event_loop->Post([weak, response = std::move(response)]() mutable {
-      const std::shared_ptr<HttpCall> self = weak.lock();
-      if (self != nullptr && self->open_) self->session_->Respond(*self, std::move(response));
+  route->second(request, [self = call.shared_from_this()](HttpResponse response) {
+    self->Post([self, response = std::move(response)]() mutable {
+      if (self->open_) self->session_->Respond(*self, std::move(response));
     });
   });
 }
@@ -257,6 +272,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
     call.last_progress_ = loop_->now();
   }
   call.Progress(bytes.size());
+  if (call.method_ == nullptr) return;  // No route reads a body.
   absl::Status status = call.plain_ == nullptr
                             ? call.in_.Add(bytes, loop_->options().message_bytes_max)
                             : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
@@ -266,8 +282,40 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
   }
   if (status.code() == StatusCode::kResourceExhausted) ++loop_->options().counts->too_large;
   if (!status.ok()) return Fail(call, status);
-  if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
+  if (connection_->memory()->anonymous()) LimitAnonymous(call);
+  PassInput(call);
   call.Recount();
+}
+
+void CallSession::LimitAnonymous(HttpCall& call) {
+  const std::shared_ptr<ConnectionMemory>& memory = connection_->memory();
+  if (!call.method_->authenticate) return memory->SetClient(memory->client());
+  const size_t bytes =
+      std::max(call.in_.largest(), call.plain_ ? call.plain_->splitter.bytes() : 0);
+  if (bytes <= kAnonymousBytesMax || std::exchange(call.authenticating_, true)) return;
+  const std::shared_ptr<HttpCall> self = call.shared_from_this();
+  call.method_->authenticate(self, [self](absl::Status status) {
+    self->loop_->Defer([self, status = std::move(status)] {
+      self->authenticating_ = false;
+      if (self->open_ && !self->ended_) self->session_->OnAuthenticated(*self, status);
+    });
+  });
+}
+
+void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
+  if (status.ok()) {
+    PassInput(call);
+  } else if (call.plain_ == nullptr || call.in_closed_ || call.running_ || call.headers_sent_) {
+    return Fail(call, status);
+  } else {
+    // Many HTTP clients read nothing until they have sent the body, so Route answers at its end.
+    call.refusal_ = status;
+    call.method_ = nullptr;
+    DropInput(call);
+  }
+  call.Recount();
+  OpenWindow(call);
+  SendSoon();
 }
 
 void CallSession::OnEndOfStream(HttpCall& call) {
@@ -275,8 +323,15 @@ void CallSession::OnEndOfStream(HttpCall& call) {
   if (call.plain_ != nullptr) {
     if (call.method_ == nullptr) return Route(call);
     call.plain_->splitter.Finish(call.in_);
-    if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
   }
+  PassInput(call);
+}
+
+// Gives the service what has arrived: the next message of a stream, or a whole request.
+void CallSession::PassInput(HttpCall& call) {
+  if (call.authenticating_) return;
+  if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
+  if (!call.in_closed_) return;
   if (call.in_.within_message()) {
     Fail(call, InternalError("the request ends within a message"));
   } else if (call.method_->takes_stream) {
@@ -302,16 +357,18 @@ void CallSession::Start(HttpCall& call, std::string message) {
   ++running_calls_;
   loop_->CallStarted();
   call.Recount();
-  const std::shared_ptr<HttpCall> self = call.shared_from_this();
-  call.call_.client_waits =
-      ClientWaits(std::shared_ptr<const std::atomic<bool>>(self, &call.cancelled_));
-  call.call_.memory = std::shared_ptr<CallMemory>(self, &call.memory_);
-  call.method_->start(self, std::move(message));
+  if (const absl::Duration timeout = call.method_->timeout; timeout < call.call_.timeout) {
+    call.deadline_at_ = loop_->now() + timeout;
+  }
+  call.method_->start(call.shared_from_this(), std::move(message));
 }
 
 void CallSession::Read(HttpCall& call, HttpCall::Next next) {
   KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
-  if (call.in_.count() > 0) {
+  const bool is_held_back = call.authenticating_ && call.open_ && !call.ended_;
+  if (is_held_back) {
+    call.next_ = std::move(next);
+  } else if (call.in_.count() > 0) {
     PassMessage(call, std::move(next));
     call.Recount();
     OpenWindow(call);
@@ -406,13 +463,17 @@ void CallSession::ResetStream(HttpCall& call) {
   SendSoon();
 }
 
+// std::exchange frees the buffers. An assignment would keep their capacity.
+void CallSession::DropInput(HttpCall& call) {
+  std::exchange(call.in_, {});
+  if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
+}
+
 void CallSession::Cancel(HttpCall& call) {
   call.cancelled_.store(true, std::memory_order_relaxed);
   if (call.out_.ready) call.loop_->Defer(std::move(call.out_.ready), false);
   call.out_ = {};
-  call.in_ = {};
-  // std::exchange frees the splitter's buffer. An assignment would keep its capacity.
-  if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
+  DropInput(call);
   if (call.next_) call.loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
   if (call.on_gone_) call.loop_->Defer(std::exchange(call.on_gone_, nullptr));
 }

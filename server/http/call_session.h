@@ -57,6 +57,7 @@ class CallSession {
   // The steps of a call, in order. Header names are in lower case.
   HttpCall& NewCall();
   void OnHeader(HttpCall& call, std::string_view name, std::string_view value);
+  static void OnTarget(HttpCall& call, std::string_view target);  // Only for plain calls.
   void OnPlainHeaders(HttpCall& call);
   void OnData(HttpCall& call, std::string_view bytes);
   void OnEndOfStream(HttpCall& call);
@@ -88,6 +89,10 @@ class CallSession {
   static void OnMetadata(HttpCall& call, std::string_view name, std::string_view value);
   bool IsOriginAllowed(const HttpCall& call) const;
   void Route(HttpCall& call);
+  void LimitAnonymous(HttpCall& call);
+  void OnAuthenticated(HttpCall& call, const absl::Status& status);
+  void PassInput(HttpCall& call);
+  static void DropInput(HttpCall& call);
   void PassMessage(HttpCall& call, HttpCall::Next next);
   void Submit(HttpCall& call);
   void SubmitStatus(HttpCall& call, const absl::Status& status);

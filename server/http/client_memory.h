@@ -1,33 +1,27 @@
-// Counts the memory that clients make this member hold. Decides when a response must wait for
-// memory, and which client loses if waiting does not help.
-//
-//   MemoryBudget      all connections of a server together
-//   ConnectionMemory  one connection
-//   CallMemory        one call
-//   HeldMemory        what a service holds for a call
-//   SharedTail        bytes that several responses share
+// Accounts for the memory that clients make this process hold, and shares it between them.
 //
 // The transport counts requests until their service has responded, responses until the client has
-// taken them, idle streams, and the socket's buffers in the kernel. A service counts what else it
-// holds with HeldMemory. There are three rules:
+// read them, idle streams, and the kernel's socket buffers. A service counts anything else with
+// HeldMemory. A connection is anonymous at first. Once it has authenticated it belongs to that
+// user, or to its address if authentication is off. The rules:
 //
-// 1. A service builds a large response only if there is room for it (HasRoom). Otherwise the
-//    request waits, or the watcher falls behind. Responses may take a share of the free memory
-//    (Choudhury and Hahne, "Dynamic queue length thresholds", 1998), so they never fill the budget.
-// 2. If responses wait for room, and connections that read too slowly hold most of it, the budget
-//    evicts these connections (Review).
-// 3. Requests, watchers, connections and the responses to writes cannot wait for memory. If they
-// fill the budget, the client
-//    that holds the most loses its heaviest call or connection (Add).
+// 1. A response waits if responses already take half of the free memory, unless its client is below
+//    its fair share (HasRoom). While responses wait, slow readers are disconnected.
+// 2. When a response waits or the budget is full, anonymous connections are closed first, until
+//    half of the budget is free or they hold only 1/16 of it.
+// 3. If the budget is still full, the client that holds the most gives way.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <string>
+#include <unordered_map>
 #include <unordered_set>
+#include <vector>
 
 #include "absl/base/thread_annotations.h"
 #include "base/mutex.h"
@@ -36,15 +30,15 @@ namespace kv::api {
 
 class ConnectionMemory;
 
-// Thread-safe.
+// The memory of all connections together. Thread-safe.
 class MemoryBudget {
  public:
   explicit MemoryBudget(size_t bytes_max) : bytes_max_(static_cast<int64_t>(bytes_max)) {}
 
-  // Adds `bytes`, which may be negative. Above the limit, the largest connections must shed memory.
+  // Adds `bytes`, which may be negative, and enforces rules 2 and 3 if that overfills the budget.
   void Add(int64_t bytes);
-  // Finds the client with the most responses, and evicts slow readers. Call it about once a second,
-  // and 20 times a second while has_many_responses().
+  // Makes room for waiting responses. Call it about once a second, and 20 times a second while
+  // has_many_responses().
   void Review();
 
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
@@ -56,33 +50,42 @@ class MemoryBudget {
   friend class ConnectionMemory;
   friend class SharedTail;
 
-  int64_t response_bytes() const { return small_bytes_ + large_bytes_; }
-  std::atomic<int64_t>& ShareFor(int64_t bytes);  // Returns `small_bytes_` or `large_bytes_`.
+  // Unread response bytes. Small and large responses are counted separately, so that a client's
+  // gets and events never wait behind its lists.
+  using Responses = std::array<std::atomic<int64_t>, 2>;
+  using Losers = std::vector<std::shared_ptr<ConnectionMemory>>;
+
+  size_t SizeClass(int64_t bytes) const;
+  int64_t response_bytes() const { return responses_[0] + responses_[1]; }
+  void CountResponses(Responses* client, size_t size_class, int64_t more);
   void Enter(ConnectionMemory* connection);
   void Leave(ConnectionMemory* connection);
-  void Relieve();
+  void Enforce(bool evict_slow_readers);
+  void PickSlowReaders(Losers& losers) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void PickLargest(bool anonymous, int64_t excess, Losers& losers)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int64_t bytes_max_;
   std::atomic<int64_t> held_bytes_ = 0;
-  // The parts of `held_bytes_` that clients must read: small responses, and large ones.
-  std::atomic<int64_t> small_bytes_ = 0;
-  std::atomic<int64_t> large_bytes_ = 0;
-  std::atomic<bool> was_short_ = false;  // A response has found no room since the last Review.
-  // The client with the most responses at the last Review, and their size.
-  std::atomic<uint64_t> largest_client_ = 0;
-  std::atomic<int64_t> largest_client_bytes_ = 0;
+  Responses responses_{};                         // Of all clients, without anonymous connections.
+  std::array<std::atomic<int>, 2> recipients_{};  // How many clients have any of `responses_`.
+  std::atomic<bool> was_short_ = false;  // A response has had to wait since the last Review.
+  std::atomic<int64_t> connections_opened_ = 0;
   Mutex mutex_;
   // The connections that can be told to shed memory. A connection is absent while it sheds.
   std::unordered_set<ConnectionMemory*> connections_ ABSL_GUARDED_BY(mutex_);
+  std::unordered_map<uint64_t, std::shared_ptr<Responses>> clients_ ABSL_GUARDED_BY(mutex_);
 };
 
+// The memory of one connection, including its calls.
 class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
  public:
+  enum class Reason { kSlowReader, kAnonymous, kLargestHolder };  // Rules 1 to 3.
   // Tells the connection to free the largest part of its memory, and then to call OnShed or Close.
-  // If it is evicted(), it must close. Runs on any thread, without a lock.
+  // Runs on any thread, without a lock.
   using Shed = std::function<void(std::shared_ptr<ConnectionMemory>)>;
 
-  // `address` identifies the client's address.
+  // The connection is anonymous until SetClient. `address` is a RemoteAddress::number.
   ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address, Shed shed);
   ~ConnectionMemory() { budget_->Leave(this); }
 
@@ -103,42 +106,51 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
 
   // The remaining functions are thread-safe.
   void Add(int64_t bytes);
-  int64_t bytes() const {
-    return loop_bytes_.load(std::memory_order_relaxed) +
-           service_bytes_.load(std::memory_order_relaxed);
-  }
+  int64_t bytes() const { return loop_bytes_ + service_bytes_; }
   // Declares that a response, whose memory is counted already, has changed its size.
   void ResizeResponse(int64_t before, int64_t after);
   // What the client has to read. This includes the bytes that it shares with others.
-  int64_t response_bytes() const { return response_bytes_.load(std::memory_order_relaxed); }
-  // Whether the budget has room for a response of this size. If not, ask again some milliseconds
-  // later. It reserves nothing, so each thread that builds responses may exceed the room by one.
-  bool HasRoom(size_t bytes) const;
-  // Whether a response of this size should wait, because the client is reading enough others.
+  int64_t response_bytes() const { return responses_[0] + responses_[1] + shared_bytes_; }
+  // Whether a response of this size may be built now. If not, ask again some milliseconds later. It
+  // reserves nothing, so each thread that builds responses may exceed the room by one.
+  bool HasRoom(size_t bytes);
+  // Whether HasRoom has returned false since the last call.
+  bool TakeWaited() { return waited_.exchange(false); }
+  // Whether a response of this size should wait, because the connection is reading enough others.
   bool IsBusy(size_t bytes) const;
   bool crowded(int64_t more) const { return budget_->crowded(more); }
-  bool evicted() const { return evicted_; }  // Review has chosen the connection.
-  // The ConnectionId::client that this connection counts for: at first its address, and then the
-  // user of its newest call with a valid login.
-  uint64_t client() const { return client_.load(std::memory_order_relaxed); }
-  void SetClient(uint64_t client) { client_.store(client, std::memory_order_relaxed); }
+  Reason reason() const { return reason_; }  // Why Shed was last called.
+
+  bool anonymous() const { return anonymous_; }
+  uint64_t client() const { return client_; }  // A ConnectionId::client; at first the address.
+  void SetClient(uint64_t client);             // Moves all the connection's memory to this client.
 
  private:
   friend class MemoryBudget;
   friend class SharedTail;
 
   int64_t Weight() const;
+  std::shared_ptr<MemoryBudget::Responses> client_responses() {
+    const MutexLock lock(mutex_);
+    return client_responses_;
+  }
 
   const std::shared_ptr<MemoryBudget> budget_;
-  const uint64_t address_;
-  std::atomic<uint64_t> client_ = address_;
+  const int64_t serial_;  // The value of MemoryBudget::connections_opened_ for this connection.
   const Shed shed_;
   bool open_ = true;  // Only the connection's loop uses it.
-  std::atomic<int64_t> loop_bytes_ = 0;
-  std::atomic<int64_t> response_bytes_ = 0;
-  std::atomic<int64_t> service_bytes_ = 0;
+  std::atomic<uint64_t> client_;
+  std::atomic<bool> anonymous_ = true;
   std::atomic<bool> reads_ = true;
-  std::atomic<bool> evicted_ = false;
+  std::atomic<bool> waited_ = false;
+  std::atomic<Reason> reason_ = Reason::kLargestHolder;
+  std::atomic<int64_t> loop_bytes_ = 0;
+  std::atomic<int64_t> service_bytes_ = 0;
+  std::atomic<int64_t> shared_bytes_ = 0;  // The buffers of its SharedTails.
+  Mutex mutex_;  // Held while `responses_` changes, so that SetClient can move the bytes.
+  MemoryBudget::Responses responses_{};
+  // The total of its client, or null while the connection is anonymous.
+  std::shared_ptr<MemoryBudget::Responses> client_responses_ ABSL_GUARDED_BY(mutex_);
 };
 
 // The memory account of one call. A shared pointer to it keeps its HttpCall alive.
@@ -189,7 +201,7 @@ class HeldMemory {
 class SharedTail {
  public:
   using Buffer = std::shared_ptr<const std::string>;
-  // Makes a buffer that counts for the budget of `call`, until its last copy is destroyed.
+  // Makes a buffer that counts for the client of `call`, until its last copy is destroyed.
   static Buffer Share(const CallMemory& call, std::string bytes);
 
   SharedTail(const CallMemory& call, Buffer buffer);

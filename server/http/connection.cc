@@ -86,11 +86,7 @@ void HttpConnection::OnEvent(uint32_t events) {
   if ((events & EPOLLOUT) != 0) SendSoon();
 }
 
-HttpConnection::Use HttpConnection::use() const {
-  if (closed()) return Use::kClosed;
-  if (session_ == nullptr) return Use::kSilent;
-  return session_->idle() ? Use::kIdle : Use::kBusy;
-}
+bool HttpConnection::idle() const { return session_ == nullptr || session_->idle(); }
 
 bool HttpConnection::WantsInput() const {
   return stage_ == Stage::kClosing || session_ == nullptr || session_->wants_input();
@@ -150,6 +146,7 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
     const std::string_view piece = plain.substr(0, kPieceBytes);
     if (!session_->Receive(piece)) return false;
     plain.remove_prefix(piece.size());
+    loop_->RunDeferredInShare(began);  // So that a connection pays for the messages of its streams.
     has_more_input_ = loop_->ShareIsUsed(began);
     if (plain.empty() || closed()) return true;
   } while (!has_more_input_);
@@ -237,7 +234,14 @@ void HttpConnection::Tick() {
     Recount();
   }
   // If the tick is late, this loop has stalled, and that is not the client's fault.
-  behind_ += std::min(loop_->now() - std::exchange(ticked_at_, loop_->now()), kReadingPause / 2);
+  const absl::Duration elapsed =
+      std::min(loop_->now() - std::exchange(ticked_at_, loop_->now()), kReadingPause / 2);
+  behind_ += elapsed;
+  starved_ = memory_->TakeWaited() ? starved_ + elapsed : absl::ZeroDuration();
+  if (starved_ >= Refusals::kLongWait) {
+    starved_ = absl::ZeroDuration();
+    Report(Refusals::Kind::kDelayed, "client memory");
+  }
   const CallSession::Unsent unsent = session_->Tick();
   const bool waits = unsent.any || unread_bytes_ > 0;
   const int64_t due = std::max(kReadingBytes, memory_->response_bytes() / kReadingPart);
@@ -250,17 +254,23 @@ void HttpConnection::Tick() {
                     unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }
 
-void HttpConnection::ReportRefusal(std::string_view limit) const {
+void HttpConnection::Report(Refusals::Kind kind, std::string_view limit) const {
   const ClientName client{peer_.text, peer_.port, session_ == nullptr ? "" : session_->user()};
-  loop_->options().counts->refusals.Add(limit, client, loop_->now());
+  loop_->options().counts->refusals.Add(kind, limit, client, loop_->now());
 }
 
 void HttpConnection::Shed() {
-  // Enough may have been freed meanwhile.
-  if (!memory_->evicted() && !loop_->budget()->crowded()) return memory_->OnShed();
+  using enum ConnectionMemory::Reason;
+  const ConnectionMemory::Reason reason = memory_->reason();
+  // Meanwhile the client may have authenticated, or enough memory may have been freed.
+  if (reason == kAnonymous && !memory_->anonymous()) return memory_->OnShed();
+  if (reason == kLargestHolder && !loop_->budget()->crowded()) return memory_->OnShed();
   ++loop_->options().counts->shed;
-  ReportRefusal(memory_->evicted() ? "slow readers" : "the memory of clients");
-  if (memory_->evicted()) return Abort();  // Every client resumes or retries after that.
+  if (reason != kLargestHolder) {
+    ReportRefusal(reason == kSlowReader ? "slow readers" : "unauthenticated clients");
+    return Abort();  // Every client resumes or retries after that.
+  }
+  ReportRefusal("client memory");
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
   const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;
   if (by_socket || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {

@@ -38,16 +38,14 @@ class HttpConnection {
   void Drain();  // Closes after the last response.
   void Close();  // Closes at once. The kernel still sends what the socket has taken.
   void Abort();  // Closes at once, and drops the output that the client has not received.
-  void ReportRefusal(std::string_view limit) const;  // See Refusals::Add.
+  void ReportRefusal(std::string_view limit) const { Report(Refusals::Kind::kRefused, limit); }
 
   // Makes the loop call Send at the end of this batch.
   void SendSoon();
   // Sets the uptime at which to close. Replaces the previous deadline, at first the handshake's.
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
-  // kSilent: the client has sent nothing yet. kIdle: no request is in progress. kBusy: one is.
-  enum class Use { kSilent, kIdle, kBusy, kClosed };
-  Use use() const;
+  bool idle() const;  // No request is in progress.
   int fd() const { return socket_.fd(); }
   const tls::Stream* tls() const { return socket_.tls(); }  // Null without TLS.
   const RemoteAddress& peer() const { return peer_; }
@@ -67,6 +65,7 @@ class HttpConnection {
   bool WantsInput() const;
   void CheckSocket();  // Asks the kernel how much its buffers hold.
   void Recount();      // Updates the memory that is counted for the connection itself.
+  void Report(Refusals::Kind kind, std::string_view limit) const;
   void Shed();
 
   HttpLoop* const loop_;
@@ -85,6 +84,7 @@ class HttpConnection {
   absl::Duration ticked_at_;
   absl::Duration behind_;           // How long the client has not reached the minimum rate.
   int64_t progress_bytes_ = 0;      // The output that it has received in that time.
+  absl::Duration starved_;          // How long its responses have been waiting for memory.
   int64_t large_output_bytes_ = 0;  // The buffered output, as reported to ResizeResponse.
   size_t held_bytes_ = 0;           // The memory that the loop counts for this connection.
   uint32_t events_;                 // The events that epoll watches for.

@@ -50,6 +50,7 @@ absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max
     return InternalError("cannot decompress a message: its {} bytes are not valid gzip data",
                          compressed.size());
   }
+  message.shrink_to_fit();  // The memory budget counts the size, not the capacity.
   return message;
 }
 
@@ -131,8 +132,14 @@ absl::Status MessageDeframer::Add(std::string_view bytes, size_t bytes_max) {
 }
 
 void MessageDeframer::AddWhole(std::string message) {
+  largest_ = std::max(largest_, message.size());
   bytes_ += message.size() + sizeof(std::string);
   messages_.push_back(std::move(message));
+}
+
+size_t MessageDeframer::bytes() const {
+  const size_t reserved = std::min(message_.size() + missing_, kReservedMax);
+  return bytes_ + std::max(message_.size(), reserved);
 }
 
 std::string MessageDeframer::Take() {
@@ -154,6 +161,7 @@ absl::Status MessageDeframer::BeginMessage(size_t bytes_max) {
     return ResourceExhausted("grpc: received message larger than max ({} vs. {})", missing_,
                              bytes_max);
   }
+  largest_ = std::max(largest_, missing_);
   message_.reserve(std::min(missing_, kReservedMax));
   return absl::OkStatus();
 }

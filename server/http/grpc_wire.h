@@ -51,7 +51,8 @@ class MessageDeframer {
   std::string Take();
   // A message is incomplete, so the stream may not end here.
   bool within_message() const { return prefix_bytes_ > 0; }
-  size_t bytes() const { return bytes_ + message_.size(); }  // Memory in use.
+  size_t bytes() const;                        // Memory in use.
+  size_t largest() const { return largest_; }  // The largest message that has begun so far.
 
  private:
   absl::Status BeginMessage(size_t bytes_max);
@@ -62,6 +63,7 @@ class MessageDeframer {
   size_t missing_ = 0;       // Bytes of `message_` that have not arrived.
   std::string message_;
   std::vector<std::string> messages_;
+  size_t largest_ = 0;
   size_t taken_ = 0;  // How many of `messages_` were taken.
   size_t bytes_ = 0;  // The size of the complete messages that were not taken.
 };

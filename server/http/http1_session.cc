@@ -62,8 +62,7 @@ void Http1Session::OnRequestBegin() {
 
 void Http1Session::OnRequestLine(std::string_view method, std::string_view target) {
   OnHeader(*call_, ":method", method);
-  call_->plain_->target = target;
-  call_->kept_header_bytes_ += target.size();
+  OnTarget(*call_, target);
 }
 
 void Http1Session::OnRequestHeader(std::string_view name, std::string_view value) {

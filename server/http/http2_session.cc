@@ -131,7 +131,7 @@ void Http2Session::OnData(Http2Stream& stream, std::string_view bytes) {
 // Grants flow-control credit, unless the service has yet to read a message (backpressure).
 void Http2Session::OpenWindow(HttpCall& call) {
   const bool waits = call.method_ != nullptr && call.method_->takes_stream && call.in_.count() > 0;
-  if (!waits) endpoint_.OpenWindow(call);
+  if (!waits && !call.authenticating_) endpoint_.OpenWindow(call);
 }
 
 void Http2Session::OnMalformed(Http2Stream& stream) {

@@ -5,8 +5,10 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <unordered_map>
+#include <utility>
 
 #include "base/descriptors.h"
 #include "base/status.h"
@@ -22,6 +24,7 @@ constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
 constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
+constexpr size_t kAnonymousPart = 16;   // Anonymous clients may always keep 1/16 of them.
 
 // The totals of all loops of the process.
 std::atomic<int> open_connections = 0;
@@ -101,25 +104,28 @@ void HttpLoop::MakeRoom() {
   if (!is_full || open == 0) return;
   // Close several connections at once, to amortize the scan over all connections below.
   const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
-  // Evict from the larger group: silent connections (no byte yet) or idle ones (between requests).
-  // So a flood of either kind cannot evict the clients of the other kind.
-  using Use = HttpConnection::Use;
-  const auto use = [](const auto& connection) { return connection->use(); };
-  const auto silent = std::ranges::count(connections_, Use::kSilent, use);
-  const auto idle = std::ranges::count(connections_, Use::kIdle, use);
-  Use loses = silent > idle ? Use::kSilent : Use::kIdle;
-  // If both groups have fewer than `count` connections, close busy connections instead.
-  if (std::max(silent, idle) < count) loses = Use::kBusy;
-  // Within the group, close the oldest connections of the clients that have the most.
+  // Anonymous connections go first, unless they are few. Otherwise idle ones go before busy ones.
+  const auto count_open = [this](auto is) {
+    return std::ranges::count_if(connections_,
+                                 [&](const auto& c) { return !c->closed() && is(*c); });
+  };
+  std::function<bool(const HttpConnection&)> loses = [](const HttpConnection& connection) {
+    return connection.memory()->anonymous();
+  };
+  if (std::cmp_less_equal(count_open(loses), open / kAnonymousPart)) loses = &HttpConnection::idle;
+  if (count_open(loses) < count) loses = [](const HttpConnection&) { return true; };
+  // Close the oldest connections of the clients that have the most. Idle and busy ones are counted
+  // separately, so that a flood of one kind can't evict the other kind at the same address.
   struct Candidate {
-    size_t newer;  // The number of newer connections in the group from the same client.
+    size_t newer;  // The number of newer connections of the same client and kind.
     size_t index;
   };
   std::vector<Candidate> group;
-  std::unordered_map<uint64_t, size_t> seen;
+  std::unordered_map<uint64_t, std::array<size_t, 2>> seen;
   for (size_t i = connections_.size(); i-- > 0;) {
     const HttpConnection& connection = *connections_[i];
-    if (connection.use() == loses) group.push_back({seen[connection.memory()->client()]++, i});
+    if (connection.closed() || !loses(connection)) continue;
+    group.push_back({seen[connection.memory()->client()][connection.idle() ? 0 : 1]++, i});
   }
   const auto last = group.begin() + count;
   std::ranges::nth_element(group, last, [](const Candidate& a, const Candidate& b) {
@@ -158,7 +164,7 @@ void HttpLoop::ReportShortage(std::string_view what) {
   shortages.fetch_add(1, std::memory_order_relaxed);
   if (!shortage_log_.Allow(now())) return;
   spdlog::warn(
-      "too many connections on {}: {}; connections without requests are closed for new ones; raise "
+      "too many connections on {}: {}; closing unauthenticated and idle ones to make room; raise "
       "the limit of open files (ulimit -n, or LimitNOFILE in a systemd unit)",
       fmt::join(options_.listen_urls, ","), what);
 }
@@ -190,22 +196,27 @@ void HttpLoop::ContinueBusy() {
   }
 }
 
-// Runs until nothing is deferred and each connection has sent what it can in this batch.
+void HttpLoop::RunDeferred(absl::Duration until) {
+  while (!deferred_.empty() && Clock() < until && !event_loop_->MustYield()) {
+    std::move(deferred_.front())();
+    deferred_.pop_front();
+  }
+}
+
+// Runs until nothing is deferred and each connection has sent what it can in this batch. A stream
+// can defer new work with each message that it sends, so deferred work has a time limit.
 void HttpLoop::RunDeferredAndSend() {
-  while ((!deferred_.empty() || !sending_.empty()) && !event_loop_->MustYield()) {
-    if (!deferred_.empty()) {
-      std::move(deferred_.front())();
-      deferred_.pop_front();
-    } else {
-      sending_.front()->Send();
-      sending_.pop_front();
-    }
+  const absl::Duration until = Clock() + kBusyShare;
+  for (RunDeferred(until); !sending_.empty() && !event_loop_->MustYield(); RunDeferred(until)) {
+    sending_.front()->Send();
+    sending_.pop_front();
   }
 }
 
 void HttpLoop::RemoveClosed() {
   const auto closed = [](const auto& connection) { return connection->closed(); };
   std::erase_if(busy_, closed);
+  std::erase_if(sending_, closed);
   std::erase_if(connections_, closed);
   closed_ = 0;
 }

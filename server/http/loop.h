@@ -63,7 +63,7 @@ class HttpLoop {
   std::vector<char>& in_buffer() { return in_buffer_; }
   std::string& out_buffer() { return out_buffer_; }
 
-  // Runs `task`, or `callback` with `argument`, later in this batch, when no function of a session
+  // Runs `task`, or `callback` with `argument`, soon, when no function of a session
   // or of nghttp2 is on the stack.
   void Defer(Loop::Task task) { deferred_.push_back(std::move(task)); }
   template <typename Callback, typename Argument>
@@ -72,6 +72,8 @@ class HttpLoop {
       std::move(callback)(std::move(argument));
     });
   }
+  // Runs the deferred tasks now, as far as they fit into the time slice that started at `began`.
+  void RunDeferredInShare(absl::Duration began) { RunDeferred(began + kShare); }
   void SendSoon(HttpConnection* connection) { sending_.push_back(connection); }
   // Queues a busy connection, and calls its Continue later. It must not be in the queue already.
   void ContinueLater(HttpConnection* connection) { busy_.push_back(connection); }
@@ -101,6 +103,7 @@ class HttpLoop {
   void MakeRoom();
   void FinishBatch();
   void ContinueBusy();
+  void RunDeferred(absl::Duration until);
   void RunDeferredAndSend();
   void RemoveClosed();
   void TickAfter(absl::Duration delay);

@@ -1,11 +1,12 @@
-// Remembers which limits have recently refused a request or closed a connection, for `kvctl
-// status`.
+// Remembers which limits have recently refused, disconnected or starved a client, for
+// `kvctl status`.
 #pragma once
 
 #include <cstdint>
 #include <map>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
@@ -19,8 +20,11 @@ namespace kv::api {
 class Refusals {
  public:
   static constexpr absl::Duration kKeep = absl::Minutes(5);  // After a limit's last refusal.
+  static constexpr absl::Duration kLongWait = absl::Seconds(5);
 
+  enum class Kind { kRefused, kDelayed };  // kDelayed: the client has waited for kLongWait.
   struct Row {
+    Kind kind = Kind::kRefused;
     std::string limit;
     int64_t count = 0;
     // The last refusal.
@@ -30,11 +34,12 @@ class Refusals {
   };
 
   // `limit` completes "the limit for …". It must not contain text from a client.
-  void Add(std::string_view limit, const ClientName& client, absl::Duration now) {
+  void Add(Kind kind, std::string_view limit, const ClientName& client, absl::Duration now) {
     const MutexLock lock(mutex_);
-    Row& row = rows_[std::string(limit)];
-    row = {std::string(limit), now - row.time < kKeep ? row.count + 1 : 1, now,
-           std::string(client.address), std::string(client.user)};
+    Row& row = rows_[{kind, std::string(limit)}];
+    const int64_t count = now - row.time < kKeep ? row.count + 1 : 1;
+    row = {kind, std::string(limit),          count,
+           now,  std::string(client.address), std::string(client.user)};
   }
 
   std::vector<Row> Recent(absl::Duration now) const {
@@ -48,7 +53,7 @@ class Refusals {
 
  private:
   mutable Mutex mutex_;
-  std::map<std::string, Row> rows_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::pair<Kind, std::string>, Row> rows_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::api

@@ -13,9 +13,13 @@
 
 namespace kv::api {
 
+struct Call;
+
 struct HttpRequest {
   std::string path;  // Without the query. `path` and `query` are percent-decoded.
   std::multimap<std::string, std::string, std::less<>> query;
+  // Who is asking. Valid as long as the HttpRespond, and null for a request of the process itself.
+  const Call* call = nullptr;
 };
 
 struct HttpResponse {

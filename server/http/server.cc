@@ -45,13 +45,19 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
         runtime, options.tls,
         tls::Handshaker::Options{
             .open_max = HandshakesMax(options),
-            .running_max = options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax,
+            .running_max = std::min(options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax,
+                                    options.connections_max / 4),
             .timeout = options.handshake_timeout,
-            .http2 = !methods.empty()});
+            .http2 = !methods.empty(),
+            .on_evicted = [runtime, counts = options.counts](const RemoteAddress& from) {
+              counts->refusals.Add(Refusals::Kind::kRefused, "TLS handshakes",
+                                   {.address = from.text, .user = {}}, runtime->Uptime());
+            }});
   }
   methods_ = std::move(methods);
   routes_ = std::move(routes);
-  budget_ = std::make_shared<MemoryBudget>(options.memory_bytes_max);
+  budget_ = options.budget;
+  if (budget_ == nullptr) budget_ = std::make_shared<MemoryBudget>(options.memory_bytes_max);
   for (int i = 0; i < options.loops; ++i) {
     loops_.push_back(std::make_unique<HttpLoop>(runtime, options, &methods_, &routes_, budget_));
   }

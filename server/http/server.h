@@ -58,7 +58,7 @@ struct HttpOptions {
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   std::string thread_name = "front";
   int loops = 1;
-  // The limit for each loop. At the limit, a new connection evicts another, preferably an idle one.
+  // The limit for each loop. At the limit, a new connection evicts an anonymous or idle one.
   size_t connections_max = SIZE_MAX;
   // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
   // later HTTP/1 requests, it counts from their first byte.
@@ -84,8 +84,10 @@ struct HttpOptions {
   size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
   size_t message_fields_max = 20'000;          // Parsing this many fields takes up to 10 ms.
   uint32_t concurrent_streams_max = 1024;      // The limit for one connection.
-  // The limit of the memory for all clients together (client_memory.h).
+  // The memory limit for all clients together, and the budget that enforces it (client_memory.h).
+  // The ports of a process share one budget. If it is null, the server makes its own.
   size_t memory_bytes_max = size_t{512} << 20;
+  std::shared_ptr<MemoryBudget> budget = nullptr;
   absl::Duration keepalive_min_time = absl::Seconds(5);  // A client's shortest ping interval.
   absl::Duration keepalive_interval = absl::Hours(2);    // The silence before the server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);  // How long the server awaits a pong.
@@ -97,7 +99,6 @@ struct HttpOptions {
 uint64_t DescriptorShortages();
 
 class HttpLoop;
-class MemoryBudget;
 
 class HttpServer {
  public:

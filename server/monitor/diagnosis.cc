@@ -538,7 +538,8 @@ void DiagnoseClients(Cluster& cluster, bool names_clients) {
     if (!names_clients && member.has_long_request()) member.mutable_long_request()->clear_client();
     for (kvd::v1::Refusal& refusal : *member.mutable_refusals()) {
       std::string summary = fmt::format(
-          "member {} has recently refused {} because of its limit for {}", member.name(),
+          "member {} has recently {} {} because of its limit for {}", member.name(),
+          refusal.delayed() ? "delayed" : "refused",
           refusal.count() == 1 ? "a client" : fmt::format("clients {} times", refusal.count()),
           refusal.limit());
       if (names_clients) {

@@ -326,6 +326,7 @@ MemberStatus Monitor::OwnStatus() const {
     kvd::v1::Refusal& refusal = *status.add_refusals();
     refusal.set_limit(row.limit);
     refusal.set_count(row.count);
+    refusal.set_delayed(row.kind == Refusals::Kind::kDelayed);
     *refusal.mutable_client() = ToWire({.address = row.address, .user = row.user});
   }
   status.set_data_bytes(parts_.machine->data_bytes());

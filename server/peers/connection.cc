@@ -54,6 +54,7 @@ bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
       if (const auto connection = self.lock()) connection->Cut();
     };
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
+    memory_->SetClient(origin_.number);  // The handshake has authenticated it, if anything can.
   }
   // Lock before Watch, because the new loop may call OnReady before `reader_` is updated.
   MutexLock lock(mutex_);

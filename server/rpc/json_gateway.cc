@@ -305,12 +305,17 @@ void JsonGateway::AddTo(RpcMethods& methods) {
     };
     add(row.path, {.takes_stream = method->client_streaming(),
                    .start = start,
-                   .format = method->server_streaming() ? kJsonLines : kJson});
+                   .format = method->server_streaming() ? kJsonLines : kJson,
+                   .authenticate = found->second.authenticate,
+                   .timeout = found->second.timeout});
   }
   const auto not_found = [](const std::shared_ptr<RpcCall>& call, const std::string&) {
     call->Send(OnlyStatus(absl::NotFoundError("Not Found")));
   };
-  add("", {.start = not_found, .format = kJson});
+  const auto not_found_at_once = [](const std::shared_ptr<RpcCall>&, RpcMethod::Checked done) {
+    std::move(done)(absl::NotFoundError("Not Found"));
+  };
+  add("", {.start = not_found, .format = kJson, .authenticate = not_found_at_once});
 }
 
 }  // namespace kv::api

@@ -83,8 +83,7 @@ RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod 
   return method;
 }
 
-absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
-                                const tls::Credentials* tls) {
+absl::Status WaitingPort::Start(const HttpOptions& port) {
   RpcMethods methods;
   RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
                   runtime_, metrics_, &methods, std::bind_front(&WaitingPort::Guard, this),
@@ -96,8 +95,10 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = refuse});
   HttpOptions options;
-  options.listen_urls = listen_urls;
-  options.tls = tls;
+  options.listen_urls = port.listen_urls;
+  options.tls = port.tls;
+  options.memory_bytes_max = port.memory_bytes_max;
+  options.budget = port.budget;
   return server_.Start(runtime_, options, std::move(methods));
 }
 

@@ -13,7 +13,6 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <vector>
 
 #include "absl/status/status.h"
 #include "server/admin/metrics.h"
@@ -34,7 +33,8 @@ class WaitingPort {
               std::function<std::string()> reason, const auth::Settings& settings, AuditFile audit);
   ~WaitingPort();
 
-  absl::Status Start(const std::vector<std::string>& listen_urls, const tls::Credentials* tls);
+  // Listens on the URLs of `port`, with its certificate and its memory budget.
+  absl::Status Start(const HttpOptions& port);
   // Cancels all calls and blocks until the handlers have responded. Must not be called on a thread
   // that the handlers need.
   void Stop();

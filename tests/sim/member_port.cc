@@ -62,6 +62,7 @@ SimCall::SimCall(MemberPort* port, uint64_t number, api::Call metadata, Receiver
     });
   };
   memory_.connection = std::make_shared<api::ConnectionMemory>(budget_, number, shed);
+  memory_.connection->SetClient(number);
 }
 
 void SimCall::Write(std::string message) {

@@ -12,6 +12,7 @@
 #include "server/services/common/answers.h"
 #include "server/services/common/validate.h"
 #include "server/services/middleware/audit_log.h"
+#include "server/services/middleware/authenticator.h"
 #include "server/services/middleware/rpc_service.h"
 
 namespace kv::api {
@@ -185,7 +186,10 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
   auto verified = [this, call, has_quorum, exists = user != nullptr,
                    principal = Principal{request.name(), state->revision},
                    done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-    if (hash.ok()) return IssueToken(principal, has_quorum, std::move(done));
+    if (hash.ok()) {
+      OnLoggedIn(call, principal.user);
+      return IssueToken(principal, has_quorum, std::move(done));
+    }
     if (!absl::IsUnauthenticated(hash.status())) return std::move(done)(hash.status());
     parts_.audit.LoginFailed(call, principal.user,
                              exists ? "wrong password" : "the user does not exist");

@@ -3,6 +3,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/middleware/rpc_service.h"
 
@@ -20,16 +21,27 @@ struct AcceptedToken {
 };
 thread_local AcceptedToken last_accepted;
 
-// Makes the call and its connection count for the call's user in all budgets and queues.
-void CountForUser(Call& call) {
+uint64_t ClientOf(const std::string& user) {
   // With these bits, the number would be an IPv6 multicast network. No client connects from one.
   constexpr uint64_t kNoAddress = 0xff00'0000'0000'00ff;
-  const uint64_t user = std::hash<std::string>()(call.principal.user) | kNoAddress;
-  if (std::exchange(call.connection.client, user) == user) return;
-  if (const auto memory = call.memory.lock()) memory->connection->SetClient(user);
+  return std::hash<std::string>()(user) | kNoAddress;
+}
+
+void SetClientOfConnection(const Call& call, uint64_t client) {
+  if (const auto memory = call.memory.lock()) memory->connection->SetClient(client);
+}
+
+// Makes the call and its connection count for the call's user in all budgets and queues.
+void CountForUser(Call& call) {
+  const uint64_t user = ClientOf(call.principal.user);
+  if (std::exchange(call.connection.client, user) != user) SetClientOfConnection(call, user);
 }
 
 }  // namespace
+
+void OnLoggedIn(const Call& call, const std::string& user) {
+  SetClientOfConnection(call, ClientOf(user));
+}
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   std::shared_ptr<const Users> users = parts_.machine.users();
@@ -54,7 +66,10 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   } else if (parts_.options.certificates_name_users && !call.common_name.empty()) {
     call.principal = {call.common_name, Principal::kByCertificate};
   }
-  if (!users->enabled) return {parts_.context.CheckUsersReady(), behind};
+  if (!users->enabled) {
+    if (call.anonymous) SetClientOfConnection(call, call.connection.client);
+    return {parts_.context.CheckUsersReady(), behind};
+  }
   const Permissions permissions(users, call.principal);
   if (!call.token.empty() && !behind && permissions.CheckLogin().ok()) {
     last_accepted.users = std::move(users);
@@ -77,6 +92,27 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   };
 }
 
+void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
+                                      RpcMethod::Checked done) const {
+  if (rule.need() == Need::kNothing) {
+    return std::move(done)(ResourceExhausted("a request to {} may have at most {} bytes",
+                                             rule.full_name(), kAnonymousBytesMax));
+  }
+  // Work on a copy, because the service of a stream is already reading the original.
+  const auto identify = [this, call] {
+    Call copy = call->call();
+    return Identify(copy, Need::kLogin);
+  };
+  if (identify().status.ok()) return std::move(done)(absl::OkStatus());
+  auto decide = [identify, done = std::move(done)](const absl::Status& caught_up) mutable {
+    const auto [status, behind] = identify();
+    std::move(done)(!status.ok() && behind && !caught_up.ok() ? caught_up : status);
+  };
+  parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+    call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
+  });
+}
+
 RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
   const Need need = rule.need();
   // etcd's client logs in before it opens a stream, with the metadata of that stream.
@@ -86,9 +122,21 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
                            need == Need::kPermissionsForEachMessage;
     if (uses_keys && !parts_.machine.IsTrusted()) status.Update(DamagedMemberError());
+    if (need == Need::kNothing) std::exchange(call->call().token, {});  // Saves copies of it.
     if (status.ok()) return start(std::move(call), std::move(message));
     parts_.audit.Refused(call->call(), rule, status);
     RefuseCall(*call, metrics, std::move(status));
+  };
+  method.authenticate = [this, rule, metrics, is_unary = !method.takes_stream](
+                            const auto& call, RpcMethod::Checked done) {
+    CheckLargeRequest(rule, call, [=, this, done = std::move(done)](absl::Status status) mutable {
+      if (!status.ok() && is_unary) {  // A stream has started, so its service reports it.
+        parts_.audit.Refused(call->call(), rule, status);
+        metrics->Started();
+        metrics->Handled(status, absl::ZeroDuration());
+      }
+      std::move(done)(std::move(status));
+    });
   };
   if (need == Need::kNothing) return method;
   auto start = std::make_shared<decltype(method.start)>(std::move(method.start));

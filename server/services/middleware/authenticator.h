@@ -5,6 +5,8 @@
 #pragma once
 
 #include <functional>
+#include <memory>
+#include <string>
 
 #include "absl/status/status.h"
 #include "server/auth/tokens.h"
@@ -15,6 +17,9 @@
 #include "server/services/middleware/audit_log.h"
 
 namespace kv::api {
+
+// Makes the connection of a successful login count for `user`, so that it is no longer anonymous.
+void OnLoggedIn(const Call& call, const std::string& user);
 
 class Authenticator {
  public:
@@ -42,6 +47,8 @@ class Authenticator {
     bool behind = false;  // The token has an auth revision that this member has not applied.
   };
   Verdict Identify(Call& call, Need need) const;
+  void CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
+                         RpcMethod::Checked done) const;
 
   const Parts parts_;
 };

@@ -37,6 +37,9 @@ class RequestTracer::Trace final : public CallTrace {
     if (sampled_) AddToSpan(status, message, took);
     if (!status.ok() && Message(status) == Error::kTooManyRequests.text) ReportRefusal();
     if (!first) return;
+    if (took >= Refusals::kLongWait && method_.method.full_name() == "Auth/Authenticate") {
+      Report(Refusals::Kind::kDelayed, "password checks");
+    }
     if (entry_) {
       tracer_.parts_.audit->Finish(*entry_, status,
                                    {method_.response_type, message, method_.streams});
@@ -51,7 +54,11 @@ class RequestTracer::Trace final : public CallTrace {
     const std::string_view method = method_.method.full_name();
     const std::string limit = fmt::format("{}waiting calls of {}",
                                           method == "Lease/LeaseGrant" ? "leases or " : "", method);
-    tracer_.parts_.metrics->ForClientPort()->refusals.Add(limit, call_.client(),
+    Report(Refusals::Kind::kRefused, limit);
+  }
+
+  void Report(Refusals::Kind kind, std::string_view limit) const {
+    tracer_.parts_.metrics->ForClientPort()->refusals.Add(kind, limit, call_.client(),
                                                           tracer_.parts_.runtime->Uptime());
   }
 

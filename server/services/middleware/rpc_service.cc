@@ -10,6 +10,8 @@ using google::protobuf::MethodDescriptor;
 
 namespace {
 
+constexpr absl::Duration kQueueTimeMax = absl::Minutes(5);
+
 RpcType TypeOf(const MethodDescriptor& method) {
   if (method.client_streaming()) {
     return method.server_streaming() ? RpcType::kBidiStream : RpcType::kClientStream;
@@ -58,6 +60,9 @@ RpcMetrics* RpcService::MetricsOf(const Method& method) const {
 
 void RpcService::Add(const Method& method, RpcType type, RpcMethod rpc) {
   KV_CHECK(TypeOf(Find(method)) == type, method.name());
+  // This bounds the wait in every queue. Only root's maintenance may rightly take longer.
+  if (type == RpcType::kUnary && method.timed() && method.need() != Need::kRoot)
+    rpc.timeout = kQueueTimeMax;
   rpc = guard_(method, MetricsOf(method), std::move(rpc));
   const std::string path = fmt::format("/{}/{}", descriptor_->full_name(), method.name());
   KV_CHECK(methods_->emplace(path, std::move(rpc)).second, "the method was added twice");

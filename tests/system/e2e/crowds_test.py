@@ -1,6 +1,7 @@
 """Crowds of honest clients: they wait, and nobody is refused. `./dev bench --crowds` has the full sizes."""
 
 import contextlib
+import re
 import signal
 
 import pytest
@@ -158,7 +159,7 @@ def test_transactions_with_large_responses_wait_for_room(new_cluster, stack):
     for _ in range(8):
         send_all(stack.enter_context(Connection(member.endpoint, window=0)), KV + "Txn", [txn])
     await_condition("all responses", lambda: calls(member, "handled", "Txn") == 8)
-    assert "the memory of clients" not in member.cluster.status().stderr
+    assert not re.search("refused .* client memory", member.cluster.status().stderr)
     assert "slow readers" in member.cluster.status().stderr
 
 

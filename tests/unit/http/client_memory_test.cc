@@ -16,11 +16,17 @@ class Connections {
  public:
   explicit Connections(size_t bytes_max) : budget_(std::make_shared<MemoryBudget>(bytes_max)) {}
 
-  // Returns the number of the connection.
-  size_t Open(uint64_t client, int64_t bytes) {
+  // Each of these returns the number of the connection.
+  size_t OpenAnonymous(uint64_t address, int64_t bytes) {
     const size_t number = connections_.size();
     connections_.push_back(std::make_shared<ConnectionMemory>(
-        budget_, client, [this, number](const auto&) { losers_.push_back(number); }));
+        budget_, address, [this, number](const auto&) { losers_.push_back(number); }));
+    connections_.back()->Add(bytes);
+    return number;
+  }
+  size_t Open(uint64_t client, int64_t bytes) {
+    const size_t number = OpenAnonymous(client, 0);
+    connections_.back()->SetClient(client);
     connections_.back()->Add(bytes);
     return number;
   }
@@ -100,27 +106,99 @@ TEST_CASE("a crowd's responses wait for room, nobody loses, and other sizes pass
   for (; connections[idle].HasRoom(static_cast<size_t>(size)); built += size) {
     connections.OpenWithResponses(1, size);
   }
-  CHECK(built > 99 * kMib);
-  CHECK(built <= 101 * kMib);
+  CHECK(built > 59 * kMib);
+  CHECK(built <= 61 * kMib);
   CHECK(connections[idle].HasRoom(other));
   CHECK(connections[idle].HasRoom(1000));
   connections.Review();
   CHECK(connections.TakeLosers().empty());
 }
 
-TEST_CASE("the responses of one client leave room for those of others") {
-  Connections connections(300 * kMib);
-  const size_t greedy = connections.OpenWithResponses(1, 140 * kMib);
-  const size_t other = connections.Open(2, 0);
-  connections.Review();
+TEST_CASE("a client below its fair share never waits, whatever the others hold") {
+  Connections connections(320 * kMib);
+  connections.Open(1, 100 * kMib);
+  const size_t greedy = connections.OpenWithResponses(1, 110 * kMib);
+  connections.OpenWithResponses(2, 110 * kMib);
+  const size_t other = connections.Open(3, 0);
   CHECK_FALSE(connections[greedy].HasRoom(kMib));
-  CHECK(connections[other].HasRoom(kMib));
+  CHECK(connections[other].HasRoom(10 * kMib));
+  CHECK_FALSE(connections[other].TakeWaited());
+  CHECK_FALSE(connections[other].HasRoom(20 * kMib));
+  CHECK(connections[other].TakeWaited());
+}
+
+TEST_CASE("idle streams that fill the budget leave room for a response of any size") {
+  Connections connections(320 * kMib);
+  const size_t greedy = connections.Open(1, 290 * kMib);
+  while (connections[greedy].HasRoom(kMib)) connections.OpenWithResponses(1, kMib);
+  CHECK(connections[connections.Open(2, 0)].HasRoom(100 * kMib));
+}
+
+TEST_CASE("the fair shares of many clients fit the budget") {
+  Connections connections(320 * kMib);
+  int64_t built = 0;
+  for (uint64_t client = 0; client < 1000; ++client) {
+    if (!connections[connections.Open(client, 0)].HasRoom(kMib)) continue;
+    connections.OpenWithResponses(client, kMib);
+    built += kMib;
+  }
+  CHECK(built < 110 * kMib);
+}
+
+TEST_CASE("a connection takes its responses along to a new client") {
+  Connections connections(320 * kMib);
+  const size_t moving = connections.OpenWithResponses(1, 80 * kMib);
+  const size_t first = connections.Open(1, 0);
+  const size_t second = connections.Open(2, 0);
+  CHECK_FALSE(connections[first].HasRoom(kMib));
+  connections[moving].SetClient(2);
+  CHECK(connections[first].HasRoom(kMib));
+  CHECK_FALSE(connections[second].HasRoom(kMib));
+}
+
+TEST_CASE("anonymous connections give way to a larger user, but keep a sixteenth") {
+  Connections connections(1600);
+  const size_t user = connections.Open(1, 1000);
+  for (uint64_t address = 2; address < 14; ++address) connections.OpenAnonymous(address, 50);
+  CHECK(connections.TakeLosers().empty());
+  connections[user].Add(10);
+  Numbers losers = connections.TakeLosers();
+  CHECK(losers.size() == 10);
+  CHECK(std::ranges::count(losers, user) == 0);
+  connections[user].Add(500);
+  CHECK(connections.TakeLosers() == Numbers{user});
+}
+
+TEST_CASE("unread responses of anonymous connections make no user wait") {
+  Connections connections(320 * kMib);
+  const size_t stranger = connections.OpenAnonymous(1, 319 * kMib);
+  connections[stranger].ResizeResponse(0, 319 * kMib);
+  CHECK(connections[connections.Open(2, 0)].HasRoom(100 * kMib));
+}
+
+TEST_CASE("a new anonymous connection outlasts a flood from its own address") {
+  const int64_t each = GENERATE(1000, 100'000);
+  Connections connections(1'000'000);
+  for (int64_t held = 0; held < 990'000 - each; held += each) connections.OpenAnonymous(1, each);
+  const size_t honest = connections.OpenAnonymous(1, 1100);
+  Numbers losers;
+  while ((losers = connections.TakeLosers()).empty()) connections.OpenAnonymous(1, each);
+  CHECK(std::ranges::count(losers, honest) == 0);
+}
+
+TEST_CASE("old anonymous connections don't lose for a flood from another address") {
+  Connections connections(1'000'000);
+  connections.OpenAnonymous(1, 1000);
+  for (int i = 0; i < 5000; ++i) connections[connections.OpenAnonymous(2, 0)].Close();
+  const size_t flood = connections.OpenAnonymous(2, 0);
+  connections[flood].Add(1'000'000);
+  CHECK(connections.TakeLosers() == Numbers{flood});
 }
 
 TEST_CASE("slow readers are evicted only if others wait, and if they hold most of the room") {
   Connections connections(300 * kMib);
   const size_t slow = connections.OpenWithResponses(1, 60 * kMib, /*reads=*/false);
-  const size_t slow_and_small = connections.OpenWithResponses(1, kMib, /*reads=*/false);
+  connections.OpenWithResponses(1, kMib, /*reads=*/false);
   const size_t fast = connections.OpenWithResponses(1, 70 * kMib);
   CHECK_FALSE(connections[fast].HasRoom(kMib));
   connections.Review();
@@ -134,8 +212,7 @@ TEST_CASE("slow readers are evicted only if others wait, and if they hold most o
   CHECK_FALSE(connections[fast].HasRoom(kMib));
   connections.Review();
   CHECK(connections.TakeLosers() == Numbers{slow});
-  CHECK(connections[slow].evicted());
-  CHECK_FALSE(connections[slow_and_small].evicted());
+  CHECK(connections[slow].reason() == ConnectionMemory::Reason::kSlowReader);
 }
 
 TEST_CASE("bytes that responses share count once, and their slow readers can be evicted") {
@@ -143,8 +220,11 @@ TEST_CASE("bytes that responses share count once, and their slow readers can be 
   std::array<CallMemory, 40> calls;
   std::vector<std::unique_ptr<SharedTail>> tails;
   SharedTail::Buffer buffer;
+  int evicted = 0;
   for (CallMemory& call : calls) {
-    call.connection = std::make_shared<ConnectionMemory>(budget, 1, [](const auto&) {});
+    call.connection =
+        std::make_shared<ConnectionMemory>(budget, 1, [&](const auto&) { ++evicted; });
+    call.connection->SetClient(1);
     if (buffer == nullptr) buffer = SharedTail::Share(call, std::string(12 * kMib, 'x'));
     tails.emplace_back(std::make_unique<SharedTail>(call, buffer))->OnSending();
     call.connection->SetReads(false);
@@ -153,7 +233,7 @@ TEST_CASE("bytes that responses share count once, and their slow readers can be 
   CHECK(budget->held_bytes() == 12 * kMib);
   CHECK_FALSE(calls[0].connection->HasRoom(kMib));
   budget->Review();
-  CHECK(std::ranges::count_if(calls, [](const auto& c) { return c.connection->evicted(); }) == 40);
+  CHECK(evicted == 40);
   tails.clear();
   CHECK(budget->held_bytes() == 0);
   CHECK(calls[0].connection->response_bytes() == 0);

@@ -71,6 +71,7 @@ struct Reads {
 struct Caller {
   explicit Caller(const std::shared_ptr<MemoryBudget>& budget) {
     memory->connection = std::make_shared<ConnectionMemory>(budget, 1, [](const auto&) {});
+    memory->connection->SetClient(1);
   }
   ReadScheduler::Request request(ReadScheduler::Kind kind = ReadScheduler::Kind::kLong) const {
     return {kind, {.client = 1, .session = memory.get()}, {}, nullptr, memory};

@@ -53,6 +53,9 @@ struct RpcMethod {
   std::function<void(std::shared_ptr<RpcCall> call, Checked done)> authenticate = nullptr;
   // How long a call may last if its client sets no earlier deadline.
   absl::Duration timeout = absl::InfiniteDuration();
+  // Whether a gRPC method gets Call::metadata. No method of kvd does, but gRPC's interoperability
+  // tests need it (tests/system/transport).
+  bool has_metadata = false;
 };
 
 struct PathHash {

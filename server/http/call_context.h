@@ -4,10 +4,12 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "absl/time/time.h"
 #include "base/principal.h"
@@ -47,6 +49,15 @@ struct ClientName {
   std::string_view user;  // Empty if the client has not logged in.
 };
 
+// gRPC's custom metadata. Values are as on the wire, so they are base64 if the key ends in "-bin".
+// A service may add to `headers` until its first message, and to `trailers` until its status, but
+// only on the connection's loop. Their keys must be literals in lower case.
+struct CustomMetadata {
+  std::multimap<std::string, std::string> request;  // Without the keys that Call has a field for.
+  std::vector<std::pair<std::string_view, std::string>> headers;
+  std::vector<std::pair<std::string_view, std::string>> trailers;
+};
+
 struct Call {
   ClientName client() const { return {address, port, principal.user}; }
 
@@ -69,6 +80,7 @@ struct Call {
   std::weak_ptr<CallMemory> memory;  // The account for memory that a service holds (HeldMemory).
   // The service records the durations of its phases here, before it responds. Null for streams.
   Phases* phases = nullptr;
+  std::shared_ptr<CustomMetadata> metadata;  // Null unless RpcMethod::has_metadata is set.
 };
 
 }  // namespace kv::api

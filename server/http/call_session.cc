@@ -136,12 +136,18 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
     call.call_.api_version_ok = Utf8Bytes(value) == value.size();
   } else if (name == "traceparent") {
     call.call_.trace_parent = ParseTraceParent(value);
+  } else if (call.call_.metadata != nullptr) {
+    call.call_.metadata->request.emplace(name, value);
+    call.kept_header_bytes_ += name.size() + value.size();
   }
 }
 
 void CallSession::OnPath(HttpCall& call, std::string_view path) {
   call.method_ = FindMethod(loop_->methods(), path);
-  if (call.method_ != nullptr && call.method_->format == RpcMethod::Format::kGrpc) return;
+  if (call.method_ != nullptr && call.method_->format == RpcMethod::Format::kGrpc) {
+    if (call.method_->has_metadata) call.call_.metadata = std::make_shared<CustomMetadata>();
+    return;
+  }
   call.method_ = nullptr;
   call.plain_ = std::make_unique<PlainHttp>();
   OnTarget(call, path);

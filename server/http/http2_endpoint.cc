@@ -4,6 +4,7 @@
 #include <array>
 #include <vector>
 
+#include "absl/container/inlined_vector.h"
 #include "base/check.h"
 #include "base/status.h"
 #include "server/http/grpc_wire.h"
@@ -31,6 +32,14 @@ nghttp2_nv Header(std::string_view name, std::string_view value, uint8_t flags =
 }
 nghttp2_nv Literal(std::string_view name, std::string_view value) {
   return Header(name, value, NGHTTP2_NV_FLAG_NO_COPY_VALUE);
+}
+
+// Returns `fixed`, followed by `metadata`. It allocates memory only if there is metadata.
+absl::InlinedVector<nghttp2_nv, 2> WithMetadata(std::span<const nghttp2_nv> fixed,
+                                                Http2Endpoint::Headers metadata) {
+  absl::InlinedVector<nghttp2_nv, 2> all(fixed.begin(), fixed.end());
+  for (const auto& [name, value] : metadata) all.push_back(Header(name, value));
+  return all;
 }
 
 std::string_view CodeText(absl::StatusCode code) {
@@ -167,7 +176,8 @@ struct Http2Endpoint::Callbacks {
       if (body.is_grpc && !Self(data).options_.is_client) {
         *flags |= NGHTTP2_DATA_FLAG_NO_END_STREAM;
         const StatusHeaders status(*body.status);
-        nghttp2_submit_trailer(session, id, status.data(), status.size());
+        const auto trailers = WithMetadata({status.data(), status.size()}, body.trailers);
+        nghttp2_submit_trailer(session, id, trailers.data(), trailers.size());
       }
     }
     stream->framed_bytes = std::min(left, room);
@@ -325,8 +335,9 @@ void Http2Endpoint::Request(Http2Stream& stream, std::string_view method,
                                      &Callbacks::kBody, &stream);
 }
 
-void Http2Endpoint::Respond(const Http2Stream& stream) {
-  const std::array headers = {Literal(":status", "200"), Literal("content-type", kContentType)};
+void Http2Endpoint::Respond(const Http2Stream& stream, Headers metadata) {
+  const std::array fixed = {Literal(":status", "200"), Literal("content-type", kContentType)};
+  const auto headers = WithMetadata(fixed, metadata);
   nghttp2_submit_response(session_, stream.id, headers.data(), headers.size(), &Callbacks::kBody);
 }
 

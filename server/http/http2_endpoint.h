@@ -46,12 +46,15 @@ class Http2Endpoint {
     absl::Duration ping_interval_min = absl::ZeroDuration();
   };
 
+  using Headers = std::span<const std::pair<std::string_view, std::string>>;
+
   // What a stream has to send next.
   struct Body {
     const std::string* message = nullptr;  // Null if no message is ready.
     const absl::Status* status = nullptr;  // If not null, the stream ends after `message`.
     bool is_grpc = true;                   // If false, there are no prefixes and no trailers.
     std::string_view tail = {};            // The rest of `message`.
+    Headers trailers = {};                 // Custom metadata that is sent with `status`.
 
     size_t size() const { return message->size() + tail.size(); }
   };
@@ -92,9 +95,8 @@ class Http2Endpoint {
 
   // Each of the next four functions sends a stream's headers. The body comes from NextBody.
   void Request(Http2Stream& stream, std::string_view method, std::string_view authority);
-  void Respond(const Http2Stream& stream);
+  void Respond(const Http2Stream& stream, Headers metadata = {});
   void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);
-  using Headers = std::span<const std::pair<std::string_view, std::string>>;
   void RespondPlain(const Http2Stream& stream, int code, Headers headers, bool has_body);
 
   // Tells the endpoint that NextBody has new output.

@@ -141,10 +141,13 @@ void Http2Session::OnMalformed(Http2Stream& stream) {
 
 void Http2Session::SubmitOutput(HttpCall& call) {
   const bool has_body = call.out_.message.has_value();
+  const CustomMetadata* metadata = call.call_.metadata.get();
   if (std::exchange(call.headers_sent_, true)) {
     endpoint_.Resume(call);
   } else if (call.plain_ != nullptr) {
     endpoint_.RespondPlain(call, call.plain_->code, call.plain_->headers, has_body);
+  } else if (metadata != nullptr && !(metadata->headers.empty() && metadata->trailers.empty())) {
+    endpoint_.Respond(call, metadata->headers);
   } else if (has_body) {
     endpoint_.Respond(call);
   } else {
@@ -156,10 +159,12 @@ Http2Endpoint::Body Http2Session::NextBody(Http2Stream& stream) {
   const HttpCall& call = CallOf(stream);
   const bool is_grpc = call.plain_ == nullptr;
   const bool ends = call.out_.status && (is_grpc || call.plain_->last_line.empty());
+  const CustomMetadata* metadata = call.call_.metadata.get();
   return {.message = call.out_.message ? &*call.out_.message : nullptr,
           .status = ends ? &*call.out_.status : nullptr,
           .is_grpc = is_grpc,
-          .tail = call.out_.tail ? call.out_.tail->bytes() : std::string_view()};
+          .tail = call.out_.tail ? call.out_.tail->bytes() : std::string_view(),
+          .trailers = metadata != nullptr ? metadata->trailers : Http2Endpoint::Headers()};
 }
 
 void Http2Session::OnSent(Http2Stream& stream, size_t bytes, bool message_ends) {

@@ -109,6 +109,16 @@ class Port {
         &runtime, &metrics, [](const Call&, const StringValue& request, auto done) {
           std::move(done)(absl::Status(absl::StatusCode::kNotFound, request.value()));
         });
+    methods["/t/Metadata"] = Unary<StringValue, StringValue>(
+        &runtime, &metrics, [](const Call& call, const StringValue& request, auto done) {
+          for (const auto& [key, value] : call.metadata->request) {
+            if (key == "first") call.metadata->headers.emplace_back("first", value);
+            if (key == "last") call.metadata->trailers.emplace_back("last", value);
+          }
+          if (request.value() == "fail") return std::move(done)(absl::NotFoundError("failed"));
+          std::move(done)(request);
+        });
+    methods["/t/Metadata"].has_metadata = true;
     methods["/t/Park"] = Unary<StringValue, StringValue>(
         &runtime, &metrics, [this](const Call& call, const StringValue&, auto done) {
           MutexLock lock(mutex);
@@ -404,6 +414,22 @@ TEST_CASE("the service receives metadata and deadline") {
   CHECK(ask({{"grpc-timeout", "5n"}}) == "5ns  false true");
   for (const std::string bad : {"", "1", "S", "-1S", "1.5S", "123456789S", "1s", "1 S", "1SS"}) {
     CHECK(ask({{"grpc-timeout", bad}}) == "13 malformed grpc-timeout: " + bad);
+  }
+}
+
+TEST_CASE("a service can send custom metadata in the headers and trailers, also with an error") {
+  Port port;
+  HeaderList headers = CallHeaders("/t/Metadata");
+  headers.insert(headers.end(), {{"first", "a"}, {"last", "b"}});
+  for (const std::string request : {"succeed", "fail"}) {
+    Http2Client client(port.port());
+    client.Send(Headers(1, headers) + Data(1, Framed(Bytes(request)), true));
+    const Reply& reply = client.reply(1);
+    while (reply.headers.empty()) REQUIRE(client.ReadFrame());
+    CHECK(reply.headers.at("first") == "a");
+    CHECK(!reply.headers.contains("last"));
+    CHECK(client.Await(1).Status() == (request == "fail" ? "5 failed" : "0"));
+    CHECK(reply.headers.at("last") == "b");
   }
 }
 

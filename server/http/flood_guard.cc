@@ -70,7 +70,18 @@ void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
     ++free_resets_;
   }
   if (stream == 0) return;  // nghttp2 refuses such a frame.
-  if (std::ranges::count(ended_streams_, stream) > 0) continued_ended_stream_ = true;
+  if (type == NGHTTP2_HEADERS && stream > highest_stream_) {
+    if (stream > highest_stream_ + 2) {  // Clients use only odd IDs.
+      skipped_after_ = highest_stream_;
+      skipped_before_ = stream;
+    }
+    highest_stream_ = stream;
+  }
+  if (stream > skipped_after_ && stream < skipped_before_) {
+    connection_error_ = NGHTTP2_PROTOCOL_ERROR;
+  } else if (std::ranges::count(ended_streams_, stream) > 0) {
+    connection_error_ = NGHTTP2_STREAM_CLOSED;
+  }
   if ((flags & NGHTTP2_FLAG_END_STREAM) != 0) {
     ended_streams_[ended_count_++ % ended_streams_.size()] = stream;
   }

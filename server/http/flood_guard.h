@@ -1,4 +1,4 @@
-// Detects clients that flood a connection with cheap frames or pings, or send on an ended stream.
+// Detects clients that flood a connection with cheap frames or pings, or that misuse stream IDs.
 #pragma once
 
 #include <nghttp2/nghttp2.h>
@@ -6,6 +6,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string_view>
 
 #include "absl/time/time.h"
@@ -30,9 +31,10 @@ class FloodGuard {
   // Inspects all input of the connection, and returns false if the budget is exhausted. It parses
   // the frame headers itself because nghttp2 does not report all of these frames.
   bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
-  // Whether the client sent DATA or HEADERS after END_STREAM on one of its last 16 ended streams.
-  // nghttp2 misses this error once the response is sent, because it then forgets the stream.
-  bool continued_ended_stream() const { return continued_ended_stream_; }
+  // The code of a connection error that nghttp2 misses, because it ignores frames on an old stream
+  // ID for which it has no state. The client has sent DATA or HEADERS either on one of the last 16
+  // streams that it ended, or on an ID in the last range that it skipped (RFC 9113, section 5.1.1).
+  std::optional<uint32_t> connection_error() const { return connection_error_; }
 
   // As in etcd, returns false for the third ping that comes within `interval` of the previous one.
   bool AllowPing(absl::Duration interval, absl::Duration now);
@@ -57,7 +59,10 @@ class FloodGuard {
 
   std::array<uint32_t, 16> ended_streams_{};  // A ring buffer of stream ids.
   size_t ended_count_ = 0;
-  bool continued_ended_stream_ = false;
+  uint32_t highest_stream_ = 0;
+  uint32_t skipped_after_ = 0;  // The client has skipped the IDs between these two.
+  uint32_t skipped_before_ = 0;
+  std::optional<uint32_t> connection_error_;
   uint32_t newest_stream_ = 0;  // The stream of the last HEADERS. 0 after a response.
   size_t free_resets_ = 0;      // Each stream pays for one reset.
 

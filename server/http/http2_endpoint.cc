@@ -264,8 +264,8 @@ bool Http2Endpoint::Receive(std::string_view bytes, absl::Duration now) {
   // Fails if the bytes are not HTTP/2, or if nghttp2 itself detects a flood.
   const auto* data = reinterpret_cast<const uint8_t*>(bytes.data());
   if (nghttp2_session_mem_recv(session_, data, bytes.size()) < 0) return false;
-  if (flood_guard_.continued_ended_stream()) {
-    nghttp2_session_terminate_session(session_, NGHTTP2_STREAM_CLOSED);
+  if (const auto code = flood_guard_.connection_error()) {
+    nghttp2_session_terminate_session(session_, *code);
   }
   return true;
 }

@@ -354,6 +354,21 @@ TEST_CASE("messages may be compressed with gzip") {
   CHECK(ask(Framed("no gzip data", true)).Status().starts_with("13 "));
 }
 
+TEST_CASE("a client may skip stream IDs, but using one of them later closes the connection") {
+  Port port;
+  Http2Client client(port.port());
+  client.Send(Headers(1, CallHeaders("/t/Echo")));
+  for (const int32_t stream : {7, 9}) {
+    client.Send(Unary(stream, "/t/Echo", Bytes("x")));
+    CHECK(client.Await(stream).Status() == "0");
+  }
+  client.Send(Data(1, Framed(Bytes("x")), true));
+  CHECK(client.Await(1).Status() == "0");
+  client.Send(Headers(3, CallHeaders("/t/Echo"), /*end=*/true));
+  client.Drain();
+  CHECK(client.goaway == uint32_t{NGHTTP2_PROTOCOL_ERROR});
+}
+
 TEST_CASE("any :authority is accepted") {
   Port port;
   Http2Client client(port.port());

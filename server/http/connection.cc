@@ -129,7 +129,8 @@ bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
     if (first_bytes_.size() < kHttp2Start.size()) return true;
     plain = std::exchange(first_bytes_, {});
     received = plain;
-    if (received.starts_with(kHttp2Start) && !loop_->methods().empty()) {
+    const bool negotiated = tls() != nullptr && tls()->negotiated_http2();
+    if ((negotiated || received.starts_with(kHttp2Start)) && !loop_->methods().empty()) {
       session_ = std::make_shared<Http2Session>(loop_, this);
     } else {
       session_ = std::make_shared<Http1Session>(loop_, this);

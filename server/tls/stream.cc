@@ -215,6 +215,13 @@ std::string Stream::DescribeFailure() const {
 
 bool Stream::established() const { return SSL_is_init_finished(ssl_.get()) == 1; }
 
+bool Stream::negotiated_http2() const {
+  const unsigned char* name = nullptr;
+  unsigned size = 0;
+  SSL_get0_alpn_selected(ssl_.get(), &name, &size);
+  return std::string_view(reinterpret_cast<const char*>(name), size) == "h2";
+}
+
 bool Stream::Decrypt(std::string_view received, std::string& plain) {
   input_ = received;
   std::array<char, kRecordBytes> record;

@@ -39,6 +39,8 @@ class Stream {
 
   // The remaining functions need an established stream.
 
+  bool negotiated_http2() const;  // Whether both ends have agreed on h2 (ALPN).
+
   // Appends the content of all complete records to `plain`. Returns false if the other end has
   // closed the stream or the bytes are invalid.
   bool Decrypt(std::string_view received, std::string& plain);

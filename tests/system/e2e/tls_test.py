@@ -349,6 +349,9 @@ def test_versions_cipher_suites_and_alpn(node):
             assert connection.cipher()[:2] == ("ECDHE-ECDSA-CHACHA20-POLY1305", "TLSv1.2")
             assert connection.selected_alpn_protocol() == protocol
             assert not connection.session.has_ticket
+            connection.suppress_ragged_eofs = True
+            connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+            assert connection.recv(1000).startswith(b"HTTP/1") == (protocol == "http/1.1")
     with Connection(node.member.endpoint, tls=older) as connection:
         assert connection.call(*PUT)
 

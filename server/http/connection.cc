@@ -12,7 +12,6 @@
 #include <utility>
 #include <vector>
 
-#include "absl/time/clock.h"
 #include "base/status.h"
 #include "server/http/http1_session.h"
 #include "server/http/http2_session.h"
@@ -222,8 +221,7 @@ void HttpConnection::Recount() {
 void HttpConnection::Tick() {
   if (loop_->now() >= close_at_) return stage_ == Stage::kClosing ? Close() : Abort();
   if (tls() != nullptr && stage_ == Stage::kOpen) {
-    const absl::Status trusted =
-        socket_.tls()->Recheck(loop_->options().tls->context(), absl::Now());
+    const absl::Status trusted = socket_.tls()->Recheck(loop_->options().tls->context());
     if (!trusted.ok()) {
       spdlog::info("closed a connection of client {}: {}", peer_.text, Message(trusted));
       return Abort();

@@ -81,15 +81,14 @@ class TcpPipe final : public Pipe {
       if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
       return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
     }
-    // Only warn about an expired certificate. The certificates of all members tend to expire
-    // together, so closing their connections would cost the quorum.
+    // Warn now, because the operator would otherwise find out at the next restart.
     if (absl::Now() > stream->expiry() && !std::exchange(warned_, true)) {
       spdlog::warn(
           "certificate expired: that of peer {} (common name {:?}) or of its CA; the open "
           "connection stays, but new ones fail unless the certificate has been replaced",
           origin().text, stream->common_name());
     }
-    return stream->Recheck(credentials_->context(), /*now=*/std::nullopt);
+    return stream->Recheck(credentials_->context());
   }
   bool has_old_key() const override { return socket_.tls() && socket_.tls()->has_old_key(); }
   size_t bytes() const override { return socket_.bytes() + unread_.capacity(); }

@@ -260,10 +260,8 @@ bool Stream::has_old_key() const {
   return SSL_session_reused(ssl_.get()) == 1 && context_->keys().front().id != key_id_;
 }
 
-absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest,
-                             std::optional<absl::Time> now) {
-  const bool expired = now && *now > expiry_;
-  if (newest == context_ && !expired) return absl::OkStatus();
+absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
+  if (newest == context_) return absl::OkStatus();
   const bool by_key = SSL_session_reused(ssl_.get()) == 1;
   if (by_key && newest->FindKey(key_id_) == nullptr) {
     return MakeStatus(absl::StatusCode::kUnauthenticated,
@@ -271,9 +269,9 @@ absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest,
   }
   // Repeat the costly verification only if `path_` has become invalid. It may find another path,
   // for example through a CA that was renewed with the same key.
-  if (has_certificate() && (expired || !IsTrusted(newest->trusted(), *path_.back()) ||
+  if (has_certificate() && (!IsTrusted(newest->trusted(), *path_.back()) ||
                             newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(shown_))) {
-    if (const Fault fault = VerifyOtherEnd(*newest, now)) {
+    if (const Fault fault = VerifyOtherEnd(*newest, /*now=*/std::nullopt)) {
       return absl::UnauthenticatedError(fault.Describe("its certificate"));
     }
   }

@@ -49,9 +49,11 @@ class Stream {
   void Close();  // Appends close_notify to the output, once.
   std::string TakeOutput() { return std::exchange(output_, {}); }
 
-  // Fails if `newest` lacks the key of this stream, or would refuse the certificate of the other
-  // end at the time `now`. Without `now`, dates do not count. Cheap if nothing has changed.
-  absl::Status Recheck(const std::shared_ptr<const Context>& newest, std::optional<absl::Time> now);
+  // Fails if `newest` lacks the key of this stream, or has revoked or no longer trusts the other
+  // end's certificate. Validity dates count only at the handshake, because certificates tend to
+  // expire together, and one missed renewal would cut all connections. Cheap if nothing has
+  // changed.
+  absl::Status Recheck(const std::shared_ptr<const Context>& newest);
   // Whether the last Recheck found that this stream's key is no longer the peer secret's first key.
   bool has_old_key() const;
 

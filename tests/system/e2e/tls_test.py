@@ -215,7 +215,7 @@ def test_removing_a_ca_ends_its_connections_but_renewing_it_does_not(node, stack
     assert kept.call(*PUT)
 
 
-def test_a_connection_ends_when_its_certificate_or_its_ca_expires(node, stack):
+def test_expiry_stops_new_connections_but_only_revocation_closes_open_ones(node, stack):
     node.ca = Authority(node.cluster.folder / "older", dates=(PAST[0], FUTURE[0]))
     node.server = node.ca.issue("server", dates=(PAST[0], FUTURE[0]))
     middle = Authority(node.cluster.folder / "middle", node.ca, dates=expired_recently())
@@ -223,18 +223,41 @@ def test_a_connection_ends_when_its_certificate_or_its_ca_expires(node, stack):
     lower.cert.write_text(lower.cert.read_text() + middle.cert.read_text())
     behind = node.cluster.folder / "behind"
     behind.touch()
-    node.start(f"--trusted-ca-file={node.ca.cert}", prefix=with_clock_step(behind))
-    valid, *expiring = (
-        stack.enter_context(Connection(node.member.endpoint, tls=node.ca.context(pair)))
-        for pair in (node.server, node.ca.issue("app", dates=expired_recently()), lower)
+    app = node.ca.issue("app", dates=expired_recently())
+    revoked = node.cluster.folder / "revoked"
+    shutil.copy(node.ca.revoke(), revoked)
+    node.start(f"--trusted-ca-file={node.ca.cert}", f"--client-crl-file={revoked}", prefix=with_clock_step(behind))
+    contexts = [node.ca.context(pair) for pair in (app, lower, app)]
+    contexts[-1].maximum_version = ssl.TLSVersion.TLSv1_2  # Its sessions are resumed in a different way.
+    connections = [stack.enter_context(Connection(node.member.endpoint, tls=context)) for context in contexts]
+    watch = stack.enter_context(
+        Client(node.member, tls=contexts[1]).open("Watch/Watch", etcd.WatchRequest(create_request={"key": "k"}))
     )
+    assert watch.read_answer().created
     behind.unlink()
-    for whose in "its certificate", "a CA of its certificate":
-        node.member.await_log(f"closed a connection of client 127.0.0.1: {whose} has expired")
-    for connection in expiring:
+
+    def connects(context, session=None):
+        raw = socket.create_connection(("127.0.0.1", node.member.client_port), TIMEOUT)
+        try:
+            with context.wrap_socket(raw, server_hostname="127.0.0.1", session=session) as secured:
+                return bool(Connection(secured))
+        except OSError:
+            return False
+
+    await_condition("the member to see the new time", lambda: not connects(contexts[0]))
+    for context, connection in zip(contexts, connections):
+        assert not connects(context, connection.socket.session)
+    node.member.await_log("certificate has expired")
+
+    # The member checks all connections against the new list, including those that it must keep.
+    shutil.copy(node.ca.revoke(app), revoked)
+    node.member.await_log("closed a connection of client 127.0.0.1", 2)
+    assert connections[1].call(*PUT)
+    assert watch.read_answer().events[0].kv.value == b"v"
+    node.member.await_log("closed a connection of client 127.0.0.1: its certificate was revoked")
+    for connection in connections[0], connections[2]:
         with pytest.raises(OSError):
             connection.call(*PUT)
-    assert valid.call(*PUT)
 
 
 def test_kvctl_names_the_fault_of_its_own_certificate(node):

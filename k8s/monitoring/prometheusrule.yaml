@@ -253,6 +253,17 @@ spec:
           for: 10m
           labels:
             severity: warning
+        - alert: KvdClockSkew
+          annotations:
+            description: The clock of {{ $labels.instance }} differs from the cluster time
+              by {{ $value | humanizeDuration }}.
+            runbook_url: docs/alerts.md#kvdclockskew
+            summary: The clock of a kvd member is out of sync.
+          expr: |
+            abs(kvd_clock_skew_seconds{job="kvd-peer", namespace="kvd"}) > 1
+          for: 10m
+          labels:
+            severity: warning
         - alert: KvdCertificateExpiresSoon
           annotations:
             description: The certificate of the {{ $labels.port }} port of {{ $labels.instance

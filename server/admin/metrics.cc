@@ -369,6 +369,11 @@ void AddSpeed(const Gauges& g, MetricsPage& page) {
       "kvd_processor_throttled_ratio",
       "Share of the time for which a CPU limit stops the process; 0 if no limit is known.",
       vitals.processor.throttled.value_or(0));
+  if (const std::optional<absl::Duration>& skew = g.replica.vitals->clock_skew) {
+    page.AddGauge("kvd_clock_skew_seconds",
+                  "How far this member's clock is ahead of the cluster time; negative if behind.",
+                  absl::ToDoubleSeconds(*skew));
+  }
 }
 
 void AddDiskHealth(MetricsPage& page, const kvd::v1::DiskHealth& disk) {

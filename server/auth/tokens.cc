@@ -67,6 +67,11 @@ uint64_t SumOfRemoved(const raft::Members& members) {
 
 }  // namespace
 
+absl::Time Tokens::Now() const {
+  const std::optional<absl::Time> time = parts_.cluster_time();
+  return time ? *time : parts_.sources.now();
+}
+
 std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const raft::Members members = parts_.machine->members();

@@ -20,11 +20,12 @@
 // sees a use records a later expiry, at most once in a twentieth of the TTL. Logins of one user at
 // one member within such a period get the same token, so no user can make many of them.
 //
-// Expiry uses the wall clock, as for JWTs and certificates. If the clocks of two members differ, a
-// token expires that much earlier or later.
+// All times are cluster time (server/replica/cluster_clock.h), so a token expires at the same
+// moment on all members, whatever their wall clocks show.
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -56,8 +57,13 @@ class Tokens {
     const JwtKeys* jwt = nullptr;                 // Null unless the settings ask for JWTs.
     ServiceAccounts* service_accounts = nullptr;  // May be null.
     Sources sources = {};
+    std::function<std::optional<absl::Time>()> cluster_time = [] { return std::nullopt; };
   };
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
+
+  // The value for the parameter `now` below: the cluster time, or the wall clock until there is
+  // one.
+  absl::Time Now() const;
 
   // Returns a token for `principal`. Signing a JWT may take milliseconds.
   absl::StatusOr<std::string> Issue(const Principal& principal, absl::Time now);

@@ -149,6 +149,7 @@ void Node::MakeReplica(MemberData data) {
   parts.floor = std::move(data.floor);
   parts.fatal = [this](const absl::Status& error) { context_.Fail(error); };
   parts.processor_load = config.processor_load;
+  parts.wall_clock = config.now;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;
     const auto at = recorded.find(member);

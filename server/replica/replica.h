@@ -153,6 +153,11 @@ class Replica {
   bool answers_delayed() const;
   // Time without a leader; 0 if there is one.
   absl::Duration leaderless() const { return board_->leaderless(parts_.runtime->Uptime()); }
+  // The time of day that all members share (cluster_clock.h). Empty until this member has heard
+  // from a quorum, or from a member that has. Cheap.
+  std::optional<absl::Time> ClusterTime() const {
+    return board_->ClusterTime(parts_.runtime->Uptime());
+  }
   // Call this only after Stop has finished, or in tests that run all loops in one thread.
   const raft::Core& core() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return core_; }
 

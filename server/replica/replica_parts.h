@@ -81,6 +81,7 @@ struct ReplicaParts {
   // order of the log. Runs on the raft loop. May be empty.
   std::function<void(const Entry&)> on_committed;
   std::function<ProcessorLoad()> processor_load;  // Runs on the raft loop. May be empty.
+  std::function<absl::Time()> wall_clock;         // If empty, this member has no cluster time.
   ReplicaMetrics metrics;
 };
 

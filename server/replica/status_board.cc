@@ -41,6 +41,16 @@ void StatusBoard::PublishVitals(ClusterVitals vitals) {
   status_.vitals = std::make_shared<const ClusterVitals>(std::move(vitals));
 }
 
+void StatusBoard::PublishClockOrigin(absl::Time origin) {
+  clock_origin_.store(absl::ToUnixMicros(origin));
+}
+
+std::optional<absl::Time> StatusBoard::ClusterTime(absl::Duration now) const {
+  const int64_t origin = clock_origin_.load();
+  if (origin == kNoOrigin) return std::nullopt;
+  return absl::FromUnixMicros(origin) + now;
+}
+
 void StatusBoard::PublishDisk(DiskSpace disk) {
   MutexLock lock(mutex_);
   disk_ = disk;

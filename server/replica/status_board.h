@@ -4,6 +4,7 @@
 #include <atomic>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <vector>
 
 #include "absl/time/time.h"
@@ -42,6 +43,7 @@ class StatusBoard {
   void PublishFollowers(const raft::Core& core);
   void PublishVitals(ClusterVitals vitals);
   void PublishTransfer(LeaderTransfer transfer);
+  void PublishClockOrigin(absl::Time origin);                   // See ClusterClock::origin.
   void PublishDisk(DiskSpace disk);                             // Any thread may call it.
   void PublishFullStandby(bool full) { full_standby_ = full; }  // Any thread may call it.
 
@@ -53,8 +55,12 @@ class StatusBoard {
   Term term() const { return term_.load(std::memory_order_relaxed); }
   MemberId leader() const { return leader_.load(std::memory_order_relaxed); }
   absl::Duration leaderless(absl::Duration now) const;
+  std::optional<absl::Time> ClusterTime(absl::Duration now) const;
 
  private:
+  static constexpr int64_t kNoOrigin = INT64_MIN;
+
+  std::atomic<int64_t> clock_origin_ = kNoOrigin;  // In Unix microseconds.
   std::atomic<Term> term_ = 0;
   std::atomic<MemberId> leader_ = 0;
   std::atomic<int64_t> leaderless_since_;  // Uptime (ns) when the leader was lost, or else -1.

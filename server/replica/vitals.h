@@ -76,6 +76,7 @@ struct ClusterVitals {
   std::string falls_behind;
   std::string yields_leadership;  // Why this member would not stay the leader, or empty.
   EntryPtr long_entry{};  // The entry that this member has been applying for a second, or null.
+  std::optional<absl::Duration> clock_skew{};  // See ClusterClock::skew.
 };
 
 // A transfer of the leadership that this member began. If it succeeded, `to` leads in `term` + 1.

@@ -102,6 +102,11 @@ std::string VitalsExchange::Serve(bool probe_disk) {
   out.set_settled(own.settled);
   EncodeSlowness(own.overload, out.mutable_overload());
   out.set_cooldown(WireTime(own.cooldown));
+  if (parts_.replica.wall_clock)
+    out.set_wall_clock(absl::ToUnixMicros(parts_.replica.wall_clock()));
+  if (const auto time = parts_.board.ClusterTime(parts_.loop.Now())) {
+    out.set_cluster_time(absl::ToUnixMicros(*time));
+  }
   if (probe_disk) ProbeDisk();
   return out.SerializeAsString();
 }
@@ -167,6 +172,7 @@ void VitalsExchange::Publish() {
   const Index before = std::exchange(applying_, parts_.replica.machine->applying());
   const raft::Log& log = parts_.core.log();
   if (applying_ == before && applying_ > log.base().index) vitals.long_entry = log.At(applying_);
+  vitals.clock_skew = clock_.skew();
   parts_.board.PublishVitals(std::move(vitals));
 }
 
@@ -179,6 +185,7 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
     next_round_ = (now - next_round_ < kVitalsRound / 2 ? next_round_ : now) + kVitalsRound;
     Measure();
     policy_.Observe(facts_);
+    if (ReadOwnClock()) UpdateClusterTime();
     Publish();
     // Without writes, only probes show whether a slow disk has recovered, and how the others
     // compare.
@@ -204,11 +211,11 @@ void VitalsExchange::Ask(MemberId id, bool probe_disk) {
   parts_.replica.network->Call(
       urls[peer.failures % urls.size()], kVitalsCall, request.SerializeAsString(), kVitalsTimeout,
       parts_.loop.Bind([this, id, begun = parts_.loop.Now()](const auto& answer) {
-        OnAnswer(id, parts_.loop.Now() - begun, answer);
+        OnAnswer(id, begun, answer);
       }));
 }
 
-void VitalsExchange::OnAnswer(MemberId id, absl::Duration trip,
+void VitalsExchange::OnAnswer(MemberId id, absl::Duration asked,
                               const absl::StatusOr<std::string>& answer) {
   Vitals& own = Refresh();
   Peer& peer = peers_[id];
@@ -218,12 +225,39 @@ void VitalsExchange::OnAnswer(MemberId id, absl::Duration trip,
     ++peer.failures;
     facts_.vitals.erase(id);
     own.round_trips.erase(id);
+    clock_.Forget(id);
     return;
   }
   facts_.vitals[id] = DecodeVitals(*response, facts_.members);
-  AddSample(peer.trips, trip);
+  AddSample(peer.trips, facts_.now - asked);
   own.round_trips[id] = std::ranges::min(peer.trips);  // Longer ones have waited for a processor.
+  ReadClocks(id, asked, *response);
   TransferIfDue(id);
+}
+
+bool VitalsExchange::ReadOwnClock() {
+  if (!parts_.replica.wall_clock) return false;
+  const absl::Duration before = parts_.loop.Now();
+  const absl::Time time = parts_.replica.wall_clock();
+  clock_.OnWallClock(self_, {time, before, parts_.loop.Now()});
+  return true;
+}
+
+void VitalsExchange::ReadClocks(MemberId id, absl::Duration asked,
+                                const pb::VitalsResponse& response) {
+  if (!response.has_wall_clock() || !ReadOwnClock()) return;
+  const absl::Duration now = parts_.loop.Now();
+  clock_.OnWallClock(id, {absl::FromUnixMicros(response.wall_clock()), asked, now});
+  if (response.has_cluster_time()) {
+    clock_.OnClusterTime({absl::FromUnixMicros(response.cluster_time()), asked, now},
+                         /*from_leader=*/id == parts_.core.status().leader);
+  }
+  UpdateClusterTime();
+}
+
+void VitalsExchange::UpdateClusterTime() {
+  clock_.FollowQuorum(facts_.members);
+  if (const auto origin = clock_.origin()) parts_.board.PublishClockOrigin(*origin);
 }
 
 void VitalsExchange::OnShutdown() {
@@ -254,6 +288,12 @@ void VitalsExchange::TransferIfDue(MemberId just_answered) {
 
 void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
   facts_.members = status.members;
+  // Clients arrive as soon as there is a leader, so get the cluster time before the next round.
+  if (status.leader != 0 && !std::exchange(had_leader_, true) && parts_.replica.wall_clock) {
+    for (const MemberId id : facts_.members.All()) {
+      if (id != self_) Ask(id, /*probe_disk=*/false);
+    }
+  }
   std::string reason = std::exchange(reason_, {});
   if (std::exchange(successor_, status.successor) != status.successor && successor_ != 0) {
     orderly_ = !parts_.core.DiskHangs();

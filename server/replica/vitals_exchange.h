@@ -1,6 +1,7 @@
 // VitalsExchange measures this member's vitals, collects those of the other members once a second,
 // and publishes them on the StatusBoard. It also gives the LeaderPolicy its facts and starts the
-// transfers that the policy decides on. Runs on the raft loop.
+// transfers that the policy decides on. The same calls carry the readings for the ClusterClock.
+// Runs on the raft loop.
 #pragma once
 
 #include <deque>
@@ -8,11 +9,16 @@
 #include <set>
 
 #include "server/replica/applier.h"
+#include "server/replica/cluster_clock.h"
 #include "server/replica/leader_policy.h"
 #include "server/replica/log_writer.h"
 #include "server/replica/pacer.h"
 #include "server/replica/peer_directory.h"
 #include "server/replica/status_board.h"
+
+namespace kvd::internal {
+class VitalsResponse;
+}
 
 namespace kv {
 
@@ -55,13 +61,17 @@ class VitalsExchange {
   Vitals& Refresh();  // Updates the facts that need no sample. Returns this member's vitals.
   void ProbeDisk();
   void Ask(MemberId id, bool probe_disk);
-  void OnAnswer(MemberId id, absl::Duration trip, const absl::StatusOr<std::string>& answer);
+  void OnAnswer(MemberId id, absl::Duration asked, const absl::StatusOr<std::string>& answer);
+  bool ReadOwnClock();  // Returns false if this member has no wall clock.
+  void ReadClocks(MemberId id, absl::Duration asked, const kvd::internal::VitalsResponse& response);
+  void UpdateClusterTime();
   void TransferIfDue(MemberId just_answered = 0);
 
   const Parts parts_;
   const MemberId self_;
   LeaderPolicy policy_;
   LeaderPolicy::Facts facts_;
+  ClusterClock clock_{self_};
   std::map<MemberId, Peer> peers_;
   Window syncs_, delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
@@ -70,10 +80,11 @@ class VitalsExchange {
   Index earlier_commit_ = 0;  // The commit index half a round before the next one.
   Index applying_ = 0;        // StateMachine::applying in the last round.
   bool behind_ = false, stopping_ = false;
-  bool led_ = false;        // This member is the last leader that it knows of.
-  bool orderly_ = false;    // It was handing over, and not because its disk hung.
-  MemberId successor_ = 0;  // The target of the transfer in progress.
-  std::string reason_;      // The policy's reason for the transfer that has just begun.
+  bool had_leader_ = false;  // This process has known a leader.
+  bool led_ = false;         // This member is the last leader that it knows of.
+  bool orderly_ = false;     // It was handing over, and not because its disk hung.
+  MemberId successor_ = 0;   // The target of the transfer in progress.
+  std::string reason_;       // The policy's reason for the transfer that has just begun.
 };
 
 }  // namespace kv

@@ -82,7 +82,8 @@ class ServiceSet {
                         .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
                         .service_accounts = parts_.service_accounts,
-                        .sources = parts_.sources}};
+                        .sources = parts_.sources,
+                        .cluster_time = [this] { return parts_.replica->ClusterTime(); }}};
   AuditLog audit_{parts_.runtime, options_.audit};
   RequestTracer tracer_{
       {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},

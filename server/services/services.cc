@@ -3,6 +3,7 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <cmath>
 #include <utility>
 
 #include "base/status.h"
@@ -27,6 +28,8 @@ constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
 constexpr std::chrono::milliseconds kStopEventWait{250};
 constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
 
+constexpr absl::Duration kClockSkewMax = absl::Seconds(1);  // As in etcd and KvdClockSkew.
+
 // The transport accepts messages larger than request_bytes_max by this much, so that clients get
 // etcd's error instead of the transport's.
 constexpr size_t kReceiveOverhead = size_t{512} << 10;
@@ -41,6 +44,15 @@ HttpOptions ClientPortOptions(const Options& options) {
   front.checks_origin = true;
   front.serves_pages = options.console;
   return front;
+}
+
+std::string DescribeClockSkew(absl::Duration skew) {
+  const double seconds = absl::ToDoubleSeconds(absl::AbsDuration(skew));
+  return fmt::format(
+      "clock skew: its clock is {} {} the cluster time; synchronize the clocks of all members, for "
+      "example with NTP",
+      absl::FormatDuration(absl::Seconds(std::round(seconds))),
+      skew > absl::ZeroDuration() ? "ahead of" : "behind");
 }
 
 // Reduces /livez and /readyz to the checks that etcd has. Manifests written for etcd restart a
@@ -153,6 +165,10 @@ class Services::Running {
         std::min(options_.large_deletion_bytes_max, memory_guard_.available_bytes() / 2));
     const auto vitals = parts_.replica->Status().vitals;
     if (vitals != nullptr) status.set_yields_leadership(vitals->yields_leadership);
+    if (vitals != nullptr && vitals->clock_skew &&
+        absl::AbsDuration(*vitals->clock_skew) > kClockSkewMax) {
+      status.add_warnings(DescribeClockSkew(*vitals->clock_skew));
+    }
     if (parts_.admin.describe) parts_.admin.describe(status);
     const absl::Status audit = services_.audit().CheckNoLinesLost();
     if (!audit.ok()) status.add_warnings(std::string(Message(audit)));

@@ -1,6 +1,6 @@
 // Sets the wall clock of a process back, as a time server or a resumed machine does. A test loads this
 // library into kvd with LD_PRELOAD. While the file $CLOCK_STEP exists, the process sees a wall clock that
-// is an hour behind. The monotonic clocks stay as they are.
+// is $CLOCK_STEP_SECONDS behind, or ahead if that is negative. The monotonic clocks stay as they are.
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -8,11 +8,10 @@
 #include <time.h>
 #include <unistd.h>
 
-static const time_t kStep = 3600;
-
 static time_t step(void) {
   const char* file = getenv("CLOCK_STEP");
-  return file != NULL && access(file, F_OK) == 0 ? kStep : 0;
+  const char* seconds = getenv("CLOCK_STEP_SECONDS");
+  return file != NULL && seconds != NULL && access(file, F_OK) == 0 ? strtol(seconds, NULL, 10) : 0;
 }
 
 int clock_gettime(clockid_t clock, struct timespec* now) {

@@ -15,9 +15,9 @@ def preload(name, folder):
     return ["env", f"LD_PRELOAD={library}"]
 
 
-def with_clock_step(file):
-    """The prefix for a command whose wall clock is an hour behind while `file` exists."""
-    return [*preload("clock_step", file.parent), f"CLOCK_STEP={file}"]
+def with_clock_step(file, seconds=3600):
+    """The prefix for a command whose wall clock is `seconds` behind while `file` exists."""
+    return [*preload("clock_step", file.parent), f"CLOCK_STEP={file}", f"CLOCK_STEP_SECONDS={seconds}"]
 
 
 class DiskFaults:

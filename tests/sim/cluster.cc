@@ -194,6 +194,10 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.version = "sim";
   config.replica.tick = options_.tick;
   config.replica.raft = options_.raft;
+  // Each member's wall clock is seven minutes off from the next, which is more than a token's TTL.
+  config.now = [this, error = absl::Minutes(7) * host.number] {
+    return absl::FromUnixSeconds(1'800'000'000) + absl::Nanoseconds(scheduler_.now()) + error;
+  };
   config.machine_version =
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.replica.raft.election_ticks = host.election_ticks;

@@ -259,6 +259,17 @@ groups:
             ({{ . | first | label "instance" }}){{ end }} is {{ $value | humanize }} log entries behind.
           runbook_url: docs/alerts.md#kvdfollowerbehind
 
+      - alert: KvdClockSkew
+        expr: |
+          abs(kvd_clock_skew_seconds{job="kvd"}) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of a kvd member is out of sync.
+          description: >-
+            The clock of {{ $labels.instance }} differs from the cluster time by {{ $value | humanizeDuration }}.
+          runbook_url: docs/alerts.md#kvdclockskew
+
       - alert: KvdCertificateExpiresSoon
         expr: |
           kvd_tls_certificate_expiry_days{job="kvd"} < 14

@@ -200,7 +200,7 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
 }
 
 void AuthService::IssueToken(const Principal& principal, bool has_quorum, LoggedIn done) {
-  absl::StatusOr<std::string> token = parts_.tokens.Issue(principal, parts_.sources.now());
+  absl::StatusOr<std::string> token = parts_.tokens.Issue(principal, parts_.tokens.Now());
   if (!token.ok()) return std::move(done)(token.status());
   // Delay the response until the token is recorded in the Raft log. Other members would refuse an
   // unrecorded token after the next rotation of the signing key.
@@ -308,7 +308,7 @@ void AuthService::KeepTokens() {
   if (!keeping_tokens_) return;
   RecordTokens();
   std::optional<std::string> command;
-  if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.sources.now());
+  if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.tokens.Now());
   if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
@@ -331,7 +331,10 @@ void AuthService::RecordTokens() {
       if (!unrecorded_.empty()) RecordTokens();
     });
   };
-  std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.sources.now());
+  // The command drops the tokens that have expired by this member's time, which may still be that
+  // of a wrong wall clock while there is no leader.
+  if (parts_.replica.leader() == 0) return proposed({});
+  std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.tokens.Now());
   if (!command) return proposed({});
   parts_.replica.Propose(
       *std::move(command), parts_.options.election_timeout,

@@ -56,7 +56,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
       CountForUser(call);
       return {};
     }
-    call.principal = parts_.tokens.Use(call.token, time);
+    call.principal = parts_.tokens.Use(call.token, parts_.tokens.Now());
     const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
                                                        : call.principal.revision;
     // This member is behind if the token has a newer auth revision. While authentication is
@@ -87,7 +87,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.principal.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
-    return parts_.tokens.Use(token, parts_.sources.now()).user.empty() &&
+    return parts_.tokens.Use(token, parts_.tokens.Now()).user.empty() &&
            parts_.machine.users()->enabled;
   };
 }

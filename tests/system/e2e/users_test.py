@@ -23,6 +23,7 @@ from kvdtest.environment import ROOT
 from kvdtest.faults import with_clock_step
 from kvdtest.grpc_client import field
 from kvdtest.json_client import JsonClient, b64, next_result
+from kvdtest.metrics import metric
 from kvdtest.programs import require_program
 from kvdtest.protos import etcd
 from kvdtest.users import ANONYMOUS, DENIED, INVALID, READ, READWRITE, WRITE, Client, ask_again, jwt
@@ -610,6 +611,45 @@ def test_a_token_ends_unless_some_member_sees_it_used(new_cluster):
     for member in cluster.members:
         root.at(member).do("KV/Range", key="k")
         assert unused.at(member).ask("KV/Range", key="k") == INVALID
+
+
+@pytest.mark.parametrize("with_jwt", [True, False])
+def test_tokens_work_and_expire_on_members_whose_clocks_differ(new_cluster, with_jwt):
+    ttl = 3
+    cluster = new_cluster(3, [*FLAGS, f"--auth-token-ttl={ttl}"])
+    key = write_secret(cluster.folder / "key")
+    if with_jwt:
+        cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={key},ttl={ttl}s")
+    ahead, right, behind = cluster.members
+    skews = {ahead: 420, right: 0, behind: -420}
+    for member, skew in skews.items():
+        (member.folder / "skewed").touch()
+        member.start(prefix=with_clock_step(member.folder / "skewed", -skew))
+    cluster.await_healthy()
+    Client(right).enable()
+
+    def accepted_everywhere(issuer):
+        client = Client(issuer).login("root")
+        return all(isinstance(client.at(each).ask("KV/Range", key="k"), Message) for each in cluster.members) and client
+
+    # On a slow machine, so short a token can expire before its use.
+    clients = [
+        await_condition(f"all members to accept a token of {issuer.name}", lambda: accepted_everywhere(issuer))
+        for issuer in cluster.members
+    ]
+
+    def reported():
+        status = cluster.kvctl("status", "--user=root:root-password", check=False).stderr
+        found = re.findall(r"(\S+): clock skew\D+(\w+) (ahead|behind)", status)
+        return sorted(found) == [(ahead.name, "7m", "ahead"), (behind.name, "7m", "behind")]
+
+    await_condition("the status to name both clocks", reported)
+    for member, skew in skews.items():
+        assert metric(member, "kvd_clock_skew_seconds") == pytest.approx(skew, abs=1)
+    end = time.time() + ttl * 1.1 + 0.5
+    await_condition("the TTL to pass", lambda: time.time() > end)
+    for client, member in itertools.product(clients, cluster.members):
+        assert client.at(member).ask("KV/Range", key="k") == INVALID
 
 
 def test_a_restore_keeps_the_users_and_ends_their_tokens(new_cluster):

@@ -5,6 +5,7 @@
 #include <rocksdb/env.h>
 
 #include <filesystem>
+#include <functional>
 #include <map>
 #include <memory>
 #include <string>
@@ -43,6 +44,7 @@ struct Member {
   std::vector<std::string> fatal;  // Sentences.
   std::vector<MemberId> leaders;   // As reported by Parts::on_leader_change.
   ReplicaOptions options;
+  std::function<absl::Time()> wall_clock;
   std::unique_ptr<ListMachine> machine;
   std::unique_ptr<FakeNetwork> network;
   std::unique_ptr<Replica> replica;
@@ -97,6 +99,7 @@ class Cluster {
     parts.env = rocksdb::Env::Default();
     parts.log_store = std::move(store);
     parts.floor = *std::move(floor);
+    parts.wall_clock = member.wall_clock;
     parts.fatal = [&member](const absl::Status& error) {
       member.fatal.emplace_back(kv::Message(error));
     };

@@ -107,6 +107,8 @@ absl::Status CheckToken(const std::string& token) {
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
+// The error of a member that lacks what it needs to check a token. Nothing was carried out.
+constexpr std::string_view kCannotVerifyToken = "cannot verify the token: ";
 constexpr StatusTag kOtherClusterTag{"kvd/other-cluster"};
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
 constexpr std::string_view kNoConnection = "failed to connect to all addresses";
@@ -286,6 +288,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
     case Code::kUnavailable:
       // Retry these errors, because the server sends them before it appends to the Raft log.
       if (text == api::Error::kNoLeader.text || text.starts_with(kNoMemberHere) ||
+          text.starts_with(kCannotVerifyToken) ||
           text == api::Error::kNotSupportedForLearner.text ||
           text == api::Error::kDamagedMember.text) {
         return kRetry;

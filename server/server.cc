@@ -190,6 +190,10 @@ api::AdminOptions Server::MakeAdminOptions() {
 
 api::AdminHandlers Server::MakeHandlers() {
   api::AdminHandlers handlers = MakeAdminHandlers(&node_, &security_, config_);
+  handlers.describe = [this, describe = handlers.describe](kvd::v1::MemberStatus& status) {
+    describe(status);
+    for (const std::string& warning : logins_.warnings()) status.add_warnings(warning);
+  };
   // The route has its own thread and a bounded queue. A scrape must not block the client port.
   handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
                             api::Done<kvd::v1::DebugInfoResponse> done) {
@@ -239,6 +243,7 @@ NodeConfig Server::MakeNodeConfig() {
   node.disk_taken = [this] {
     RememberDataDirectory(config_);
     RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
+    logins_.OnDiskTaken(config_.data_dir);
     return network_.Listen();
   };
   node.log = [](LineLevel level, std::string_view line) {

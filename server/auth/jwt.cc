@@ -221,6 +221,7 @@ struct JwtKeys::Key {
 
   std::string method;
   tls::Owned<EVP_PKEY> key;
+  std::optional<std::string> id = {};
 };
 
 absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
@@ -245,6 +246,7 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
     if (!jwk.is_object() || !jwk["alg"].is_string()) continue;
     Key key{jwk["alg"].get<std::string>(), ParseJwk(jwk)};
     if (key.key == nullptr || !CheckKeyFits(*key.key, key.method).ok()) continue;
+    if (jwk["kid"].is_string()) key.id = jwk["kid"].get<std::string>();
     made.keys_.push_back(std::make_shared<Key>(std::move(key)));
   }
   if (made.keys_.empty()) return absl::InvalidArgumentError("it contains no usable public key");
@@ -277,6 +279,15 @@ bool JwtKeys::Verify(std::string_view token) const {
   });
   ERR_clear_error();  // Otherwise the next TLS call on this thread would see stale errors.
   return valid;
+}
+
+bool JwtKeys::HasKeyIdOf(std::string_view token) const {
+  const auto parts = PartsOf(token);
+  json header = parts ? ParseJson(parts->front()) : json();
+  if (!header.is_object()) return false;
+  return std::ranges::any_of(keys_, [&header](const std::shared_ptr<const Key>& key) {
+    return key->id && header["kid"] == *key->id;
+  });
 }
 
 }  // namespace kv::auth

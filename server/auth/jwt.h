@@ -40,6 +40,8 @@ class JwtKeys {
   // Signs `username`, `revision`, `expires` and `cluster`. Fails without a private key.
   absl::StatusOr<std::string> Sign(const Claims& claims) const;
   bool Verify(std::string_view token) const;  // Checks only the signature, not the claims.
+  // Whether the token's header names one of these keys ("kid"). Only keys of a key set have IDs.
+  bool HasKeyIdOf(std::string_view token) const;
 
  private:
   struct Key;

@@ -142,13 +142,18 @@ absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time
   return signed_[who] = token;
 }
 
-Principal Tokens::Use(const std::string& token, absl::Time now) {
+absl::StatusOr<Principal> Tokens::Use(const std::string& token, absl::Time now) {
   {
     const MutexLock lock(mutex_);
     const auto known = known_.find(token);
     if (known != known_.end() && now < known->second.end) return Extend(known->second, now);
   }
-  std::optional<Known> verified = IsJwt(token) ? VerifyJwt(token, now) : FindRecorded(token);
+  std::optional<Known> verified;
+  if (IsJwt(token)) {
+    ASSIGN_OR_RETURN(verified, VerifyJwt(token, now));
+  } else {
+    verified = FindRecorded(token);
+  }
   if (!verified || now >= verified->end) return VerifySignature(token, now);
   const MutexLock lock(mutex_);
   if (!known_.contains(token)) known_bytes_ += 2 * token.size() + kKnownOverhead;
@@ -201,21 +206,25 @@ Principal Tokens::VerifySignature(const std::string& token, absl::Time now) cons
   return {std::move(parts->principal.user), parts->principal.revision, /*ends_with_token=*/true};
 }
 
-std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::Time now) const {
+absl::StatusOr<std::optional<Tokens::Known>> Tokens::VerifyJwt(const std::string& token,
+                                                               absl::Time now) const {
   const std::optional<Claims> claims = PeekClaims(token);
-  if (!claims || claims->not_before > now + kIssuerClockAhead) return std::nullopt;
-  if (parts_.service_accounts != nullptr && parts_.service_accounts->Verify(token, *claims)) {
-    return Known{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
-                 std::min(claims->expires, now + kVerifyAgain)};
+  if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockAhead) {
+    return std::nullopt;
   }
   // Refuse JWTs of another cluster. A restored cluster has the same key but an older auth revision,
   // so a token of the original cluster would survive a password change.
-  if (!claims->cluster.empty() && claims->cluster != ClusterClaim(parts_.cluster_id))
-    return std::nullopt;
-  if (parts_.jwt != nullptr && claims->revision != 0 && parts_.jwt->Verify(token)) {
+  const bool for_this_cluster =
+      claims->cluster.empty() || claims->cluster == ClusterClaim(parts_.cluster_id);
+  if (for_this_cluster && parts_.jwt != nullptr && claims->revision != 0 &&
+      parts_.jwt->Verify(token)) {
     return Known{{claims->username, claims->revision, /*ends_with_token=*/true}, claims->expires};
   }
-  return std::nullopt;
+  if (parts_.service_accounts == nullptr) return std::nullopt;
+  ASSIGN_OR_RETURN(const bool valid, parts_.service_accounts->Verify(token, *claims));
+  if (!valid) return std::nullopt;
+  return Known{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
+               std::min(claims->expires, now + kVerifyAgain)};
 }
 
 uint64_t Tokens::RevisionOf(const std::string& token) {

@@ -71,8 +71,9 @@ class Tokens {
   bool NeedsRecord(const std::string& token) const;
 
   // Returns the token's principal, or Principal::Invalid() if it is forged or expired. Extends a
-  // recorded token. The class Permissions checks later whether the password has changed.
-  Principal Use(const std::string& token, absl::Time now);
+  // recorded token. The class Permissions checks later whether the password has changed. Fails
+  // with UNAVAILABLE if this member lacks the keys to tell. Never blocks.
+  absl::StatusOr<Principal> Use(const std::string& token, absl::Time now);
   // Returns the auth revision in the token without verifying it, or 0 if the token has none.
   static uint64_t RevisionOf(const std::string& token);
 
@@ -94,7 +95,7 @@ class Tokens {
   std::string IssueOwn(const Principal& principal, absl::Time now);
   std::optional<Known> FindRecorded(const std::string& token);
   Principal VerifySignature(const std::string& token, absl::Time now) const;
-  std::optional<Known> VerifyJwt(const std::string& token, absl::Time now) const;
+  absl::StatusOr<std::optional<Known>> VerifyJwt(const std::string& token, absl::Time now) const;
 
   const Settings settings_;
   const Parts parts_;

@@ -1,9 +1,11 @@
 #include "server/services/middleware/authenticator.h"
 
 #include <memory>
+#include <string_view>
 #include <utility>
 
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/middleware/rpc_service.h"
 
@@ -37,6 +39,12 @@ void CountForUser(Call& call) {
   if (std::exchange(call.connection.client, user) != user) SetClientOfConnection(call, user);
 }
 
+// The client library matches the beginning of this text, and then retries even a write.
+absl::Status CannotVerify(std::string_view reason) {
+  return kTryAnotherMemberTag.AddTo(
+      Unavailable("cannot verify the token: {}; try again, or use another member", reason));
+}
+
 }  // namespace
 
 void OnLoggedIn(const Call& call, const std::string& user) {
@@ -56,7 +64,12 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
       CountForUser(call);
       return {};
     }
-    call.principal = parts_.tokens.Use(call.token, parts_.tokens.Now());
+    absl::StatusOr<Principal> principal = parts_.tokens.Use(call.token, parts_.tokens.Now());
+    if (!principal.ok() && users->enabled) {
+      call.principal = Principal::Invalid();
+      return {.status = CannotVerify(Message(principal.status())), .undecided = true};
+    }
+    call.principal = std::move(principal).value_or(Principal::Invalid());
     const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
                                                        : call.principal.revision;
     // This member is behind if the token has a newer auth revision. While authentication is
@@ -87,8 +100,9 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.principal.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
-    return parts_.tokens.Use(token, parts_.tokens.Now()).user.empty() &&
-           parts_.machine.users()->enabled;
+    // The token was verified before, so if its key is unknown now, Kubernetes has withdrawn it.
+    const absl::StatusOr<Principal> principal = parts_.tokens.Use(token, parts_.tokens.Now());
+    return (!principal.ok() || principal->user.empty()) && parts_.machine.users()->enabled;
   };
 }
 
@@ -144,8 +158,9 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     const Verdict first = Identify(call->call(), need);
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
-      auto [status, behind] = Identify(call->call(), need);
-      if (need == Need::kPermissionsForEachMessage) status = parts_.context.CheckUsersReady();
+      auto [status, behind, undecided] = Identify(call->call(), need);
+      if (need == Need::kPermissionsForEachMessage && !undecided)
+        status = parts_.context.CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;
       if (status.ok()) return (*start)(std::move(call), std::move(message));
       parts_.audit.Refused(call->call(), rule, status);

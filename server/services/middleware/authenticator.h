@@ -44,7 +44,8 @@ class Authenticator {
  private:
   struct Verdict {
     absl::Status status;
-    bool behind = false;  // The token has an auth revision that this member has not applied.
+    bool behind = false;     // The token has an auth revision that this member has not applied.
+    bool undecided = false;  // This member lacks the key to verify the token.
   };
   Verdict Identify(Call& call, Need need) const;
   void CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,

@@ -5,8 +5,10 @@ second cluster.
 """
 
 import base64
+import concurrent.futures
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -16,9 +18,10 @@ import pytest
 
 from kvdtest.certificates import RSA, Authority
 from kvdtest.cluster import await_condition
+from kvdtest.metrics import metric
 from kvdtest.protos import etcd
 from kvdtest.statefulset import ACCOUNT, Pods, empty_secret
-from kvdtest.users import DENIED, INVALID, READ, Client, ask_again, base64url, jwt
+from kvdtest.users import DENIED, INVALID, READWRITE, Client, ask_again, base64url, jwt
 
 pytestmark = pytest.mark.namespaces
 
@@ -228,73 +231,151 @@ def test_an_idle_member_on_two_cores_has_at_most_24_threads():
             await_condition(f"at most 24 threads in {member.name}", lambda: len(os.listdir(tasks)) <= 24)
 
 
-def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(stack):
-    with Pods(1) as pods:
-        pod, ca = pods.pod(0), Authority(pods.folder / "ca")
-        server = ca.issue("server", f"IP:{pod.address}")
-        first, second = ca.issue("first", kind=RSA).key, ca.issue("second", kind=RSA).key
+class AccountPod:
+    """A pod that admits the ServiceAccount default/app, and two signing keys. The API server has the first."""
 
-        def publish(key):
-            modulus = subprocess.check_output(["openssl", "rsa", "-in", key, "-noout", "-modulus"], text=True)
-            pods.key_set["keys"].append(
-                {"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": base64url(bytes.fromhex(modulus.partition("=")[2]))}
-            )
+    NAME = "system:serviceaccount:default:app"
 
-        name = "system:serviceaccount:default:app"
-        valid = {"iss": "https://api", "aud": ["kvd"], "sub": name, "exp": time.time() + 3600}
-
-        def read(key, what="k", **changes):
-            claims = valid | changes
-            token = jwt({claim: value for claim, value in claims.items() if value}, "-sign", key)
-            answer = Client(pod, token, ca.context()).ask("KV/Range", key=what)
-            return answer if isinstance(answer, str) else "ok"
-
-        (ACCOUNT / "token").write_text(jwt({"iss": "https://api", "aud": "api"}, "-sign", first))
-        pods.key_set["keys"] += [
-            {"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": malformed}
-            for malformed in ("A", "A=A", "AA==AA", "=", "", 1)
-        ]
-        publish(first)
+    def __init__(self, pods):
+        self.pods, self.pod, self.ca = pods, pods.pod(0), Authority(pods.folder / "ca")
+        self.pod.admin_host, self.pod.admin_port = self.pod.address, 2381
+        self.first, self.second = (self.ca.issue(name, kind=RSA).key for name in ("first", "second"))
+        self.claims = {"iss": "https://api", "aud": ["kvd"], "sub": self.NAME, "exp": time.time() + 3600}
+        self.saved_keys = self.pod.data_dir / "service-account-keys"
+        (ACCOUNT / "token").write_text(jwt({"iss": "https://api", "aud": "api"}, "-sign", self.first))
+        self.publish(self.first)
+        (pods.folder / "replicas").write_text("1\n")
+        server = self.ca.issue("server", f"IP:{self.pod.address}")
         pods.flags = [
-            f"--listen-client-urls=https://{pod.endpoint}",
+            f"--listen-client-urls=https://{self.pod.endpoint}",
             f"--cert-file={server.cert}",
             f"--key-file={server.key}",
             "--auth-kubernetes=kvd",
             "--auth-secret-name=kvd-root",
-            f"--auth-root-password-file={pod.folder / 'password'}",
+            f"--auth-root-password-file={self.pod.folder / 'password'}",
+            "--bcrypt-cost=4",
+            # A single voter that can't read the number of replicas waits two minutes before it leads.
+            "--desired-replicas-source=file",
+            f"--desired-replicas-file={pods.folder / 'replicas'}",
         ]
         pods.tend()
-        pod.await_log("users are enabled")
-        root = Client(pod, tls=ca.context()).login("root", base64.b64decode(pods.root_secret["data"]["password"]))
-        root.do("Auth/UserAdd", name=name, password="", options={"no_password": True})
-        root.add_user("app", (READ, "k"))
-        root.do("Auth/UserGrantRole", user=name, role="app")
-        await_condition("the first key", lambda: read(first) == "ok")
-        assert read(first, "other") == DENIED
-        for changes in (
-            {"aud": ["api"]},
-            {"aud": ["kvd", "api"]},
-            {"aud": None},
-            {"exp": None},
-            {"exp": 1},
-            {"iss": "https://other"},
-            {"sub": "root"},
-            {"sub": name + "2"},
-        ):
-            assert read(first, **changes) == INVALID, changes
-        pods.api_refuses = 503
-        assert read(second) == INVALID
-        pod.await_log("cannot use /openid/v1/jwks")
-        assert read(first) == "ok"
-        known = Client(pod, jwt(valid, "-sign", first), ca.context())
-        watch = stack.enter_context(known.open("Watch/Watch", etcd.WatchRequest(create_request={"key": "k"})))
-        assert not watch.read_answer().canceled
-        pods.key_set["keys"].clear()
-        publish(second)
+        self.pod.await_log("users are enabled")
+        self.password = base64.b64decode(pods.root_secret["data"]["password"]).decode()
+        root = Client(self.pod, tls=self.ca.context()).login("root", self.password)
+        root.do("Auth/UserAdd", name=self.NAME, password="", options={"no_password": True})
+        root.add_user("app", (READWRITE, "k"))
+        root.do("Auth/UserGrantRole", user=self.NAME, role="app")
+        await_condition("the first key", lambda: self.read(self.first) == "ok")
+
+    def publish(self, key):
+        """Makes `key` the API server's only usable key."""
+        modulus = subprocess.check_output(["openssl", "rsa", "-in", key, "-noout", "-modulus"], text=True)
+        rsa = {"kty": "RSA", "alg": "RS256", "e": "AQAB"}
+        self.pods.key_set["keys"] = [
+            *(rsa | {"n": malformed} for malformed in ("A", "A=A", "AA==AA", "=", "", 1)),
+            rsa | {"kid": key.name, "n": base64url(bytes.fromhex(modulus.partition("=")[2]))},
+        ]
+
+    def client(self, key, kid=None, **changes):
+        claims = {claim: value for claim, value in (self.claims | changes).items() if value}
+        return Client(self.pod, jwt(claims, "-sign", key, kid=kid or key.name), self.ca.context())
+
+    def read(self, key, what="k", **changes):
+        """Returns "ok", "unavailable", or the text of another error."""
+        with self.client(key, **changes).open("KV/Range", {"key": what}) as connection:
+            answer = connection.read_answer()
+        if not isinstance(answer, str):
+            return "ok"
+        return "unavailable" if connection.headers["grpc-status"] == "14" else answer
+
+    def restart(self):
+        starts = self.pod.log().count("ready to serve")
+        self.pod.kill()
+        self.pods.tend()
+        self.pod.await_log("ready to serve", starts + 1)
+
+    def kvctl(self, *arguments, **options):
+        endpoint = f"https://{self.pod.endpoint}"
+        return self.pods.kvctl(*arguments, f"--cacert={self.ca.cert}", endpoints=endpoint, check=False, **options)
+
+    def problems(self):
+        result = self.kvctl("status", f"--user=root:{self.password}")
+        assert self.pod.name in result.stdout, result.stderr
+        return result.stderr
+
+
+def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(stack):
+    app = AccountPod(stack.enter_context(Pods(1)))
+    first, second, read = app.first, app.second, app.read
+    assert read(first, "other") == DENIED
+    for changes in (
+        {"aud": ["api"]},
+        {"aud": ["kvd", "api"]},
+        {"aud": None},
+        {"exp": None},
+        {"exp": 1},
+        {"iss": "https://other"},
+        {"sub": "root"},
+        {"sub": app.NAME + "2"},
+    ):
+        assert read(first, **changes) == INVALID, changes
+    assert read(second, kid=first.name) == INVALID
+    known = app.client(first)
+    watch = stack.enter_context(known.open("Watch/Watch", etcd.WatchRequest(create_request={"key": "k"})))
+    assert not watch.read_answer().canceled
+    app.publish(second)
+    answers = set()
+    await_condition("the second key", lambda: answers.add(read(second)) or "ok" in answers)
+    assert INVALID not in answers
+    await_condition("the end of the first key", lambda: known.ask("KV/Range", key="k") == INVALID)
+    assert INVALID in ask_again(watch, etcd.WatchRequest(create_request={"key": "k"})).cancel_reason
+
+
+def test_a_pod_restarts_with_the_keys_that_it_last_saw_while_the_api_server_is_down(stack):
+    pods = stack.enter_context(Pods(1))
+    app = AccountPod(pods)
+    pods.api_refuses = 503
+    app.restart()
+    assert app.read(app.first) == "ok"
+    assert app.read(app.second) == "unavailable"  # The API server may have added this key.
+    await_condition("a warning", lambda: re.search("ServiceAccount keys.*503.*last saw", app.problems()))
+
+    app.publish(app.second)
+    pods.api_refuses = 0
+    await_condition("the second key", lambda: app.read(app.second) == "ok")
+    await_condition("the end of the warning", lambda: "ServiceAccount" not in app.problems())
+    pods.api_refuses = 503
+    app.restart()
+    assert app.read(app.second) == "ok"
+    assert app.read(app.first) == "unavailable"
+
+
+def test_a_pod_without_keys_calls_no_token_invalid_that_it_cannot_check(stack):
+    pods = stack.enter_context(Pods(1))
+    app = AccountPod(pods)
+    pods.api_refuses = 503
+    app.pod.kill()
+    app.saved_keys.write_text("damaged")
+    pods.tend()
+    app.pod.await_log("ready to serve", 2)
+    assert app.read(app.first) == "unavailable"
+    assert app.client(app.first).ask("Watch/Watch", create_request={"key": "k"}).startswith("cannot verify")
+    for changes in {"exp": 1}, {"aud": ["api"]}:  # It takes no key to see that these are wrong.
+        assert app.read(app.first, **changes) == INVALID
+    await_condition("a warning", lambda: re.search("ServiceAccount keys.*503.*UNAVAILABLE", app.problems()))
+
+    # kvctl knows that the write had no effect, so it retries until the keys arrive.
+    token = pods.folder / "token"
+    token.write_text(app.client(app.first).token)
+
+    def refused():
+        return metric(app.pod, "grpc_server_handled_total", grpc_method="Put", grpc_code="Unavailable")
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        put = pool.submit(app.kvctl, "put", "k", "v", f"--token-file={token}")
+        await_condition("a refused put", refused)
         pods.api_refuses = 0
-        await_condition("the second key", lambda: read(second) == "ok")
-        await_condition("the end of the first key", lambda: known.ask("KV/Range", key="k") == INVALID)
-        assert INVALID in ask_again(watch, etcd.WatchRequest(create_request={"key": "k"})).cancel_reason
+        assert put.result().stdout == "OK\n"
 
 
 def test_a_founder_names_the_command_that_finishes_a_stuck_update():

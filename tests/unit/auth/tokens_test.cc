@@ -47,7 +47,7 @@ struct TokenCluster : MachineFixture {
     return Member().Issue({user, revision() + ahead}, now).value();
   }
   bool Accepts(const std::string& token, absl::Time now) {
-    return Permissions(machine().users(), Member().Use(token, now)).CheckLogin().ok();
+    return Permissions(machine().users(), Member().Use(token, now).value()).CheckLogin().ok();
   }
 };
 
@@ -58,10 +58,10 @@ TEST_CASE("a token lives for its TTL after its last use on any member, whatever 
   for (const int now : {99, 198, 297}) {
     cluster.Commit(cluster.Member().KeyCommand(At(int64_t{now} * 100)));
     Tokens member = cluster.Member();
-    REQUIRE(member.Use(token, At(now)).user == "ann");
+    REQUIRE(member.Use(token, At(now)).value().user == "ann");
     CHECK(member.RecordCommand(At(now)));  // This proposal is lost.
     cluster.Commit(member.RecordCommand(At(now)));
-    CHECK(member.Use(token, At(now + 4)).revision == cluster.revision());
+    CHECK(member.Use(token, At(now + 4)).value().revision == cluster.revision());
     CHECK_FALSE(member.RecordCommand(At(now + 4)));
     CHECK(cluster.Accepts(unused, At(now)) == (now < 100));
     REQUIRE(cluster.machine().Flush().ok());
@@ -79,15 +79,15 @@ TEST_CASE("a token that was changed, or comes from before a restore, proves noth
   for (size_t i = 0; i < token.size(); ++i) {
     std::string changed = token;
     changed[i] = changed[i] == 'A' ? 'B' : 'A';
-    CHECK(member.Use(changed, At(0)).user.empty());
-    CHECK(member.Use(token.substr(0, i), At(0)).user.empty());
+    CHECK(member.Use(changed, At(0)).value().user.empty());
+    CHECK(member.Use(token.substr(0, i), At(0)).value().user.empty());
   }
   Tokens restored = cluster.Member(2);
-  CHECK(restored.Use(token, At(0)).user.empty());
+  CHECK(restored.Use(token, At(0)).value().user.empty());
   cluster.Commit(restored.KeyCommand(At(0)));
-  CHECK(restored.Use(token, At(0)).user.empty());
+  CHECK(restored.Use(token, At(0)).value().user.empty());
   const std::string fresh = restored.Issue({"ann", cluster.revision()}, At(0)).value();
-  CHECK(cluster.Member(2).Use(fresh, At(0)).user == "ann");
+  CHECK(cluster.Member(2).Use(fresh, At(0)).value().user == "ann");
 }
 
 TEST_CASE("a copy of the state makes no token that outlives the password or the key") {
@@ -98,7 +98,7 @@ TEST_CASE("a copy of the state makes no token that outlives the password or the 
   const std::string for_ever = cluster.Sign("ann", At(1'000'000'000));
   CHECK_FALSE(cluster.Accepts(for_later, At(0)));
   Tokens member = cluster.Member();
-  for (const int now : {0, 50, 100}) CHECK(member.Use(forged, At(now)).user == "ann");
+  for (const int now : {0, 50, 100}) CHECK(member.Use(forged, At(now)).value().user == "ann");
   CHECK_FALSE(member.RecordCommand(At(100)));
 
   SECTION("a new password") { cluster.SetPassword(Kind::USER_CHANGE_PASSWORD, "ann", "new"); }
@@ -150,8 +150,8 @@ TEST_CASE("a JWT from before a restore proves nothing") {
                   {.machine = &cluster.machine(), .cluster_id = cluster_id, .jwt = &keys});
   };
   const std::string token = member_of(1).Issue({"ann", 7}, At(0)).value();
-  CHECK(member_of(1).Use(token, At(1)).user == "ann");
-  CHECK(member_of(2).Use(token, At(1)).user.empty());
+  CHECK(member_of(1).Use(token, At(1)).value().user == "ann");
+  CHECK(member_of(2).Use(token, At(1)).value().user.empty());
 }
 
 }  // namespace

@@ -232,6 +232,10 @@ uint64_t Tokens::RevisionOf(const std::string& token) {
   return Split(token).value_or(OwnToken()).principal.revision;
 }
 
+std::string Tokens::UserOf(const std::string& token) {
+  return Split(token).value_or(OwnToken()).principal.user;
+}
+
 std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
   const std::shared_ptr<const TokenEnds> shared = parts_.machine->token_ends();
   const int64_t milliseconds = absl::ToUnixMillis(now);

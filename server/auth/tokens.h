@@ -76,6 +76,8 @@ class Tokens {
   absl::StatusOr<Principal> Use(const std::string& token, absl::Time now);
   // Returns the auth revision in the token without verifying it, or 0 if the token has none.
   static uint64_t RevisionOf(const std::string& token);
+  // Returns the user in one of kvd's own tokens without verifying it. Empty for anything else.
+  static std::string UserOf(const std::string& token);
 
   // Call both functions several times a second, and propose any returned command to Raft. They keep
   // returning a command until one has been applied.

@@ -7,7 +7,9 @@
 #include "absl/strings/str_split.h"
 #include "base/status.h"
 #include "base/status_tag.h"
+#include "server/auth/jwt.h"
 #include "server/auth/secrets.h"
+#include "server/auth/service_accounts.h"
 #include "server/rpc/errors.h"
 #include "server/services/middleware/rpc_service.h"
 
@@ -29,7 +31,9 @@ WaitingPort::~WaitingPort() { Stop(); }
 
 void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done) {
   constexpr std::string_view kScheme = "Basic ";
-  if (call.token.empty()) {
+  // This process can't check a ServiceAccount token, and a new one wouldn't help its client.
+  if (call.token.empty() ||
+      auth::NamesServiceAccount(auth::PeekClaims(call.token).value_or(auth::Claims()))) {
     return std::move(done)(absl::UnauthenticatedError(
         "this process runs with --auth-root-password-file, so the command needs the password of "
         "root; add --user root --password-file FILE"));

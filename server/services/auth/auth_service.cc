@@ -141,16 +141,10 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
   parts_.context.CatchUp(
       OnLoop(handle_, [this, call, request = std::move(request),
                        done = std::move(done)](const absl::Status& caught_up) mutable {
-        if (!caught_up.ok() && MustCatchUp(request.name()))
+        if (!caught_up.ok() && parts_.context.MustCatchUp(request.name()))
           return AwaitCurrentUsers(call, std::move(request), std::move(done));
         VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
       }));
-}
-
-// While there is a leader, the cluster may have deleted the user. It cannot delete root, and root
-// must log in at a member that is stuck, to get its status and to plan a recovery.
-bool AuthService::MustCatchUp(std::string_view user) const {
-  return user != kRoot && parts_.replica.leader() != 0 && parts_.machine.users()->enabled;
 }
 
 // The member may only be busy, or may not know yet that the quorum is lost. So it waits once more.
@@ -159,7 +153,7 @@ void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest re
                                     LoggedIn done) {
   auto decide = [this, call, request = std::move(request),
                  done = std::move(done)](const absl::Status& caught_up) mutable {
-    if (caught_up.ok() || !MustCatchUp(request.name()))
+    if (caught_up.ok() || !parts_.context.MustCatchUp(request.name()))
       return VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
     std::move(done)(absl::UnavailableError(
         "this member cannot catch up with the leader, so its users may be outdated; log in at "

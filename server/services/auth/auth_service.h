@@ -57,7 +57,6 @@ class AuthService {
   using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
 
   void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
-  bool MustCatchUp(std::string_view user) const;
   void AwaitCurrentUsers(const Call& call, etcdserverpb::AuthenticateRequest request,
                          LoggedIn done);
   void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,

@@ -75,6 +75,13 @@ void ServiceContext::CatchUp(Then then) const {
   Read(call, std::move(then));
 }
 
+// While there is a leader, the cluster may have changed the user or extended its token. It cannot
+// delete root, and root must log in at a member that is stuck, to get its status and to plan a
+// recovery.
+bool ServiceContext::MustCatchUp(std::string_view user) const {
+  return user != kRoot && replica_.leader() != 0 && machine_.users()->enabled;
+}
+
 absl::Duration ServiceContext::TimeFor(const Call& call) const {
   return std::min(call.timeout,
                   RequestTimeout(options_) + absl::Minutes(call.long_running ? 1 : 0));

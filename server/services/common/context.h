@@ -97,6 +97,8 @@ class ServiceContext {
   // Like Read, but fails soon without a quorum. Call it before you refuse a request for lack of a
   // permission, because the permission may just have been granted.
   void CatchUp(Then then) const;
+  // Whether this member must not judge the password or token of `user` after CatchUp has failed.
+  bool MustCatchUp(std::string_view user) const;
   // Runs `task` on the thread pool after `delay`. The task may block on the disk only briefly.
   void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
 

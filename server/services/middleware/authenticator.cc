@@ -97,6 +97,14 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   return {need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin(), behind};
 }
 
+// Whether entries that this member has not applied could make the call's invalid token valid, by
+// recording or extending it, or by adding its user.
+bool Authenticator::MayHaveMissedToken(const Call& call) const {
+  const std::string user =
+      call.principal.user.empty() ? auth::Tokens::UserOf(call.token) : call.principal.user;
+  return !user.empty() && parts_.context.MustCatchUp(user);
+}
+
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.principal.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
@@ -159,6 +167,10 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
       auto [status, behind, undecided] = Identify(call->call(), need);
+      if (!caught_up.ok() && absl::IsUnauthenticated(status) && MayHaveMissedToken(call->call())) {
+        status = CannotVerify("this member cannot catch up with the leader");
+        undecided = true;
+      }
       if (need == Need::kPermissionsForEachMessage && !undecided)
         status = parts_.context.CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;

@@ -45,11 +45,12 @@ class Authenticator {
   struct Verdict {
     absl::Status status;
     bool behind = false;     // The token has an auth revision that this member has not applied.
-    bool undecided = false;  // This member lacks the key to verify the token.
+    bool undecided = false;  // This member lacks the key or the state to verify the token.
   };
   Verdict Identify(Call& call, Need need) const;
   void CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
                          RpcMethod::Checked done) const;
+  bool MayHaveMissedToken(const Call& call) const;
 
   const Parts parts_;
 };

@@ -13,7 +13,7 @@ from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import field
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.protos import etcd
-from kvdtest.users import DENIED, READ, READWRITE, Client, ask_again
+from kvdtest.users import DENIED, INVALID, READ, READWRITE, Client, ask_again
 
 AS_ROOT = "--user=root:root-password"
 
@@ -243,6 +243,10 @@ def test_a_deleted_user_gets_nothing_from_a_follower_whose_disk_hangs(new_cluste
     for deleted in ann.at(slow), by_token:
         assert not isinstance(deleted.ask("Lease/LeaseKeepAlive", ID=7), Message)
     assert carl.do("Lease/LeaseKeepAlive", ID=7).TTL == 1000
+    # For all that the follower knows, the cluster has recorded this token, or has a new signing key.
+    unknown = Client(slow, ("B" if carl.token[0] == "A" else "A") + carl.token[1:])
+    assert unknown.ask("KV/Range", key="k").startswith("cannot verify the token")
+    assert unknown.at(root.member).ask("KV/Range", key="k") == INVALID
     Client(slow).login("root").do("Maintenance/Status")
 
 

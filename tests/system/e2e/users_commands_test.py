@@ -15,6 +15,7 @@ from kvdtest.cluster import Cluster, await_condition
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.members import joiners
 from kvdtest.terminal import Terminal
+from kvdtest.users import jwt
 
 ROOT, ANN = "--user=root:r", "--user=ann:a b"
 
@@ -180,6 +181,7 @@ def test_a_process_that_is_not_a_member_needs_the_password_of_root_from_its_file
                 ("--user=root:r", "authentication failed"),
                 ("--user=ann:r:s", "permission denied"),
                 ("--auth-jwt-token=x", "invalid auth token"),
+                (f"--auth-jwt-token={jwt({'sub': 'system:serviceaccount:a:b'})}", "needs the password of root"),
                 ("--user=root:r:s", answer),
                 (f"--user=root --password-file={file}", answer),
             ):

@@ -36,7 +36,8 @@ constexpr size_t kLeasesPerCheckpoint = 1000;
 // A request handles at most kLeasesOfAllRequests / (pending requests) leases, so that large
 // requests cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
-constexpr int64_t kNoSuchLease = -1;  // Marks a missing lease in LeaseCallAnswer.more_seconds.
+constexpr size_t kLeasesPerRecheck = 256;  // Bounds how long DropForbidden holds the loop.
+constexpr int64_t kNoSuchLease = -1;       // Marks a missing lease in LeaseCallAnswer.more_seconds.
 
 std::string ExpiryCommand(uint64_t term, const std::vector<Lease>& leases) {
   kvd::internal::LeaseExpiry expiry;
@@ -297,7 +298,7 @@ void LeaseManager::Checkpoint() {
 }
 
 void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
-                         std::optional<Principal> client) {
+                         std::optional<LeaseClient> client) {
   Begin(RequestKind::kRenew, std::move(ids), timeout, /*forwarded=*/false, std::move(done),
         std::move(client));
 }
@@ -312,11 +313,9 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
   if (!ParseFromPeer(request, call)) {
     return caller.Answer(absl::UnavailableError("malformed request about a lease"));
   }
-  // The caller may be stuck with old users, for example because its disk hangs.
-  const std::shared_ptr<const Users> users = machine_.users();
-  if (call.has_users_revision() && call.users_revision() < users->revision &&
-      !Permissions(users, {call.user(), call.login_revision()}).CheckUser().ok()) {
-    return caller.Answer(Encode(LeaseAnswer{.error = ReplicaError::kNotAccepted}));
+  std::optional<LeaseClient> client;
+  if (call.has_users_revision()) {
+    client = LeaseClient{{call.user(), call.login_revision()}, call.users_revision()};
   }
   const RequestKind kind = call.ask() == kvd::internal::LeaseCall::TIME_LEFT
                                ? RequestKind::kTimeLeft
@@ -325,11 +324,12 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
   ids.insert(ids.begin(), call.id());
   Begin(
       kind, std::move(ids), timeout, /*forwarded=*/true,
-      [caller = std::move(caller)](LeaseAnswer answer) mutable { caller.Answer(Encode(answer)); });
+      [caller = std::move(caller)](LeaseAnswer answer) mutable { caller.Answer(Encode(answer)); },
+      std::move(client));
 }
 
 void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout,
-                         bool forwarded, Done done, std::optional<Principal> client) {
+                         bool forwarded, Done done, std::optional<LeaseClient> client) {
   KV_CHECK(!ids.empty());
   ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / ++*requests_, 1, ids.size()));
   Done counted = [requests = requests_, done = std::move(done)](LeaseAnswer answer) mutable {
@@ -374,6 +374,8 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
     OnLeadership();
     return RetryLater(std::move(request));
   }
+  DropForbidden(request);
+  if (request.ids.empty()) return request.completion.Answer({.error = ReplicaError::kNotAccepted});
   const std::vector<bool> living = FindLiving(request.ids);
   if (living.empty()) return RetryLater(std::move(request));
   if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), living);
@@ -382,6 +384,22 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
     answer.seconds.push_back(living[i] ? lessor_.SecondsLeft(request.ids[i], Now()) : std::nullopt);
   }
   request.completion.Answer(std::move(answer));
+}
+
+// Cuts the request off at the first lease that its client may no longer renew. The member that took
+// the request may be stuck with old users, or may have held the request during a partition. This
+// reads the keys of leases from the disk, but only if the users have changed since its check.
+void LeaseManager::DropForbidden(Request& request) const {
+  const std::optional<LeaseClient>& client = request.client;
+  if (!client || client->users_revision >= RevisionEnforcedBy(*machine_.users())) return;
+  const Permissions permissions = machine_.PermissionsWithLeases(client->principal);
+  if (permissions.unlimited()) return;
+  std::vector<int64_t>& ids = request.ids;
+  ids.resize(permissions.CheckUser().ok() ? std::min(ids.size(), kLeasesPerRecheck) : 0);
+  const auto is_forbidden = [&permissions](int64_t id) {
+    return !permissions.CheckLease(Permissions::Access::kWrite, id).ok();
+  };
+  ids.erase(std::ranges::find_if(ids, is_forbidden), ids.end());
 }
 
 // Returns whether each lease exists after all committed entries, and adds it to the lessor if so.
@@ -453,10 +471,10 @@ void LeaseManager::Forward(Request request) {
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
   call.set_id(request.ids.front());
   call.mutable_more_ids()->Add(request.ids.begin() + 1, request.ids.end());
-  if (request.client && !request.client->anonymous()) {
-    call.set_user(request.client->user);
-    call.set_login_revision(request.client->revision);
-    call.set_users_revision(machine_.users()->revision);
+  if (request.client) {
+    call.set_user(request.client->principal.user);
+    call.set_login_revision(request.client->principal.revision);
+    call.set_users_revision(request.client->users_revision);
   }
   const absl::Duration timeout = request.deadline - Now();
   replica_.AskLeader(kLeaseCall, call.SerializeAsString(), timeout,

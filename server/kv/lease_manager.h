@@ -41,6 +41,18 @@ struct LeaseAnswer {
   std::vector<std::optional<int64_t>> seconds = {};
 };
 
+// The client that renews leases, as the member that it called has checked it.
+struct LeaseClient {
+  Principal principal;
+  // RevisionEnforcedBy the users of that check. A leader with newer users repeats the check.
+  uint64_t users_revision = 0;
+};
+
+// AuthEnable doesn't raise Users::revision, so users that are not enforced count as one older.
+inline uint64_t RevisionEnforcedBy(const Users& users) {
+  return users.enabled ? users.revision : users.revision - 1;
+}
+
 // Callbacks for metrics, called on loops. Empty ones are skipped.
 struct LeaseMetrics {
   std::function<void(int64_t ttl)> granted;  // A grant was applied on this member.
@@ -73,9 +85,9 @@ class LeaseManager {
   // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
   // its leadership, once for all of them. `ids` must not be empty. If a checkpoint cannot be
   // cleared in time, `seconds` is only what a new leader would give. Fails with kNotAccepted if
-  // the login of `client` has ended on the leader, but not yet on this member.
+  // the leader has newer users, under which `client` may no longer renew the first lease.
   void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
-             std::optional<Principal> client = {});
+             std::optional<LeaseClient> client = {});
   // Like Renew, but only returns the remaining times.
   void TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done);
   // Returns the ids of all leases, ordered by their remaining time. On followers this is the time
@@ -90,18 +102,19 @@ class LeaseManager {
     absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
     bool forwarded = false;   // Another member sent the request, so it is never forwarded again.
     Completion<LeaseAnswer> completion;
-    std::optional<Principal> client;
+    std::optional<LeaseClient> client;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
   void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout, bool forwarded,
-             Done done, std::optional<Principal> client = {});
+             Done done, std::optional<LeaseClient> client = {});
   void Handle(Request request) KV_LEASE_LOOP;
   void RetryLater(Request request) KV_LEASE_LOOP;
   void Forward(Request request) KV_LEASE_LOOP;
   void OnForwarded(Request request, absl::StatusOr<std::string> answer) KV_LEASE_LOOP;
   void OnConfirmed(Request request, ReadResult result, uint64_t term) KV_LEASE_LOOP;
+  void DropForbidden(Request& request) const;
   std::vector<bool> FindLiving(const std::vector<int64_t>& ids) KV_LEASE_LOOP;
   void AnswerRenewal(Request request, const std::vector<bool>& living) KV_LEASE_LOOP;
   Lease WithNewestCheckpoint(const Lease& applied) const KV_LEASE_LOOP;

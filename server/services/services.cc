@@ -112,8 +112,8 @@ class Services::Running {
 
   Parts WithHandlers(Parts parts) {
     parts.admin.memory = [this] { return ReadMemory(); };
-    parts.admin.may_observe = [this](const Principal& principal) {
-      return context_.PermissionsOf(principal).MayObserve();
+    parts.admin.check_observer = [this](const Principal& principal, ServiceContext::Then then) {
+      context_.CheckObserver(principal, std::move(then));
     };
     parts.admin.is_root = [this](const Principal& principal) {
       return context_.PermissionsOf(principal).unlimited();

@@ -14,6 +14,13 @@ Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
                              [](std::string bytes) { return Encoded<Response>{std::move(bytes)}; });
 }
 
+std::string WithoutLeaseIds(const std::string& encoded) {
+  kvd::v1::ActivityResponse response;
+  if (!response.ParseFromString(encoded)) return {};
+  HideLeaseIds(response);
+  return response.SerializeAsString();
+}
+
 }  // namespace
 
 void AdminService::AddTo(RpcService& rpcs) {
@@ -69,23 +76,26 @@ void AdminService::DebugInfo(const Call&, const kvd::v1::DebugInfoRequest&,
 
 void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest&,
                                  Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
-  using enum Monitor::Encoding;
-  handlers_.monitor->ClusterStatus(handlers_.may_observe(call.principal) ? kWithClients : kProtobuf,
-                                   AsEncoded(std::move(done)));
+  auto survey = [this, done = std::move(done)](const absl::Status& may_observe) mutable {
+    using enum Monitor::Encoding;
+    handlers_.monitor->ClusterStatus(may_observe.ok() ? kWithClients : kProtobuf,
+                                     AsEncoded(std::move(done)));
+  };
+  handlers_.check_observer(call.principal, std::move(survey));
 }
 
 void AdminService::ClusterActivity(const Call& call, const kvd::v1::ActivityRequest&,
                                    Done<Encoded<kvd::v1::ActivityResponse>> done) {
-  Done<std::string> respond = AsEncoded(std::move(done));
-  if (!handlers_.is_root(call.principal)) {
-    respond = Mapped<std::string>(std::move(respond), [](const std::string& bytes) {
-      kvd::v1::ActivityResponse response;
-      if (!response.ParseFromString(bytes)) return std::string();
-      HideLeaseIds(response);
-      return response.SerializeAsString();
-    });
-  }
-  handlers_.monitor->ClusterActivity(std::move(respond));
+  auto survey = [this, principal = call.principal,
+                 done = std::move(done)](const absl::Status& may_observe) mutable {
+    if (!may_observe.ok()) return std::move(done)(may_observe);
+    Done<std::string> respond = AsEncoded(std::move(done));
+    if (!handlers_.is_root(principal)) {
+      respond = Mapped<std::string>(std::move(respond), WithoutLeaseIds);
+    }
+    handlers_.monitor->ClusterActivity(std::move(respond));
+  };
+  handlers_.check_observer(call.principal, std::move(survey));
 }
 
 }  // namespace kv::api

@@ -24,8 +24,10 @@ struct AdminHandlers {
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
   std::function<kvd::v1::DiskHealth()> disk_health = {};                  // Optional.
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
-  std::function<bool(const Principal&)> may_observe = {};  // Required with `monitor`.
-  std::function<bool(const Principal&)> is_root = {};      // Required with `monitor`.
+  // These two are required with `monitor`. See ServiceContext::CheckObserver.
+  std::function<void(const Principal&, absl::AnyInvocable<void(absl::Status) &&>)> check_observer =
+      {};
+  std::function<bool(const Principal&)> is_root = {};
   Monitor* monitor = nullptr;  // If null, the methods about the whole cluster are not served.
 };
 

@@ -64,9 +64,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
     call.timeout = deadline - parts_.runtime.Uptime();
     if (parts_.context.stopping()) co_return ToStatus(Error::kStopped);
     if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
-    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
-    // Check for root again, because the first check may have used stale users and roles.
-    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
     const raft::Members members = parts_.machine.members();
     if (members.IsJoint()) {
       MARK("members.asked_while_joint");

@@ -82,6 +82,16 @@ bool ServiceContext::MustCatchUp(std::string_view user) const {
   return user != kRoot && replica_.leader() != 0 && machine_.users()->enabled;
 }
 
+void ServiceContext::CheckObserver(const Principal& principal, Then then) const {
+  const absl::Status allowed = PermissionsOf(principal).CheckObserver();
+  if (!allowed.ok() || principal.user == kRoot || !machine_.users()->enabled) {
+    return std::move(then)(allowed);
+  }
+  CatchUp([this, principal, then = std::move(then)](const absl::Status& caught_up) mutable {
+    std::move(then)(caught_up.ok() ? PermissionsOf(principal).CheckObserver() : caught_up);
+  });
+}
+
 absl::Duration ServiceContext::TimeFor(const Call& call) const {
   return std::min(call.timeout,
                   RequestTimeout(options_) + absl::Minutes(call.long_running ? 1 : 0));
@@ -167,6 +177,12 @@ void ServiceContext::Read(const Call& call, Then then) const {
                   if (phases != nullptr) phases->Add(result.phases);
                   std::move(then)(ToStatus(result.error));
                 });
+}
+
+Task<> ServiceContext::ReadIndex(const Call& call, Need need) const {
+  CO_RETURN_IF_ERROR(co_await Await<absl::Status>([&](Then then) { Read(call, std::move(then)); }));
+  const Permissions permissions = PermissionsOf(call.principal);
+  co_return need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin();
 }
 
 bool ServiceContext::learner() const {

@@ -90,15 +90,18 @@ class ServiceContext {
   // everything that the read must see, or with etcd's error.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
   void Read(const Call& call, Then then) const;
-  // The form of Read for coroutines.
-  auto ReadIndex(const Call& call) const {
-    return Await<absl::Status>([&](Then then) { Read(call, std::move(then)); });
-  }
+  // The form of Read for coroutines. It also checks the caller's login again, because the call may
+  // have been admitted with outdated users. A method that needs the root role passes Need::kRoot.
+  Task<> ReadIndex(const Call& call, Need need = Need::kLogin) const;
   // Like Read, but fails soon without a quorum. Call it before you refuse a request for lack of a
   // permission, because the permission may just have been granted.
   void CatchUp(Then then) const;
   // Whether this member must not judge the password or token of `user` after CatchUp has failed.
   bool MustCatchUp(std::string_view user) const;
+  // Checks that the principal may observe the load. This member fetches it from the others even
+  // while its own users are outdated, so it catches up first. The user root is exempt, because it
+  // can't lose its role and must be able to diagnose a cluster that is stuck.
+  void CheckObserver(const Principal& principal, Then then) const;
   // Runs `task` on the thread pool after `delay`. The task may block on the disk only briefly.
   void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
 

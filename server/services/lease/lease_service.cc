@@ -76,12 +76,14 @@ class KeepAliveStream final : public WaitingCall,
     int64_t id = 0;
     // The header's revision. Read before renewing, as in etcd, so it precedes the lease's expiry.
     Revision revision = 0;
+    uint64_t users_revision = 0;  // See LeaseClient. Read before the permission check.
     int64_t ttl = 0;
   };
 
   // Starts each step that is idle and has work: reading, authorizing, renewing and writing.
   void Advance() {
     std::vector<int64_t> batch;
+    uint64_t users_revision = 0;
     std::optional<absl::Status> end;
     {
       const MutexLock lock(mutex_);
@@ -92,6 +94,7 @@ class KeepAliveStream final : public WaitingCall,
       if (renewing_ == 0) {
         renewing_ = std::min(authorized_ - renewed_, batch_max_);
         for (size_t i = 0; i < renewing_; ++i) batch.push_back(pending_[renewed_ + i].id);
+        if (renewing_ > 0) users_revision = pending_[renewed_].users_revision;  // The oldest.
       }
       memory_.Resize(pending_.size() * kPendingRenewalBytes);
       if (pending_.empty() && !writing_) end = last_status_;
@@ -101,7 +104,7 @@ class KeepAliveStream final : public WaitingCall,
     if (batch.size() > 1) MARK("lease.renewals_share_a_round");
     parts_.leases.Renew(std::move(batch), RequestTimeout(parts_.options),
                         std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()),
-                        principal_);
+                        LeaseClient{principal_, users_revision});
   }
 
   void ReadNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -117,6 +120,7 @@ class KeepAliveStream final : public WaitingCall,
                           /*key=*/{},
                           /*count=*/1, /*bytes=*/0);
     if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));
+    const uint64_t users_revision = RevisionEnforcedBy(*parts_.machine.users());
     const bool unlimited = parts_.context.PermissionsOf(principal_).unlimited();
     const Revision revision = parts_.machine.applied_state().revision;
     {
@@ -124,7 +128,7 @@ class KeepAliveStream final : public WaitingCall,
       reading_ = false;
       if (last_status_) return;
       if (unlimited && authorized_ == pending_.size()) ++authorized_;
-      pending_.push_back({.id = id, .revision = revision});
+      pending_.push_back({.id = id, .revision = revision, .users_revision = users_revision});
     }
     Advance();
   }
@@ -389,6 +393,7 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
       co_await Await<ReadResult>([&](auto done) { parts_.replica.Read(timeout, std::move(done)); });
   if (call.phases != nullptr) call.phases->Add(read.phases);
   CO_RETURN_IF_ERROR(ToStatus(read.error));
+  CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckLogin());
   const LeaseAnswer left = co_await Await<LeaseAnswer>(
       [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
   CO_RETURN_IF_ERROR(ToStatus(left.error));

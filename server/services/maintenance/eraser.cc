@@ -17,7 +17,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
       : eraser_(eraser), parts_(eraser.parts_), call_(std::move(call)), writer_(writer) {}
 
   Task<> Run() {
-    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_));
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_, Need::kRoot));
     CO_RETURN_IF_ERROR(co_await Repeat(&Erasure::Begin));
     const auto compacted = [&](auto done) {
       parts_.machine.AwaitCompacted(state_.compacted, std::move(done));

@@ -209,6 +209,8 @@ void MaintenanceService::Snapshot(const Call& call, etcdserverpb::SnapshotReques
 Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
     const Call& call, etcdserverpb::MoveLeaderRequest request) {
   // Unlike in etcd, a follower forwards the request, because a client may reach only one member.
+  // The leader doesn't learn who asked, so the caller must be checked against current users here.
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
   const MemberId target = request.targetid();
   if (!parts_.machine.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);
   const ReplicaError error = co_await Await<ReplicaError>([&](auto done) {
@@ -229,7 +231,7 @@ Task<etcdserverpb::DowngradeResponse> MaintenanceService::Downgrade(
     CO_ASSIGN_OR_RETURN(target, DowngradeTarget(request.version()));
   }
   if (request.action() == etcdserverpb::DowngradeRequest::VALIDATE) {
-    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
     const bool begun = !parts_.machine.maintenance().downgrade_target.empty();
     if (begun) co_return ToStatus(Error::kDowngradeInProcess);
   } else {

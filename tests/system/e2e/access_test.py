@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import signal
 import subprocess
 
 import pytest
@@ -248,6 +249,61 @@ def test_a_deleted_user_gets_nothing_from_a_follower_whose_disk_hangs(new_cluste
     assert unknown.ask("KV/Range", key="k").startswith("cannot verify the token")
     assert unknown.at(root.member).ask("KV/Range", key="k") == INVALID
     Client(slow).login("root").do("Maintenance/Status")
+
+
+def test_a_follower_with_outdated_users_lets_no_revoked_caller_act(new_cluster, stack):
+    cluster, disks, root, _ = cluster_with_certificates(new_cluster)
+    slow, third = (member for member in cluster.members if member is not root.member)
+    root.add_user("writer", (READWRITE, "lost"), (READWRITE, "kept"))
+    for name in "admin", "gone", "bob":
+        root.add_user(name)
+    root.do("Auth/UserGrantRole", user="admin", role="root")
+    for lease, key in (7, "lost"), (8, "kept"):
+        root.do("KV/Put", key=key, lease=root.do("Lease/LeaseGrant", ID=lease, TTL=1000).ID)
+    writer, admin, gone = (Client(slow).login(name) for name in ("writer", "admin", "gone"))
+    target = root.at(third).do("Maintenance/Status").header.member_id
+    disks[slow].begin("hang")
+    root.do("Auth/UserDelete", name="bob")  # The follower waits for its disk from here on.
+    root.do("Auth/UserRevokeRole", name="admin", role="root")
+    root.do("Auth/RoleRevokePermission", role="writer", key="lost")
+    root.do("Auth/UserDelete", name="gone")
+
+    calls = {
+        method: stack.enter_context(client.open(method, request))
+        for client, method, request in (
+            (admin, "/kvd.v1.Admin/Activity", {}),
+            (admin, "/kvd.v1.Admin/Erase", {}),
+            (admin, "Maintenance/Downgrade", {"version": "3.6"}),
+            (gone, "Cluster/MemberList", {"linearizable": True}),
+            (gone, "Lease/LeaseTimeToLive", {"ID": 7}),
+            (gone, "Maintenance/Alarm", {}),
+            (gone, "/kvd.v1.Quotas/List", {}),
+        )
+    }
+    answers = {"Lease/LeaseKeepAlive": writer.ask("Lease/LeaseKeepAlive", ID=7)}
+    assert writer.do("Lease/LeaseKeepAlive", ID=8).TTL == 1000
+    calls["MoveLeader"] = stack.enter_context(admin.open("Maintenance/MoveLeader", {"targetID": target}))
+    admin.do("Maintenance/Status")  # The follower still takes requests.
+    disks[slow].end("hang")
+    answers |= {method: call.read_answer() for method, call in calls.items()}
+    assert [method for method, answer in answers.items() if isinstance(answer, Message)] == []
+
+
+def test_a_follower_that_missed_auth_enable_renews_no_lease_without_credentials(new_cluster):
+    cluster = new_cluster(3, ["--bcrypt-cost=4"]).start()
+    leader = cluster.leader()
+    late, third = (member for member in cluster.members if member is not leader)
+    late.stop()
+    Client(leader).enable().do("Lease/LeaseGrant", ID=7, TTL=1000)
+    for member in leader, third:
+        member.signal(signal.SIGSTOP)
+    late.start()
+    await_condition("the client port", late.status)
+    with Client(late).open("Lease/LeaseKeepAlive", {"ID": 7}) as renewal:
+        Client(late).do("Maintenance/Status")  # The follower holds the renewal until it finds a leader.
+        for member in leader, third:
+            member.signal(signal.SIGCONT)
+        assert not isinstance(renewal.read_answer(), Message)
 
 
 def test_a_user_logs_in_right_after_the_quorum_is_lost(new_cluster):

@@ -21,6 +21,12 @@ constexpr size_t kRememberedMax = 50'000;
 absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password"); }
 absl::Status ClientLeft() { return absl::CancelledError("the client canceled the request"); }
 
+bool IsBcryptHash(const std::string& hash, int cost_max) {
+  int cost = 0;
+  return hash.size() == kHashBytes && hash.starts_with("$2") &&
+         absl::SimpleAtoi(hash.substr(4, 2), &cost) && cost <= cost_max;
+}
+
 }  // namespace
 
 absl::Status CheckPassword(std::string_view password) {
@@ -32,11 +38,19 @@ absl::Status CheckPassword(std::string_view password) {
       "the password contains a NUL byte, and bcrypt would ignore the rest; choose another one");
 }
 
-absl::StatusOr<std::string> ReadPassword(const std::string& path, const Sources& sources) {
-  ASSIGN_OR_RETURN(std::string password, sources.read_file(path));
-  password.erase(password.find_last_not_of("\r\n") + 1);
-  if (!password.empty() && CheckPassword(password).ok()) return password;
-  return InvalidArgument("{} must have 1 to 72 bytes without NUL", path);
+absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
+                                              const Sources& sources) {
+  ASSIGN_OR_RETURN(std::string text, sources.read_file(path));
+  if (!text.starts_with(kPasswordHashPrefix)) {
+    text.erase(text.find_last_not_of("\r\n") + 1);
+    if (!text.empty() && CheckPassword(text).ok()) return PasswordFile{.text = text};
+    return InvalidArgument("{} must have 1 to 72 bytes without NUL", path);
+  }
+  const std::string hash(Trim(text).substr(kPasswordHashPrefix.size()));
+  const int cost_max = std::max(cost, kImportedCostMax);
+  if (IsBcryptHash(hash, cost_max)) return PasswordFile{.text = hash, .is_hash = true};
+  return InvalidArgument("{} must have a bcrypt hash with a cost of at most {} after \"{}\"", path,
+                         cost_max, kPasswordHashPrefix);
 }
 
 Passwords::Passwords(Runtime* runtime, int cost, int threads, Sources sources)
@@ -46,25 +60,13 @@ Passwords::Passwords(Runtime* runtime, int cost, int threads, Sources sources)
 
 absl::Status Passwords::CheckHash(const std::string& hash) const {
   const int cost_max = std::max(cost_, kImportedCostMax);
-  int cost = 0;
-  if (hash.size() == kHashBytes && hash.starts_with("$2") &&
-      absl::SimpleAtoi(hash.substr(4, 2), &cost) && cost <= cost_max) {
-    return absl::OkStatus();
-  }
+  if (IsBcryptHash(hash, cost_max)) return absl::OkStatus();
   return InvalidArgument(
       "hashedPassword must be a bcrypt hash in base64, with a cost of at most {}", cost_max);
 }
 
-absl::StatusOr<RootPassword> Passwords::ReadRootPassword(const std::string& path) const {
-  ASSIGN_OR_RETURN(std::string text, Sources().read_file(path));
-  if (!text.starts_with(kPasswordHashPrefix)) {
-    ASSIGN_OR_RETURN(text, ReadPassword(path));
-    return RootPassword{.text = text};
-  }
-  text = std::string(Trim(text).substr(kPasswordHashPrefix.size()));
-  if (CheckHash(text).ok()) return RootPassword{.text = text, .is_hash = true};
-  return InvalidArgument("{} must have a bcrypt hash with a cost of at most {} after \"{}\"", path,
-                         std::max(cost_, kImportedCostMax), kPasswordHashPrefix);
+absl::StatusOr<PasswordFile> Passwords::ReadRootPassword(const std::string& path) const {
+  return ReadPasswordFile(path, cost_);
 }
 
 void Passwords::Hash(const api::Call& call, std::string password, Done done) {

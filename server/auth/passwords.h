@@ -28,14 +28,15 @@ namespace kv::auth {
 
 // Refuses a password that bcrypt would truncate.
 absl::Status CheckPassword(std::string_view password);
-// Returns the password in a file, without the line end.
-absl::StatusOr<std::string> ReadPassword(const std::string& path, const Sources& sources = {});
 
-// The content of --auth-root-password-file: a password, or its hash (base/password_hash.h).
-struct RootPassword {
-  std::string text;
+// The content of a password file: a password, or its hash (base/password_hash.h).
+struct PasswordFile {
+  std::string text;  // Without the line end, and without the prefix of a hash.
   bool is_hash = false;
 };
+// `cost` is the value of --bcrypt-cost. A hash that would take far longer to check is an error.
+absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
+                                              const Sources& sources = {});
 
 class Passwords {
  public:
@@ -44,7 +45,7 @@ class Passwords {
 
   // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
   absl::Status CheckHash(const std::string& hash) const;
-  absl::StatusOr<RootPassword> ReadRootPassword(const std::string& path) const;
+  absl::StatusOr<PasswordFile> ReadRootPassword(const std::string& path) const;
 
   // `done` runs once, on any thread. It gets CANCELLED if the client has left.
   using Done = absl::AnyInvocable<void(absl::StatusOr<std::string> hash) &&>;

@@ -5,12 +5,13 @@
 #include <set>
 #include <utility>
 
+#include "absl/functional/function_ref.h"
 #include "base/log_limit.h"
+#include "base/password_hash.h"
 #include "base/principal.h"
 #include "base/sha256.h"
 #include "base/status.h"
 #include "base/text.h"
-#include "server/auth/passwords.h"
 
 namespace kv::auth {
 namespace {
@@ -18,6 +19,8 @@ namespace {
 // These limits keep a change of all users within one small log entry.
 constexpr size_t kDeclaredUsersMax = 1000;
 constexpr size_t kDeclaredBytesMax = size_t{256} << 10;
+
+using PasswordReader = absl::FunctionRef<absl::StatusOr<PasswordFile>(const std::string& path)>;
 
 // Reads one of the lists of a user. `bytes` counts all lists, because YAML aliases multiply text.
 absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDeclaration::User& user,
@@ -45,8 +48,8 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
   return absl::OkStatus();
 }
 
-absl::Status ReadUser(const std::string& name, const YAML::Node& fields, const Sources& sources,
-                      UsersFile& file, size_t& bytes) {
+absl::Status ReadUser(const std::string& name, const YAML::Node& fields,
+                      PasswordReader read_password, UsersFile& file, size_t& bytes) {
   if (name.empty() || name == kRoot || Utf8Bytes(name) != name.size()) {
     return FailedPrecondition("the name must be valid UTF-8, and neither empty nor root");
   }
@@ -61,14 +64,14 @@ absl::Status ReadUser(const std::string& name, const YAML::Node& fields, const S
     }
     if (field.second.Scalar().empty()) return FailedPrecondition("password-file must be a path");
     user.set_no_password(false);
-    const absl::StatusOr<std::string> password = ReadPassword(field.second.Scalar(), sources);
+    const absl::StatusOr<PasswordFile> password = read_password(field.second.Scalar());
     if (password.ok()) file.passwords[name] = *password;
     file.password_error.Update(password.status());
   }
   return absl::OkStatus();
 }
 
-absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, const Sources& sources) {
+absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_password) {
   // An empty file is no map. It must remove nobody, because a failed write can leave one.
   if (!map.IsMap() || map.size() > kDeclaredUsersMax) {
     return FailedPrecondition("must be a map of at most {} users, or {{}}", kDeclaredUsersMax);
@@ -79,26 +82,31 @@ absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, const Sources& source
   for (const auto& entry : map) {
     const std::string name = entry.first.Scalar();
     const absl::Status read = names.insert(name).second
-                                  ? ReadUser(name, entry.second, sources, file, bytes)
+                                  ? ReadUser(name, entry.second, read_password, file, bytes)
                                   : FailedPrecondition("the name appears twice");
     if (!read.ok()) return FailedPrecondition("user {}: {}", QuoteForLog(name), Message(read));
   }
   file.digest = HexSha256(file.declared.SerializeAsString());
   for (const auto& [name, password] : file.passwords) {
-    file.digest = HexSha256(fmt::format("{}{}{}{}", file.digest, name, '\0', password));
+    const std::string_view prefix = password.is_hash ? kPasswordHashPrefix : "";
+    file.digest =
+        HexSha256(fmt::format("{}{}{}{}{}", file.digest, name, '\0', prefix, password.text));
   }
   return file;
 }
 
 }  // namespace
 
-absl::StatusOr<UsersFile> ReadUsersFile(const std::string& path, const Sources& sources) {
-  ASSIGN_OR_RETURN(const std::string text, sources.read_file(path));
+absl::StatusOr<UsersFile> ReadUsersFile(const Settings& settings, const Sources& sources) {
+  ASSIGN_OR_RETURN(const std::string text, sources.read_file(settings.users_file));
   if (text.size() > kDeclaredBytesMax) {
     return FailedPrecondition("must have at most {} bytes", kDeclaredBytesMax);
   }
+  const auto read_password = [&](const std::string& path) {
+    return ReadPasswordFile(path, settings.bcrypt_cost, sources);
+  };
   try {
-    return ReadUsers(YAML::Load(text), sources);
+    return ReadUsers(YAML::Load(text), read_password);
   } catch (const YAML::Exception& error) {
     return FailedPrecondition("line {} is not valid YAML: {}", error.mark.line + 1, error.msg);
   }

@@ -237,7 +237,7 @@ void Settings(std::string_view input) {
     const StoredMembers stored{.restored = std::string(input)};
     if (line.ok() && !line->print) CompleteConfig(sources, stored, line->config).IgnoreError();
   }
-  auth::ReadUsersFile("f", {.read_file = sources.read_file}).IgnoreError();
+  auth::ReadUsersFile({.users_file = "f"}, {.read_file = sources.read_file}).IgnoreError();
 }
 
 // A handshake at the peer port, a token, or a file with keys. None may be accepted as genuine.

@@ -1,5 +1,6 @@
 #include "client/kvctl/cli/password.h"
 
+#include <fmt/format.h>
 #include <sys/prctl.h>
 #include <termios.h>
 #include <unistd.h>
@@ -9,6 +10,8 @@
 #include <cstdio>
 #include <map>
 
+#include "base/password_hash.h"
+#include "base/secret_key.h"
 #include "base/text.h"
 #include "client/kvctl/cli/terminal.h"
 
@@ -100,6 +103,12 @@ absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
   if (!failed && !password.empty()) return password;
   return absl::UnknownError(std::string("the --password-command ") +
                             (failed ? "has failed: " : "has printed no password: ") + command);
+}
+
+std::string HashFileOf(const std::string& password) {
+  constexpr int kCost = 10;  // The default of kvd's --bcrypt-cost.
+  return fmt::format("{}{}\n", kPasswordHashPrefix,
+                     Bcrypt(password, NewBcryptSalt(kCost, NewSecretKey())));
 }
 
 }  // namespace kv::kvctl

@@ -81,7 +81,8 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     if (content.ok()) options.password = WithoutLineEnd(*content);
     if (options.password.starts_with(kPasswordHashPrefix)) {
       return InvalidArgument(
-          "{} has only a hash of the password; use root.password in the folder of `kvctl init`",
+          "{} has only a hash; use the password itself, such as root.password in the folder of "
+          "`kvctl init`",
           arguments.password_file);
     }
     options.password_file = arguments.password_file;

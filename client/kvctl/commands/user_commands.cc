@@ -5,6 +5,7 @@
 
 #include "absl/strings/ascii.h"
 #include "base/principal.h"
+#include "base/text.h"
 #include "client/auth_methods.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/cli/requests.h"
@@ -76,7 +77,7 @@ absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) 
     if (line.empty()) return InvalidArgument("standard input contains no password");
     return line;
   }
-  const std::string& name = arguments.rest[0];
+  const std::string name = arguments.rest.empty() ? "the user" : arguments.rest[0];
   const std::optional<std::string> password = AskPassword(fmt::format("Password of {}: ", name));
   if (!password) {
     return InvalidArgument(
@@ -88,6 +89,18 @@ absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) 
     return InvalidArgument("the two passwords are different");
   }
   return *password;
+}
+
+Outcome PrintPasswordHash(const PasswordArguments& arguments) {
+  constexpr size_t kBytesMax = 72;  // bcrypt would ignore the rest, as it does after a NUL.
+  DisableCoreFiles();
+  ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
+  if (password.size() > kBytesMax || password.find('\0') != password.npos) {
+    return InvalidArgument("the password must have at most {} bytes and no NUL", kBytesMax);
+  }
+  const std::string file = HashFileOf(password);
+  PrintResult(arguments, file, {{"hash", std::string(Trim(file))}});
+  return kOk;
 }
 
 // Whether the role `name` exists with exactly the permission `wanted`. Fails if it exists with
@@ -444,6 +457,20 @@ Command RoleCommand() {
 
 }  // namespace
 
-std::vector<Command> UserCommands() { return {AuthCommand(), UserCommand(), RoleCommand()}; }
+std::vector<Command> UserCommands() {
+  return {
+      AuthCommand(),
+      UserCommand(),
+      RoleCommand(),
+      {.name = "hash-password",
+       .summary = "Prints a password hash for a member's password file",
+       .text = "kvd accepts the output in --auth-root-password-file and in the password-file of a\n"
+               "declared user, so that its hosts don't need the password itself. Each run prints\n"
+               "a different hash, and all members need the same one.\n\n"
+               "Example:\n"
+               "  kvctl hash-password --interactive=false < shop.password > shop.hash",
+       .run = CheckingUsage(PrintPasswordHash),
+       .offline = true}};
+}
 
 }  // namespace kv::kvctl

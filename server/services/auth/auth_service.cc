@@ -341,7 +341,7 @@ void AuthService::RecordTokens() {
 // the leader updates it, because the members' files differ during a password change.
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = parts_.machine.users();
-  const absl::StatusOr<auth::RootPassword> password =
+  const absl::StatusOr<auth::PasswordFile> password =
       passwords_.ReadRootPassword(parts_.options.auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
@@ -379,7 +379,7 @@ absl::Status AuthService::CheckRootPasswordFile() const {
       "if this member becomes the leader; give all members the same file");
 }
 
-void AuthService::SetRootPassword(auth::RootPassword password, std::string replaced_hash) {
+void AuthService::SetRootPassword(auth::PasswordFile password, std::string replaced_hash) {
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
       spdlog::info("users are enabled, and root has the password in {}",

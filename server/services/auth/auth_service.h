@@ -77,7 +77,7 @@ class AuthService {
   void KeepTokens();
   void RecordTokens();
   void KeepRootPassword();
-  void SetRootPassword(auth::RootPassword password, std::string replaced_hash);
+  void SetRootPassword(auth::PasswordFile password, std::string replaced_hash);
   void After(absl::Duration delay, void (AuthService::*step)());
 
   const Parts parts_;

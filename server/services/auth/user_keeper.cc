@@ -121,8 +121,8 @@ void UserKeeper::Poll() {
   loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
   // Read the state first, because the file is this member's vote.
   const std::shared_ptr<const Users> state = parts_.machine.users();
-  const auto file = std::make_shared<const File>(
-      auth::ReadUsersFile(parts_.options.auth.users_file, parts_.sources));
+  const auto file =
+      std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
   const absl::Status error = file->ok() ? (*file)->password_error : file->status();
   WarnIfNew(file_error_, absl::IsNotFound(file->status()) ? absl::OkStatus() : error);
 
@@ -161,10 +161,13 @@ Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr
   UserDeclaration wanted;
   for (UserDeclaration::User user : own.declared.users()) {
     const User* existing = state->Find(user.name());
-    if (const auto password = own.passwords.find(user.name()); password != own.passwords.end()) {
+    const auto password = own.passwords.find(user.name());
+    if (password != own.passwords.end() && password->second.is_hash) {
+      user.set_hash(password->second.text);
+    } else if (password != own.passwords.end()) {
       const std::string stored = existing == nullptr ? "" : existing->password_hash;
       CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
-                          co_await HashFor(user.name(), password->second, stored));
+                          co_await HashFor(user.name(), password->second.text, stored));
     } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
       continue;  // A new declaration waits for its password. A declared user keeps its old one.
     }

@@ -103,6 +103,29 @@ def test_declared_users_get_and_lose_their_rights(new_cluster, stack):
     assert "shop-password" not in root.member.log()
 
 
+def test_a_password_file_may_hold_only_a_hash(new_cluster):
+    def set_hash(password):
+        hashed = cluster.kvctl("hash-password", "--interactive=false", stdin=password).stdout
+        replace(root.member.folder / "shop", hashed)
+        await_condition("the new password", lambda: accepts(password))
+        return hashed.strip()
+
+    def accepts(password):
+        return isinstance(root.ask("Auth/Authenticate", name="shop", password=password), Message)
+
+    cluster = new_cluster(1)
+    root = started(cluster, shop=SHOP)
+    shop = root.login("shop")
+    hashed = set_hash("second")
+    assert shop.ask("KV/Put", key="/shop/a") == INVALID
+    assert not any(map(accepts, ["shop-password", hashed, hashed.removeprefix("password-hash:")]))
+
+    replace(root.member.folder / "shop", hashed.replace("$10$", "$31$"))
+    root.member.await_log("must have a bcrypt hash with a cost of at most 14")
+    assert accepts("second")
+    assert "72 bytes" in cluster.kvctl("hash-password", "--interactive=false", stdin="x" * 73, check=False).stderr
+
+
 @pytest.mark.parametrize("change", ["removal", "password"])
 def test_a_leader_with_old_files_does_not_bring_a_login_back(new_cluster, change):
     cluster = new_cluster(3)

@@ -5,6 +5,7 @@
 #include <openssl/x509v3.h>
 
 #include <algorithm>
+#include <array>
 
 #include "base/status.h"
 #include "base/x509/names.h"
@@ -93,6 +94,33 @@ absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, cons
           1;
   if (!made) return absl::UnknownError("OpenSSL cannot make a certificate: " + TakeError());
   return PemPair{TakeText(pem.get()), TakeText(key_pem.get())};
+}
+
+absl::StatusOr<KeyPair> NewKeyLike(const File& private_key) {
+  ASSIGN_OR_RETURN(const Owned<EVP_PKEY> old, ParsePrivateKey(private_key));
+  Owned<EVP_PKEY> key;
+  std::array<char, 64> curve{};
+  if (EVP_PKEY_is_a(old.get(), "RSA") == 1) {
+    const auto bits = static_cast<size_t>(EVP_PKEY_get_bits(old.get()));
+    key.reset(EVP_PKEY_Q_keygen(nullptr, nullptr, "RSA", bits));
+  } else if (EVP_PKEY_get_group_name(old.get(), curve.data(), curve.size(), nullptr) == 1) {
+    key.reset(EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", curve.data()));
+  }
+  const Owned<BIO> private_pem(BIO_new(BIO_s_mem())), public_pem(BIO_new(BIO_s_mem()));
+  const bool made = key != nullptr && private_pem != nullptr && public_pem != nullptr &&
+                    PEM_write_bio_PrivateKey(private_pem.get(), key.get(), nullptr, nullptr, 0,
+                                             nullptr, nullptr) == 1 &&
+                    PEM_write_bio_PUBKEY(public_pem.get(), key.get()) == 1;
+  if (!made)
+    return UnknownError("OpenSSL cannot make a key like {}: {}", private_key.path, TakeError());
+  return KeyPair{TakeText(private_pem.get()), TakeText(public_pem.get())};
+}
+
+bool IsPublicKeyOf(const File& public_key, const File& private_key) {
+  const auto one = ParsePublicKey(public_key), other = ParsePrivateKey(private_key);
+  const bool matches = one.ok() && other.ok() && EVP_PKEY_eq(one->get(), other->get()) == 1;
+  TakeError();  // A mismatch must not become the reason of this thread's next error.
+  return matches;
 }
 
 absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked,

@@ -39,6 +39,15 @@ struct PemPair {
 // If `signer` is null, the new key signs its own certificate.
 absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer);
 
+struct KeyPair {
+  std::string private_key, public_key;  // Both are PEM.
+};
+
+// Makes a key of the same type and size as the RSA or EC key in `private_key`.
+absl::StatusOr<KeyPair> NewKeyLike(const File& private_key);
+// Whether `public_key`, which may be a certificate, belongs to `private_key`. False on any error.
+bool IsPublicKeyOf(const File& public_key, const File& private_key);
+
 // Returns the revocation lists of `old` as PEM, with the `revoked` certificates added to the list
 // of `signer`, which must have issued them. That list expires with its CA. Lists of other issuers
 // than `cas` are dropped. `old` may have no path.

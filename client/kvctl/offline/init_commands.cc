@@ -8,14 +8,15 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "base/file.h"
-#include "base/password_hash.h"
 #include "base/secret_key.h"
 #include "base/url.h"
 #include "base/x509/names.h"
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/password.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/cluster_folder.h"
+#include "client/kvctl/offline/host_secrets.h"
 #include "storage/objects/object_store.h"
 
 namespace kv::kvctl {
@@ -169,13 +170,6 @@ Context OperatorContext(const ClusterFolder& folder, const std::vector<std::stri
           {"password-file", std::filesystem::canonical(folder.Path("root.password"), ignored)}};
 }
 
-// Returns the root.password of a host.
-std::string HashFileOf(std::string_view password) {
-  constexpr int kCost = 10;  // The default of kvd's --bcrypt-cost.
-  return fmt::format("{}{}\n", kPasswordHashPrefix,
-                     Bcrypt(std::string(Trim(password)), NewBcryptSalt(kCost, NewSecretKey())));
-}
-
 // Returns the date on which the certificates of the hosts expire.
 absl::StatusOr<std::string> WriteCluster(const InitArguments& arguments,
                                          const ClusterFolder& folder,
@@ -184,7 +178,7 @@ absl::StatusOr<std::string> WriteCluster(const InitArguments& arguments,
   RETURN_IF_ERROR(folder.CreateCa(std::max(kCaDays, arguments.days + 1)));
   const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
   RETURN_IF_ERROR(folder.Write("root.password", password));
-  const std::string hash = HashFileOf(password);
+  const std::string hash = HashFileOf(std::string(Trim(password)));
   std::string expires;
   for (const std::string& host : hosts) {
     const std::string directory = CertificateHolder{host}.Directory();
@@ -339,7 +333,9 @@ Outcome IssueHostCertificate(const HostArguments& arguments) {
 
 // Writes new secrets into retiring/. The files in retiring/first/ let a member accept the new keys,
 // and those in retiring/last/ complete the change. The hosts' folders do not change.
-absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::string& model) {
+absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
+                            const std::vector<std::string>& others) {
+  const std::string model = "hosts/" + others.front();
   ASSIGN_OR_RETURN(const std::string old_peer, ReadWholeFile(folder.Path(model + "/peer.secret")));
   ASSIGN_OR_RETURN(const std::string old_backup, ReadWholeFile(folder.Path(model + "/backup.key")));
   const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
@@ -353,9 +349,9 @@ absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::string& mode
       {"first/backup.key", fmt::format("{}\n{}", Trim(old_backup), backup)},
       {"last/peer.secret", peer},
       {"last/backup.key", backup + old_backup},
-      {"last/root.password", HashFileOf(password)}};
+      {"last/root.password", HashFileOf(std::string(Trim(password)))}};
   for (const auto& [name, text] : files) RETURN_IF_ERROR(folder.Write("retiring/" + name, text));
-  return absl::OkStatus();
+  return WriteReplacements(folder, secrets, others);
 }
 
 // Removes `host` from the contexts of this cluster, because kvctl would send it the new password.
@@ -396,9 +392,44 @@ std::string SettingOf(const ClusterFolder& folder, const std::string& directory,
   }
 }
 
-// The password comes last. Until the old peer secret is gone, a retired host can join again, and
-// would get the new hash and the key that signs tokens.
+// Returns the steps for the secrets that need more than a copy of the new files.
+std::vector<std::string> StepsAfterCopy(const ClusterFolder& folder,
+                                        const std::vector<HostSecret>& secrets,
+                                        const std::vector<std::string>& others,
+                                        const std::string& kvctl) {
+  std::string logins, restarts, manual;
+  for (const HostSecret& secret : secrets) {
+    if (!IsReplaced(folder, secret)) {
+      manual += fmt::format("- {}: {}\n", secret.name, secret.advice);
+    } else if (secret.kind == HostSecret::Kind::kPassword) {
+      logins +=
+          fmt::format("  {} --user {} --password-file {} member list\n", kvctl,
+                      ShellQuoted(secret.user), ShellQuoted(folder.Path(NewPasswordFile(secret))));
+    } else if (secret.kind == HostSecret::Kind::kJwtKey && restarts.empty()) {
+      for (const std::string& other : others)
+        restarts += fmt::format("  ssh root@{} systemctl restart kvd\n", other);
+    }
+  }
+  std::vector<std::string> steps;
+  if (!logins.empty()) {
+    steps.push_back(
+        "Check the new passwords of the declared users, and give them to the applications now.\n" +
+        logins);
+  }
+  if (!restarts.empty()) {
+    steps.push_back(
+        "Restart the members to load the new JWT key. Until the last one is done, some requests\n"
+        "fail with \"invalid auth token\", and their clients must log in again:\n" +
+        restarts);
+  }
+  if (!manual.empty()) steps.push_back("Replace the secrets that kvctl cannot replace:\n" + manual);
+  return steps;
+}
+
+// The passwords come last. Until the old peer secret is gone, a retired host can join again, and
+// would get the new hashes and the key that signs tokens.
 std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::string>& hosts,
+                         const std::vector<HostSecret>& secrets,
                          const std::vector<std::string>& others, const std::string& kvctl) {
   const auto path = [&folder](const std::string& file) { return ShellQuoted(folder.Path(file)); };
   std::string removals, first, second, last;
@@ -415,22 +446,36 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
     second += fmt::format("  scp -p {} {}\n", path("retiring/last/peer.secret"), target);
     last += fmt::format("  scp -p {}/* {}\n", path("hosts/" + other), target);
   }
-  return fmt::format(
-      "Wrote a new password for root, a new peer secret and a new backup key.\n"
-      "The old ones work until you have taken these steps. Each must succeed before the next.\n\n"
-      "1. Remove {0} from the endpoints of all clients and load balancers.\n"
-      "2. Remove {0} from the cluster, unless you have done that already:\n{2}"
-      "3. Let the other members accept the new keys. No step needs a restart:\n{3}  sleep 15\n"
-      "4. Drop the old peer secret:\n{4}  sleep 5\n"
-      "5. Remove any member that has joined meanwhile. The list must have only {9}:\n"
-      "  {1} member list\n"
-      "6. Replace the password and the backup key:\n{5}  cp {6}/new.password {7}\n  sleep 5\n"
-      "7. Check the new password, and delete the old secrets:\n"
-      "  {1} member list && rm -r {6}\n\n"
-      "Then update your copy of {8}, because new backups need the new key.\n"
-      "If a host was stolen or attacked, continue with \"Retire a host\" in docs/secure.md.\n",
-      fmt::join(hosts, " and "), kvctl, removals, first, second, last, path("retiring"),
-      path("root.password"), path(""), fmt::join(others, ", "));
+  const std::string retired = fmt::to_string(fmt::join(hosts, " and "));
+  std::vector<std::string> steps = {
+      fmt::format("Remove {} from the endpoints of all clients and load balancers.\n", retired),
+      fmt::format("Remove {} from the cluster, unless you have done that already:\n{}", retired,
+                  removals),
+      fmt::format(
+          "Let the other members accept the new keys, which needs no restart:\n{}  sleep 15\n",
+          first),
+      fmt::format("Drop the old peer secret:\n{}  sleep 5\n", second),
+      fmt::format("Remove any member that has joined meanwhile. The list must have only {}:\n"
+                  "  {} member list\n",
+                  fmt::join(others, ", "), kvctl),
+      fmt::format("Replace the passwords and the remaining keys:\n{}  cp {} {}\n  sleep 5\n", last,
+                  path("retiring/new.password"), path("root.password"))};
+  for (std::string& step : StepsAfterCopy(folder, secrets, others, kvctl))
+    steps.push_back(std::move(step));
+  steps.push_back(
+      fmt::format("Check the new root password, and delete the old secrets:\n"
+                  "  {} member list && rm -r {}\n",
+                  kvctl, path("retiring")));
+  std::string text = fmt::format(
+      "These steps cover the secrets named by the settings of {} in {}.\n"
+      "The old secrets work until you have taken the steps. Each must succeed before the next.\n\n",
+      retired, path(""));
+  for (size_t i = 0; i < steps.size(); ++i) text += fmt::format("{}. {}", i + 1, steps[i]);
+  return text + fmt::format(
+                    "\nThen update your copy of {}, because new backups need the new key.\n"
+                    "If a host was stolen or attacked, continue with \"Retire a host\" in "
+                    "docs/secure.md.\n",
+                    path(""));
 }
 
 Outcome RetireHosts(const FolderArguments& arguments) {
@@ -444,10 +489,11 @@ Outcome RetireHosts(const FolderArguments& arguments) {
       return FailedPrecondition("{} has no host {} from `kvctl init`", arguments.dir, host);
   }
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
+  ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
   // Once retiring/hosts exists, a repeated command uses the same secrets.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));
   if (!folder.Has("retiring/hosts")) {
-    RETURN_IF_ERROR(MakeNewSecrets(folder, "hosts/" + others.front()));
+    RETURN_IF_ERROR(MakeNewSecrets(folder, secrets, others));
     RETURN_IF_ERROR(folder.Write("retiring/hosts", names));
   }
   ASSIGN_OR_RETURN(const std::string begun, ReadWholeFile(folder.Path("retiring/hosts")));
@@ -469,7 +515,7 @@ Outcome RetireHosts(const FolderArguments& arguments) {
     for (const std::string& host : hosts)
       RETURN_IF_ERROR(EditJoin(folder, directory + "kvd.yaml", host, /*adds=*/false));
   }
-  const std::string steps = RetireAdvice(folder, hosts, others, kvctl);
+  const std::string steps = RetireAdvice(folder, hosts, secrets, others, kvctl);
   PrintResult(arguments, steps, {{"steps", steps}});
   return kOk;
 }
@@ -582,10 +628,12 @@ std::vector<Command> InitCommands() {
        .run = InitCluster,
        .offline = true},
       {.name = "retire",
-       .summary = "Replaces the secrets that a host of kvctl init had",
+       .summary = "Rotates the secrets of a decommissioned host",
        .arguments = "<host>...",
-       .text = "Takes the hosts out of the folder, and writes new secrets for the other hosts.\n"
-               "It contacts no host, but prints the commands to run. Repeat it to see them again.",
+       .text =
+           "Takes the hosts out of the folder, and writes new secrets for the other hosts.\n"
+           "It finds the secrets in the hosts' settings, and lists those that it cannot replace.\n"
+           "It contacts no host, but prints the commands to run. Repeat it to see them again.",
        .run = RetireHosts,
        .offline = true},
       cert};

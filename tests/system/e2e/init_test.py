@@ -19,9 +19,11 @@ from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.load import Load
 from kvdtest.ports import free_ports
 from kvdtest.printed import blocks
+from kvdtest.users import jwt
 
 FOLDER = pathlib.Path("kvd-cluster")
 IN_PLACE = "--config-dir . --data-dir data"
+JOBS_HASH = "$2b$04$SsB1HXr0LjLvlfYFW994eunZN7l4PDIoPKujLPF8tjyjk6mDAijPG"  # The bcrypt hash of jobs-secret.
 
 
 @pytest.fixture(autouse=True)
@@ -220,6 +222,107 @@ def test_a_retired_host_keeps_no_access(new_cluster, hosts_had):
     retired.start()
     retired.await_log("TLS handshake")
     assert retired.name not in run("kvctl member list")
+
+
+JWT_KEYS = {
+    "HS256": "kvctl peer-key > jwt.key; cp jwt.key jwt.pub",
+    "RS256": "openssl genrsa -out jwt.key 2048; openssl pkey -in jwt.key -pubout -out jwt.pub",
+    "ES384": "openssl ecparam -genkey -noout -name secp384r1 > jwt.key; openssl pkey -in jwt.key -pubout -out jwt.pub",
+}
+
+
+def add_users_and_jwts(method):
+    """Declares shop, whose password the hosts have, and jobs, of whose password they have only a hash."""
+    users = {name: {"password-file": f"{name}.password", "readwrite": ["k"]} for name in ("shop", "jobs")}
+    pathlib.Path("users.yaml").write_text(yaml.safe_dump(users | {"by-certificate": {"read": ["k"]}}))
+    run(f"""{JWT_KEYS[method]}
+        echo shop-secret > shop.password
+        echo password-hash:'{JOBS_HASH}' > jobs.password
+        for host in kvd-cluster/hosts/*; do
+          cp users.yaml jwt.* shop.password jobs.password $host
+          echo auth-users-file: users.yaml >> $host/kvd.yaml
+          echo auth-token: jwt,sign-method={method},priv-key=jwt.key,pub-key=jwt.pub >> $host/kvd.yaml
+        done""")
+
+
+def test_the_steps_of_retire_end_the_passwords_of_declared_users_and_the_jwt_key(new_cluster):
+    def get(login):
+        return run(f"kvctl --context= --endpoints {kept.name}:2379 --cacert kvd-cluster/ca.crt {login} get k", None)
+
+    cluster, names = new_cluster(0), addresses(2)
+    run(f"kvctl init {' '.join(names)} {IN_PLACE}")
+    add_users_and_jwts("RS256")
+    run("cp -r kvd-cluster/hosts machines")
+    kept, retired = (Host(cluster, name, "machines") for name in names)
+    await_voters(2)
+    run("kvctl put k readable")
+    claims = {"username": "root", "revision": 1000, "exp": int(time.time()) + 3600}
+    forged = f"--auth-jwt-token {jwt(claims, '-sign', retired.files / 'jwt.key')}"
+    for login in "--user shop:shop-secret", forged:
+        await_condition("a login with the old secret", lambda: "readable" in get(login))
+
+    steps = run(f"kvctl retire {retired.name}")
+    assert run(f"kvctl retire {retired.name}") == steps
+    for command in re.findall("^  (.*)", steps, re.M):
+        if command.startswith("ssh"):
+            assert command == f"ssh root@{kept.name} systemctl restart kvd"
+            kept.stop()
+            kept.start()
+        elif not command.startswith("sleep"):  # Retrying the next command takes the place of the pause.
+            local = re.sub("^scp (.*) root@(.*):.*", r"cp \1 machines/\2", command)
+            await_condition(command, lambda: "succeeded!" in run(f"{local} && echo succeeded!", None))
+    assert retired.await_exit() == 0
+
+    assert "authentication failed" in get("--user shop:shop-secret")
+    assert "invalid auth token" in get(forged)
+    assert "readable" in get("--user shop --password-file kvd-cluster/new-passwords/shop.password")
+    assert "readable" in get("--user jobs:jobs-secret")
+    assert list(files().values()).count((FOLDER / "new-passwords/shop.password").read_bytes()) == 1
+
+
+@pytest.mark.parametrize("method", ["HS256", "ES384"])
+def test_retire_makes_a_jwt_key_of_the_same_kind(method):
+    run(f"kvctl init a b gone {IN_PLACE}")
+    add_users_and_jwts(method)
+    assert re.findall("^- (.*?):", run("kvctl retire gone"), re.M) == ["key-file"]
+    key, public = (FOLDER / "hosts/a" / name for name in ("jwt.key", "jwt.pub"))
+    assert key.read_text() == (FOLDER / "hosts/b/jwt.key").read_text() != pathlib.Path("jwt.key").read_text()
+    if method == "HS256":
+        assert public.read_text() == key.read_text()
+    else:
+        assert public.read_text() == run(f"openssl pkey -in {key} -pubout")
+        assert "secp384r1" in run(f"openssl pkey -in {key} -text")
+
+
+def test_retire_leaves_secrets_that_the_hosts_do_not_share_to_the_operator():
+    run(f"kvctl init a b gone {IN_PLACE}")
+    add_users_and_jwts("HS256")
+    run("kvctl peer-key > kvd-cluster/hosts/b/jwt.key; rm kvd-cluster/hosts/gone/jobs.password")
+    manual = re.findall("^- (.*?):", run("kvctl retire gone"), re.M)
+    assert manual == ["auth-token (jwt.key)", "the password of jobs (jobs.password)", "key-file"]
+    assert (FOLDER / "hosts/a/jwt.key").read_text() == pathlib.Path("jwt.key").read_text()
+
+
+def test_retire_names_every_setting_that_may_be_a_secret():
+    """A new flag whose name or help mentions a secret must appear in the steps, or in this list."""
+    harmless = set("""
+        audit-log audit-prefix auth-kubernetes auth-token-ttl bcrypt-cost cert-file client-cert-auth client-crl-file
+        console-read-only desired-replicas-file initial-cluster-token max-key-bytes peer-cert-file peer-client-cert-auth
+        peer-client-cert-file peer-crl-file peer-trusted-ca-file runtime-config-file trusted-ca-file
+        auto-tls quotas tls-max-version
+    """.split())  # fmt: skip
+    flags = re.findall(r"^  --([a-z-]+) \[.*\n(.*)", run("kvd --help"), re.M)
+    suspects = {name for name, text in flags if re.search("-file|key|secret|password|token|credential", name + text)}
+    settings = dict.fromkeys(suspects | {"backup-url", "future-api-key"}, "/elsewhere/planted")
+    settings["auth-token"] = "jwt,sign-method=RS256,priv-key=/elsewhere/jwt.key"
+    run("kvctl init a gone")
+    (FOLDER / "hosts/gone/kvd.yaml").write_text(yaml.safe_dump(settings))
+    variables = "AWS_REGION=x\nAWS_SECRET_ACCESS_KEY=planted\nKVD_LATER_SECRET='planted'\n#OLD_KEY=x\n"
+    (FOLDER / "hosts/gone/environment").write_text(variables)
+    steps = run("kvctl retire gone")
+    named = set(re.findall(r"^- ([\w-]+)", steps, re.M))
+    assert named == settings.keys() - harmless | {"AWS_SECRET_ACCESS_KEY", "later-secret"}
+    assert steps.count("planted") == 1  # That is the path of the users file. Other values may be the secret itself.
 
 
 def test_no_new_secret_goes_to_either_of_two_retired_hosts():

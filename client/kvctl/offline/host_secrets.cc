@@ -1,0 +1,301 @@
+#include "client/kvctl/offline/host_secrets.h"
+
+#include <fmt/format.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <array>
+#include <filesystem>
+#include <map>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "base/file.h"
+#include "base/password_hash.h"
+#include "base/secret_key.h"
+#include "base/status.h"
+#include "base/text.h"
+#include "base/x509/issue.h"
+#include "client/kvctl/cli/password.h"
+#include "client/kvctl/output/output.h"
+
+namespace kv::kvctl {
+namespace {
+
+// A setting may be a secret or name one if its name has one of these words.
+constexpr auto kSecretWords = std::to_array<std::string_view>(
+    {"file", "key", "secret", "password", "token", "credential", "auth"});
+// The exceptions. A new flag of kvd that is missing here only costs the operator a needless step.
+constexpr auto kPublicSettings = std::to_array<std::string_view>(
+    {"auth-kubernetes", "auth-token-ttl", "cert-file", "client-cert-auth", "client-cert-file",
+     "client-crl-file", "desired-replicas-file", "initial-cluster-token", "max-key-bytes",
+     "peer-cert-file", "peer-client-cert-auth", "peer-client-cert-file", "peer-crl-file",
+     "peer-trusted-ca-file", "runtime-config-file", "trusted-ca-file"});
+
+// The settings of one host, from its directory in the cluster folder.
+class HostSettings {
+ public:
+  static absl::StatusOr<HostSettings> Read(const ClusterFolder& folder,
+                                           const std::string& directory) {
+    HostSettings host(folder.Path(directory));
+    const std::string path = folder.Path(directory + "/kvd.yaml");
+    ASSIGN_OR_RETURN(const std::string yaml, ReadWholeFile(path));
+    try {
+      host.AddYaml(YAML::Load(yaml), "");
+    } catch (const YAML::Exception& error) {
+      return FailedPrecondition("cannot find the secrets in {}: line {} is not valid YAML", path,
+                                error.mark.line + 1);
+    }
+    if (!folder.Has(directory + "/environment")) return host;
+    ASSIGN_OR_RETURN(const std::string variables,
+                     ReadWholeFile(folder.Path(directory + "/environment")));
+    for (const std::string& line : Split(variables, '\n')) host.AddVariable(Trim(line));
+    return host;
+  }
+
+  // If both files have a setting, it is here twice, because the host had both secrets.
+  const std::multimap<std::string, std::string>& all() const { return values_; }
+
+  // Returns the value of a setting, or an empty string unless it has exactly one.
+  std::string Value(const std::string& setting) const {
+    return values_.count(setting) == 1 ? values_.find(setting)->second : "";
+  }
+
+  // Returns the name under which the host's directory has a copy of the file at `path` on the
+  // host, or an empty string. The directory is copied to where the peer secret is.
+  std::string FileAt(const std::filesystem::path& path) const {
+    const std::filesystem::path peer_secret = Value("peer-secret-file");
+    const auto parent = [](const std::filesystem::path& of) {
+      return of.lexically_normal().parent_path();
+    };
+    const bool is_copied = parent(path) == parent(peer_secret) && Content(path.filename());
+    return is_copied ? path.filename() : "";
+  }
+
+  std::optional<std::string> Content(const std::string& file) const {
+    absl::StatusOr<std::string> content = ReadWholeFile(directory_ + "/" + file);
+    if (file.empty() || !content.ok()) return std::nullopt;
+    return *std::move(content);
+  }
+
+ private:
+  explicit HostSettings(std::string directory) : directory_(std::move(directory)) {}
+
+  void AddYaml(const YAML::Node& map, const std::string& prefix) {
+    for (const auto& entry : map) {
+      const std::string name = absl::AsciiStrToLower(entry.first.Scalar());
+      if (name == "client-transport-security" || name == "peer-transport-security") {
+        AddYaml(entry.second, name.starts_with("peer-") ? "peer-" : "");
+      } else if (!entry.second.IsNull()) {
+        Add(name.starts_with(prefix) ? name : prefix + name,
+            entry.second.IsScalar() ? entry.second.Scalar() : YAML::Dump(entry.second));
+      }
+    }
+  }
+
+  // The variables of kvd and etcd become settings. Others, such as those for S3, keep their names.
+  void AddVariable(std::string_view line) {
+    const size_t equals = line.find('=');
+    if (equals == line.npos || line.starts_with('#') || line.starts_with(';')) return;
+    std::string name(Trim(line.substr(0, equals))), value(Trim(line.substr(equals + 1)));
+    std::erase_if(value, [](char c) { return c == '"' || c == '\''; });
+    if (name.starts_with("KVD_") || name.starts_with("ETCD_")) {
+      name = absl::AsciiStrToLower(name.substr(name.find('_') + 1));
+      std::ranges::replace(name, '_', '-');
+    }
+    Add(name, value);
+  }
+
+  void Add(const std::string& name, const std::string& value) {
+    if (!value.empty()) values_.emplace(name, value);
+  }
+
+  std::string directory_;
+  std::multimap<std::string, std::string> values_;
+};
+
+// Returns the values of one option in --auth-token=jwt,OPTION=VALUE,...
+std::vector<std::string> JwtOption(const std::string& setting, std::string_view option) {
+  std::vector<std::string> values;
+  for (const std::string& item : Split(setting, ',')) {
+    if (item.starts_with(option) && item != option) values.push_back(item.substr(option.size()));
+  }
+  return values;
+}
+
+// With HMAC, the key that verifies tokens also signs them.
+bool UsesHmac(const std::string& setting) { return setting.find("sign-method=HS") != setting.npos; }
+
+std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string& value) {
+  const std::string advice = "replace this key on all members; see \"Tokens\" in docs/secure.md.";
+  std::vector<HostSecret> secrets;
+  std::optional<std::string> signing_key;
+  for (const std::string& path : JwtOption(value, "priv-key=")) {
+    secrets.push_back({.kind = HostSecret::Kind::kJwtKey,
+                       .name = fmt::format("auth-token ({})", path),
+                       .advice = advice,
+                       .file = host.FileAt(path)});
+    signing_key = host.Content(secrets.back().file);
+  }
+  for (const std::string& path : JwtOption(value, "pub-key=")) {
+    // A copy of the signing key is replaced together with it.
+    if (!UsesHmac(value) || (signing_key && signing_key == host.Content(host.FileAt(path))))
+      continue;
+    secrets.push_back({.name = fmt::format("auth-token ({})", path), .advice = advice});
+  }
+  return secrets;
+}
+
+std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::string& path) {
+  const HostSecret unknown = {
+      .name = fmt::format("auth-users-file ({})", path),
+      .advice =
+          "the folder has no valid copy of this file, so change the passwords of all its users."};
+  const std::optional<std::string> text = host.Content(host.FileAt(path));
+  if (!text) return {unknown};
+  std::vector<HostSecret> secrets;
+  try {
+    for (const auto& entry : YAML::Load(*text)) {
+      const auto password_path = entry.second["password-file"].as<std::string>("");
+      const std::string file = host.FileAt(password_path);
+      const bool is_hash = host.Content(file).value_or("").starts_with(kPasswordHashPrefix);
+      if (password_path.empty() || is_hash) continue;
+      const std::string user = entry.first.Scalar();
+      secrets.push_back(
+          {.kind = HostSecret::Kind::kPassword,
+           .name = fmt::format("the password of {} ({})", PrintableName(user), password_path),
+           .advice = "change it in that file on all members, and in the application.",
+           .file = file,
+           .user = user});
+    }
+  } catch (const YAML::Exception&) {
+    return {unknown};
+  }
+  return secrets;
+}
+
+// Returns the secrets behind one setting. Only a value that is known to be a path is ever shown.
+std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::string& setting,
+                                         const std::string& value) {
+  static const std::map<std::string_view, std::string_view> always_replaced = {
+      {"peer-secret-file", "peer.secret"},
+      {"backup-key-file", "backup.key"},
+      {"auth-root-password-file", "root.password"}};
+  constexpr std::string_view kStorage = "revoke the host's access to this bucket or directory.";
+  constexpr std::string_view kPeerKey =
+      "revoke the host's peer certificate with peer-crl-file, or replace the peer CA.";
+  static const std::map<std::string_view, std::string_view> advice = {
+      {"key-file",
+       "clients trust the host's certificate until it expires, unless you replace the CA; see "
+       "\"Replace the CA\" in docs/secure.md."},
+      {"peer-key-file", kPeerKey},
+      {"peer-client-key-file", kPeerKey},
+      {"backup-url", kStorage},
+      {"restore-from", kStorage}};
+
+  if (setting == "auth-token") return FindJwtKeys(host, value);
+  if (setting == "auth-users-file") return FindUserPasswords(host, value);
+  if (const auto known = advice.find(setting); known != advice.end()) {
+    return {{.name = setting, .advice = std::string(known->second)}};
+  }
+  const auto replaced = always_replaced.find(setting);
+  if (replaced != always_replaced.end() && host.FileAt(value) == replaced->second) return {};
+  const std::string lower = absl::AsciiStrToLower(setting);
+  const auto is_in_name = [&lower](std::string_view word) {
+    return lower.find(word) != lower.npos;
+  };
+  if (std::ranges::none_of(kSecretWords, is_in_name) ||
+      std::ranges::count(kPublicSettings, setting) > 0) {
+    return {};
+  }
+  return {{.name = PrintableName(setting),
+           .advice = "replace this secret wherever it is used, and revoke the old one."}};
+}
+
+using NewFiles = std::map<std::string, std::string>;  // The content by the name of the file.
+
+// Returns a new signing key, together with each pub-key file that has the old key. Returns no file
+// if the folder lacks a pub-key file, because that file may keep the old key valid.
+absl::StatusOr<NewFiles> NewJwtKeyFiles(const HostSettings& host, const HostSecret& secret) {
+  const std::string setting = host.Value(secret.setting);
+  const tls::File old_key = {secret.file, host.Content(secret.file).value_or("")};
+  tls::KeyPair key;
+  if (UsesHmac(setting)) {
+    key.public_key = key.private_key = NewSecretKey();
+  } else {
+    ASSIGN_OR_RETURN(key, tls::NewKeyLike(old_key));
+  }
+  NewFiles files = {{secret.file, key.private_key}};
+  for (const std::string& path : JwtOption(setting, "pub-key=")) {
+    const std::string file = host.FileAt(path);
+    if (file.empty()) return NewFiles();
+    const std::string content = host.Content(file).value_or("");
+    if (content == old_key.content || tls::IsPublicKeyOf({file, content}, old_key)) {
+      files.emplace(file, key.public_key);
+    }
+  }
+  return files;
+}
+
+}  // namespace
+
+absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
+                                                    const std::vector<std::string>& hosts) {
+  std::vector<HostSecret> secrets;
+  for (const std::string& name : hosts) {
+    const std::string directory =
+        (folder.Has("hosts/" + name) ? "hosts/" : "retiring/host-") + name;
+    ASSIGN_OR_RETURN(const HostSettings host, HostSettings::Read(folder, directory));
+    for (const auto& [setting, value] : host.all()) {
+      for (HostSecret& secret : SecretsOfSetting(host, setting, value)) {
+        if (std::ranges::count(secrets, secret.name, &HostSecret::name) > 0) continue;
+        secret.directory = directory;
+        secret.setting = setting;
+        secrets.push_back(std::move(secret));
+      }
+    }
+  }
+  return secrets;
+}
+
+absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
+                               const std::vector<std::string>& others) {
+  std::vector<HostSettings> remaining;
+  for (const std::string& name : others) {
+    ASSIGN_OR_RETURN(HostSettings other, HostSettings::Read(folder, "hosts/" + name));
+    remaining.push_back(std::move(other));
+  }
+  for (const HostSecret& secret : secrets) {
+    if (secret.file.empty()) continue;
+    ASSIGN_OR_RETURN(const HostSettings host, HostSettings::Read(folder, secret.directory));
+    const std::string value = host.Value(secret.setting), password = NewSecretKey();
+    NewFiles files;
+    if (secret.kind == HostSecret::Kind::kJwtKey) {
+      ASSIGN_OR_RETURN(files, NewJwtKeyFiles(host, secret));
+    } else {
+      files[secret.file] = HashFileOf(std::string(Trim(password)));
+    }
+    const auto shares_it = [&](const HostSettings& other) {
+      return other.Value(secret.setting) == value &&
+             std::ranges::all_of(files, [&](const auto& file) {
+               return other.Content(file.first) == host.Content(file.first);
+             });
+    };
+    if (value.empty() || !std::ranges::all_of(remaining, shares_it)) continue;
+    if (secret.kind == HostSecret::Kind::kPassword) {
+      RETURN_IF_ERROR(folder.Write(NewPasswordFile(secret), password));
+    }
+    for (const auto& [file, content] : files) {
+      RETURN_IF_ERROR(folder.Write("retiring/last/" + file, content));
+    }
+  }
+  return absl::OkStatus();
+}
+
+bool IsReplaced(const ClusterFolder& folder, const HostSecret& secret) {
+  return !secret.file.empty() && folder.Has("retiring/last/" + secret.file);
+}
+
+}  // namespace kv::kvctl

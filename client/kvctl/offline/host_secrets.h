@@ -1,0 +1,49 @@
+// Finds the secrets that a host of `kvctl init` had, and makes new ones for `kvctl retire`.
+//
+// The list comes from the host's files in the cluster folder: kvd.yaml, the package's `environment`
+// file and the users file. A setting whose name suggests a secret counts as one unless it is known
+// to be public, so a secret that kvctl knows nothing about is still reported.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "client/kvctl/offline/cluster_folder.h"
+
+namespace kv::kvctl {
+
+struct HostSecret {
+  enum class Kind {
+    kManual,    // Only the operator can replace it.
+    kPassword,  // The password of a declared user, not just its hash.
+    kJwtKey,    // The key that signs JWTs.
+  };
+  Kind kind = Kind::kManual;
+  std::string name;    // What the steps call it. Never contains the secret.
+  std::string advice;  // How to replace it by hand.
+
+  // The rest describes a file that kvctl can replace.
+  std::string directory = {};  // The host's directory in the cluster folder.
+  std::string file = {};       // The name in that directory.
+  std::string setting = {};    // The setting that leads to the file.
+  std::string user = {};       // For kPassword.
+};
+
+// Returns the secrets of `hosts`, except the peer secret, backup key and root password that
+// `kvctl init` wrote, which are always replaced. Fails if it cannot read their settings.
+absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
+                                                    const std::vector<std::string>& hosts);
+
+// Writes a replacement into retiring/last/ for each secret that all of the hosts `others` share,
+// with the same setting and the same file. The remaining secrets are left to the operator.
+absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
+                               const std::vector<std::string>& others);
+bool IsReplaced(const ClusterFolder& folder, const HostSecret& secret);
+
+// Where the operator finds the new password of a replaced kPassword. The hosts get only its hash.
+inline std::string NewPasswordFile(const HostSecret& secret) {
+  return "new-passwords/" + secret.file;
+}
+
+}  // namespace kv::kvctl

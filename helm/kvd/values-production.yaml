@@ -3,6 +3,11 @@ replicaCount: 3
 # The pods start once this Secret exists. docs/connecting.md shows how to create it.
 tls: {client: {secretName: kvd-tls}}
 auth: {enabled: true}
+networkPolicy:
+  # The admin port needs no login. Replace `monitoring` with the namespace of your Prometheus.
+  allowMetricsFrom:
+    - podSelector: {}
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
 spread: {mode: hard}
 persistence: {size: 50Gi}
 resources:

@@ -235,7 +235,8 @@ networkPolicy:
   # -- The same for the admin port.
   allowMetricsFrom: []
 
-# -- The DNS domain of the Kubernetes cluster. Only the names in the certificate use it.
+# -- The DNS domain of the Kubernetes cluster. The names in the certificate and the allowed
+# WebSocket origins use it.
 clusterDomain: cluster.local
 
 peer:

@@ -407,6 +407,7 @@ spec:
           bootstrap-marker: configmap
           bootstrap-on-total-loss: halt
           busy-poll: false
+          cors: http://kvd:2379,http://kvd.kvd.svc:2379,http://kvd.kvd.svc.cluster.local:2379
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas
           desired-replicas-source: apiserver

@@ -339,6 +339,7 @@ spec:
           auto-compaction-retention: 1h
           bootstrap-marker: configmap
           busy-poll: false
+          cors: http://kvd:2379,http://kvd.kvd.svc:2379,http://kvd.kvd.svc.cluster.local:2379
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas
           desired-replicas-source: apiserver

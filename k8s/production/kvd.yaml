@@ -37,6 +37,11 @@ spec:
         - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
+      from:
+        - podSelector: {}
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: monitoring
 ---
 # Source: kvd/templates/networkpolicy.yaml
 # Opens the client port of the pods that require TLS and a login. Their label decides, and not the
@@ -428,6 +433,7 @@ spec:
           bootstrap-on-total-loss: halt
           busy-poll: false
           cert-file: /run/kvd/tls/tls.crt
+          cors: http://kvd:2379,http://kvd.kvd.svc:2379,http://kvd.kvd.svc.cluster.local:2379
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas
           desired-replicas-source: apiserver

@@ -158,5 +158,9 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- $_ := set $config "restore-from" ($v.restore.source.url | default (printf "/restore/%s" $v.restore.source.pvc.file)) -}}
 {{- $_ := set $config "restore-bump-revision" (int64 $v.restore.bumpRevision) -}}
 {{- end -}}
-{{- toYaml (mergeOverwrite $config (include "kvd.securityConfig" . | fromYaml) (include "kvd.backupConfig" . | fromYaml) (deepCopy $v.config)) -}}
+{{- $config = mergeOverwrite $config (include "kvd.securityConfig" . | fromYaml) (include "kvd.backupConfig" . | fromYaml) (deepCopy $v.config) -}}
+{{- with include "kvd.serviceOrigins" . | fromYamlArray -}}
+{{- $_ := set $config "cors" (append . $config.cors | compact | join ",") -}}
+{{- end -}}
+{{- toYaml $config -}}
 {{- end -}}

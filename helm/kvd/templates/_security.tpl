@@ -48,6 +48,20 @@
 {{- end }}
 {{- end -}}
 
+{{/* The origins of the Service, for --cors. WebSocket libraries send the URL that they connect to as their origin,
+some with http:// even for TLS. NAME.NAMESPACE is left out because it can be a public domain, such as kvd.dev, whose
+owner could then reach kvd through a browser. An http:// page must never use a browser's client certificate. */}}
+{{- define "kvd.serviceOrigins" -}}
+{{- if not .Values.tls.client.requireCertificates -}}
+{{- $name := include "kvd.fullname" . -}}
+{{- $qualified := printf "%s.%s.svc" $name (include "kvd.namespace" .) -}}
+{{- $port := ternary "" (printf ":%d" (int .Values.service.port)) (eq (int .Values.service.port) 80) -}}
+{{- range list $name $qualified (print $qualified "." (.Values.clusterDomain | default "cluster.local")) }}
+- http://{{ . }}{{ $port }}
+{{- end }}
+{{- end -}}
+{{- end -}}
+
 {{- define "kvd.usersSecret" -}}
 {{- tpl (.Values.auth.usersSecretName | default (print (include "kvd.fullname" .) "-users")) . -}}
 {{- end -}}

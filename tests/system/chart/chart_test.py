@@ -20,7 +20,8 @@ from kvdtest.chart.bad_values import BAD
 from kvdtest.chart.cases import CASES
 from kvdtest.chart.helm import CHART, Refused, render, settings_file, template
 from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, ROOT
+from kvdtest.environment import BIN, ROOT, TIMEOUT
+from kvdtest.grpc_client import connect
 from kvdtest.printed import blocks
 
 pytestmark = pytest.mark.needs("helm")
@@ -416,6 +417,55 @@ def test_other_namespaces_reach_the_client_port_only_with_tls_and_authentication
             assert (listed == (rule["operator"] == "In")) == secured
 
 
+def test_the_production_values_open_the_admin_port_only_to_named_namespaces():
+    objects = render(files=[CHART / "values-production.yaml"])
+    policies = [thing["spec"] for (kind, _), thing in objects.items() if kind == "NetworkPolicy"]
+    (rule,) = (rule for policy in policies for rule in policy["ingress"] if "admin" in str(rule["ports"]))
+    monitoring = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}
+    assert rule.get("from") == [{"podSelector": {}}, monitoring]
+
+
+def test_websocket_client_watches_at_the_name_of_the_service(new_cluster):
+    websocket = pytest.importorskip("websocket")
+    cors = settings_of(render(namespace="dev")).get("cors", "")
+    member = new_cluster(1, [f"--cors={cors}"]).start().members[0]
+
+    def watch(host):
+        """The library derives its Host and Origin headers from the URL."""
+        with connect(member.endpoint, TIMEOUT, None) as socket:
+            stream = websocket.create_connection(f"ws://{host}:2379/v3/watch", TIMEOUT, socket=socket)
+            stream.send(json.dumps({"create_request": {"key": "aw=="}}))
+            return json.loads(stream.recv())["result"]
+
+    for host in "kvd", "kvd.dev.svc", "kvd.dev.svc.cluster.local":
+        assert watch(host)["created"]
+    for rebound in "evil.example", "kvd.dev", "kvd.dev.svc.evil.example":
+        with pytest.raises(websocket.WebSocketBadStatusException, match="403"):
+            watch(rebound)
+
+
+def test_the_origins_of_the_service_follow_the_values():
+    def origins(values):
+        return settings_of(render(values)).get("cors", "").split(",")
+
+    own = ["http://kvd", "http://kvd.default.svc", "http://kvd.default.svc.example"]
+    values = {"service": {"port": 80}, "clusterDomain": "example"}
+    assert origins(values) == own
+    assert origins(values | {"config": {"cors": "https://a,https://b"}}) == [*own, "https://a", "https://b"]
+    certificates = {"tls": {"client": {"secretName": "mine", "requireCertificates": True}}}
+    assert origins(certificates | {"config": {"cors": "https://a"}}) == ["https://a"]
+
+
+def test_the_security_policy_covers_each_configmap_and_secret():
+    section = (ROOT / "SECURITY.md").read_text().partition("## The chart's ConfigMaps and Secrets")[2]
+    for case in CASES.values():
+        objects = render(*case)
+        (prefix,) = (name for kind, name in objects if kind == "StatefulSet")
+        for kind, name in objects:
+            if kind in ("ConfigMap", "Secret") and name != "mine":  # That is one of the user's extraObjects.
+                assert f"{kind} `kvd{name.removeprefix(prefix)}`" in section
+
+
 def test_kvctl_logs_in_without_tls_only_if_the_members_have_none():
     for tls, wanted in ({}, 1), ({"secretName": "mine"}, 0):
         text = template({"auth": {"enabled": True}, "tls": {"client": tls}})
@@ -515,8 +565,9 @@ def test_every_flag_of_kvd_can_be_set_in_one_place():
     for flag in sorted(flags_of_kvd()):
         try:
             settings = settings_of(render({"config": {flag: "1s"}}))
-            assert settings[flag] == "1s", flag
-            assert flag not in settings_of(render()), flag
+            own = settings_of(render()).get(flag)
+            assert own is None or flag == "cors", flag  # Only cors extends a list of the chart.
+            assert settings[flag] == (f"{own},1s" if own else "1s"), flag
         except Refused as refused:
             assert re.search(
                 f"config.{flag}: (set [a-zA-Z. ]+ instead|the chart sets this flag itself)", str(refused)

@@ -278,6 +278,7 @@ spec:
           bootstrap-marker: none
           bootstrap-on-total-loss: halt
           busy-poll: false
+          cors: http://kvd:2379,http://kvd.default.svc:2379,http://kvd.default.svc.cluster.local:2379
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas
           desired-replicas-source: file

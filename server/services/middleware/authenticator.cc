@@ -105,6 +105,19 @@ bool Authenticator::MayHaveMissedToken(const Call& call) const {
   return !user.empty() && parts_.context.MustCatchUp(user);
 }
 
+// The final verdict, after the member has tried to catch up with the result `caught_up`.
+absl::Status Authenticator::IdentifyAgain(Call& call, Need need,
+                                          const absl::Status& caught_up) const {
+  const auto [status, behind, undecided] = Identify(call, need);
+  if (!caught_up.ok() && behind) return caught_up;
+  if (!caught_up.ok() && absl::IsUnauthenticated(status) && MayHaveMissedToken(call)) {
+    return CannotVerify("this member cannot catch up with the leader");
+  }
+  if (need == Need::kPermissionsForEachMessage && !undecided)
+    return parts_.context.CheckUsersReady();
+  return status;
+}
+
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.principal.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
@@ -121,14 +134,11 @@ void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<
                                              rule.full_name(), kAnonymousBytesMax));
   }
   // Work on a copy, because the service of a stream is already reading the original.
-  const auto identify = [this, call] {
-    Call copy = call->call();
-    return Identify(copy, Need::kLogin);
-  };
-  if (identify().status.ok()) return std::move(done)(absl::OkStatus());
-  auto decide = [identify, done = std::move(done)](const absl::Status& caught_up) mutable {
-    const auto [status, behind] = identify();
-    std::move(done)(!status.ok() && behind && !caught_up.ok() ? caught_up : status);
+  Call copy = call->call();
+  if (Identify(copy, Need::kLogin).status.ok()) return std::move(done)(absl::OkStatus());
+  auto decide = [this, call, done = std::move(done)](const absl::Status& caught_up) mutable {
+    Call later = call->call();
+    std::move(done)(IdentifyAgain(later, Need::kLogin, caught_up));
   };
   parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
     call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
@@ -166,14 +176,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     const Verdict first = Identify(call->call(), need);
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
-      auto [status, behind, undecided] = Identify(call->call(), need);
-      if (!caught_up.ok() && absl::IsUnauthenticated(status) && MayHaveMissedToken(call->call())) {
-        status = CannotVerify("this member cannot catch up with the leader");
-        undecided = true;
-      }
-      if (need == Need::kPermissionsForEachMessage && !undecided)
-        status = parts_.context.CheckUsersReady();
-      if (behind && !caught_up.ok()) status = caught_up;
+      absl::Status status = IdentifyAgain(call->call(), need, caught_up);
       if (status.ok()) return (*start)(std::move(call), std::move(message));
       parts_.audit.Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));

@@ -48,6 +48,7 @@ class Authenticator {
     bool undecided = false;  // This member lacks the key or the state to verify the token.
   };
   Verdict Identify(Call& call, Need need) const;
+  absl::Status IdentifyAgain(Call& call, Need need, const absl::Status& caught_up) const;
   void CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
                          RpcMethod::Checked done) const;
   bool MayHaveMissedToken(const Call& call) const;

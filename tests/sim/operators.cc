@@ -375,7 +375,8 @@ void Operators::AskAnything(Host& host, absl::Duration deadline) {
   Scheduler& scheduler = cluster_->scheduler();
   const std::deque<Host>& hosts = cluster_->hosts();
   const auto kind = static_cast<MemberKind>(scheduler.Below(5));
-  const std::string& url = hosts[scheduler.Below(hosts.size())].url;
+  const Host& other = hosts[scheduler.Below(hosts.size())];
+  const std::string& url = other.url;
   if (IsAdd(kind)) {
     // Sometimes the URL is taken, or no process will ever start there.
     const bool anywhere = scheduler.Below(5) == 0 || hosts.size() >= kHostsMax;
@@ -394,8 +395,10 @@ void Operators::AskAnything(Host& host, absl::Duration deadline) {
         RecordOf(cluster_->invariants().committed_members(), request.member);
     const bool recorded = record && !record->peer_urls.empty();
     request.urls = {named != nullptr ? named->url : recorded ? record->peer_urls.front() : url};
-    // Sometimes add a second URL, taken or unused. Peers use the first one.
-    if (url > request.urls.front()) request.urls.push_back(url);
+    // Sometimes add a second URL, taken or unused. Peers use the first one. The URL of a host that
+    // has yet to join would rightly lock that host out for good.
+    const bool has_yet_to_join = other.joins && other.id == 0;
+    if (url > request.urls.front() && !has_yet_to_join) request.urls.push_back(url);
   }
   Ask(host, std::move(request), deadline);
 }

@@ -3,6 +3,11 @@
 #include <algorithm>
 
 namespace kv {
+namespace {
+
+constexpr absl::Duration kAgreement = absl::Seconds(1);  // Clocks this close count as equal.
+
+}  // namespace
 
 void ClusterClock::OnWallClock(MemberId id, const ClockReading& reading) {
   wall_clocks_.insert_or_assign(id, reading);
@@ -22,24 +27,32 @@ void ClusterClock::FollowQuorum(const raft::Members& members) {
       return clock != wall_clocks_.end() && holds(clock->second);
     });
   };
-  if (!quorum([](const ClockReading&) { return true; })) return;
-  absl::Time origin = BestOrigin();
+  // A quorum of the clocks shows at least `earliest`, and a quorum shows at most `latest`.
+  absl::Time earliest = absl::InfinitePast();
+  absl::Time latest = absl::InfiniteFuture();
   for (const auto& each : wall_clocks_) {
     const ClockReading& bound = each.second;
     if (quorum([&](const ClockReading& clock) { return clock.earliest >= bound.earliest; })) {
-      origin = std::max(origin, bound.earliest);
+      earliest = std::max(earliest, bound.earliest);
     }
     if (quorum([&](const ClockReading& clock) { return clock.latest <= bound.latest; })) {
-      origin = std::min(origin, bound.latest);
+      latest = std::min(latest, bound.latest);
     }
   }
-  origin_ = origin;
+  // Two clocks that disagree don't tell which one is right, so they can't start the cluster time.
+  if (!origin_ && latest - earliest > kAgreement) return;
+  origin_ = std::min(std::max(BestOrigin(), earliest), latest);
 }
 
 std::optional<absl::Duration> ClusterClock::skew() const {
-  if (!origin_) return std::nullopt;
+  if (wall_clocks_.empty()) return std::nullopt;
   const ClockReading& own = wall_clocks_.at(self_);
-  return std::clamp(*origin_, own.earliest, own.latest) - *origin_;
+  if (origin_) return std::clamp(*origin_, own.earliest, own.latest) - *origin_;
+  for (const auto& [id, other] : wall_clocks_) {
+    if (own.earliest - other.latest > kAgreement) return own.earliest - other.latest;
+    if (other.earliest - own.latest > kAgreement) return own.latest - other.earliest;
+  }
+  return std::nullopt;
 }
 
 }  // namespace kv

@@ -41,9 +41,10 @@ class ClusterClock {
   void Forget(MemberId id) { wall_clocks_.erase(id); }  // The member no longer answers.
   void FollowQuorum(const raft::Members& members);      // Applies the second rule.
 
-  // The cluster time minus the uptime. Empty until a rule has applied.
+  // The cluster time minus the uptime. Empty until another member or a majority has set it.
   std::optional<absl::Time> origin() const { return origin_; }
   // How far this member's wall clock is ahead of the cluster time. Negative if it is behind.
+  // Without a cluster time, it is the difference to a member that disagrees, if there is one.
   std::optional<absl::Duration> skew() const;
 
  private:

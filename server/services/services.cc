@@ -46,13 +46,15 @@ HttpOptions ClientPortOptions(const Options& options) {
   return front;
 }
 
-std::string DescribeClockSkew(absl::Duration skew) {
+std::string DescribeClockSkew(absl::Duration skew, bool has_cluster_time) {
   const double seconds = absl::ToDoubleSeconds(absl::AbsDuration(skew));
   return fmt::format(
-      "clock skew: its clock is {} {} the cluster time; synchronize the clocks of all members, for "
-      "example with NTP",
+      "clock skew: its clock is {} {} {}; synchronize the clocks of all members, for example with "
+      "NTP",
       absl::FormatDuration(absl::Seconds(std::round(seconds))),
-      skew > absl::ZeroDuration() ? "ahead of" : "behind");
+      skew > absl::ZeroDuration() ? "ahead of" : "behind",
+      has_cluster_time ? "the cluster time"
+                       : "another member's, and no majority says which is right");
 }
 
 // Reduces /livez and /readyz to the checks that etcd has. Manifests written for etcd restart a
@@ -167,7 +169,8 @@ class Services::Running {
     if (vitals != nullptr) status.set_yields_leadership(vitals->yields_leadership);
     if (vitals != nullptr && vitals->clock_skew &&
         absl::AbsDuration(*vitals->clock_skew) > kClockSkewMax) {
-      status.add_warnings(DescribeClockSkew(*vitals->clock_skew));
+      status.add_warnings(
+          DescribeClockSkew(*vitals->clock_skew, parts_.replica->ClusterTime().has_value()));
     }
     if (parts_.admin.describe) parts_.admin.describe(status);
     const absl::Status audit = services_.audit().CheckNoLinesLost();

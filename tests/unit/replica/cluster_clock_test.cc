@@ -74,5 +74,21 @@ TEST_CASE_METHOD(ClusterWithClocks, "a member that starts alone has no cluster t
   CHECK_FALSE(replica(1).Status().vitals->clock_skew);
 }
 
+TEST_CASE_METHOD(ClusterWithClocks, "two clocks that disagree don't start the cluster time") {
+  for (const MemberId id : {1U, 2U, 3U}) Crash(id);
+  errors[1] = absl::Minutes(7);
+  Start(1);
+  Start(2);
+  AwaitLeader();
+  runtime.RunFor(absl::Seconds(3));
+  CHECK_FALSE(replica(1).ClusterTime());
+  CHECK_FALSE(replica(2).ClusterTime());
+  CHECK(SkewMinutes(1) == 7);
+  CHECK(SkewMinutes(2) == -7);
+  Start(3);
+  runtime.RunFor(absl::Seconds(3));
+  RequireClusterTime(3);
+}
+
 }  // namespace
 }  // namespace kv::test

@@ -140,10 +140,15 @@ std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string&
     signing_key = host.Content(secrets.back().file);
   }
   for (const std::string& path : JwtOption(value, "pub-key=")) {
-    // A copy of the signing key is replaced together with it.
-    if (!UsesHmac(value) || (signing_key && signing_key == host.Content(host.FileAt(path))))
+    // A copy of the signing key and its public key are replaced together with it.
+    const std::optional<std::string> key = host.Content(host.FileAt(path));
+    if (key && signing_key &&
+        (key == signing_key || tls::IsPublicKeyOf({path, *key}, {"priv-key", *signing_key})))
       continue;
-    secrets.push_back({.name = fmt::format("auth-token ({})", path), .advice = advice});
+    secrets.push_back({.name = fmt::format("auth-token ({})", path),
+                       .advice = UsesHmac(value) ? advice
+                                                 : "remove this public key from all members if the "
+                                                   "host ever had its private key."});
   }
   return secrets;
 }
@@ -206,10 +211,10 @@ std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::st
   const auto is_in_name = [&lower](std::string_view word) {
     return lower.find(word) != lower.npos;
   };
-  if (std::ranges::none_of(kSecretWords, is_in_name) ||
-      std::ranges::count(kPublicSettings, setting) > 0) {
-    return {};
-  }
+  const bool has_secret_name = std::ranges::any_of(kSecretWords, is_in_name) &&
+                               std::ranges::count(kPublicSettings, setting) == 0;
+  const bool has_url_with_user = value.find('@', value.find("://")) != value.npos;
+  if (!has_secret_name && !has_url_with_user) return {};
   return {{.name = PrintableName(setting),
            .advice = "replace this secret wherever it is used, and revoke the old one."}};
 }
@@ -271,6 +276,7 @@ absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<Ho
     if (secret.file.empty()) continue;
     ASSIGN_OR_RETURN(const HostSettings host, HostSettings::Read(folder, secret.directory));
     const std::string value = host.Value(secret.setting), password = NewSecretKey();
+    if (value.empty()) continue;  // The host has this setting twice, so the operator must decide.
     NewFiles files;
     if (secret.kind == HostSecret::Kind::kJwtKey) {
       ASSIGN_OR_RETURN(files, NewJwtKeyFiles(host, secret));
@@ -283,7 +289,7 @@ absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<Ho
                return other.Content(file.first) == host.Content(file.first);
              });
     };
-    if (value.empty() || !std::ranges::all_of(remaining, shares_it)) continue;
+    if (!std::ranges::all_of(remaining, shares_it)) continue;
     if (secret.kind == HostSecret::Kind::kPassword) {
       RETURN_IF_ERROR(folder.Write(NewPasswordFile(secret), password));
     }

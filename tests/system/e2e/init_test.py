@@ -303,6 +303,22 @@ def test_retire_leaves_secrets_that_the_hosts_do_not_share_to_the_operator():
     assert (FOLDER / "hosts/a/jwt.key").read_text() == pathlib.Path("jwt.key").read_text()
 
 
+def test_retire_names_an_old_jwt_key_that_is_still_trusted():
+    run(f"kvctl init a gone {IN_PLACE}")
+    for key in "old", "new":
+        run(f"openssl ecparam -genkey -noout -name prime256v1 > {key}.key; openssl pkey -in {key}.key -pubout > {key}.pub")
+    setting = "auth-token: jwt,sign-method=ES256,priv-key=new.key,pub-key=new.pub,pub-key=old.pub"
+    run(f"for host in kvd-cluster/hosts/*; do cp old.* new.* $host; echo {setting} >> $host/kvd.yaml; done")
+    assert re.findall("^- (.*?):", run("kvctl retire gone"), re.M) == ["auth-token (old.pub)", "key-file"]
+
+
+def test_retire_leaves_a_setting_that_a_host_has_twice_to_the_operator():
+    run(f"kvctl init a gone {IN_PLACE}")
+    add_users_and_jwts("HS256")
+    run("echo KVD_AUTH_TOKEN=jwt,sign-method=HS256,priv-key=jwt.key > kvd-cluster/hosts/gone/environment")
+    assert "auth-token (jwt.key)" in re.findall("^- (.*?):", run("kvctl retire gone"), re.M)
+
+
 def test_retire_names_every_setting_that_may_be_a_secret():
     """A new flag whose name or help mentions a secret must appear in the steps, or in this list."""
     harmless = set("""
@@ -318,10 +334,11 @@ def test_retire_names_every_setting_that_may_be_a_secret():
     run("kvctl init a gone")
     (FOLDER / "hosts/gone/kvd.yaml").write_text(yaml.safe_dump(settings))
     variables = "AWS_REGION=x\nAWS_SECRET_ACCESS_KEY=planted\nKVD_LATER_SECRET='planted'\n#OLD_KEY=x\n"
+    variables += "HTTPS_PROXY=http://user:planted@proxy\n"
     (FOLDER / "hosts/gone/environment").write_text(variables)
     steps = run("kvctl retire gone")
     named = set(re.findall(r"^- ([\w-]+)", steps, re.M))
-    assert named == settings.keys() - harmless | {"AWS_SECRET_ACCESS_KEY", "later-secret"}
+    assert named == settings.keys() - harmless | {"AWS_SECRET_ACCESS_KEY", "HTTPS_PROXY", "later-secret"}
     assert steps.count("planted") == 1  # That is the path of the users file. Other values may be the secret itself.
 
 

@@ -251,6 +251,8 @@ void Handshaker::Tick() {
     }
   }
   for (const uint64_t number : late) End(number, absl::DeadlineExceededError("timeout"));
+  // A crowd of honest clients has a few stragglers too, but its other slots keep turning over.
+  if (2 * stalled.size() < options_.running_max) stalled.clear();
   for (const uint64_t number : stalled) {
     if (waiting_.empty()) break;
     Evict(number, absl::DeadlineExceededError("it stalled while other handshakes were waiting"));

@@ -80,7 +80,7 @@ void Membership::Start(std::function<void(absl::Status)> formed,
   formed_ = std::move(formed);
   superseded_ = std::move(superseded);
   last_members_ = replica_.Status().core.members;
-  leader_.Start();
+  leader_.Start([this] { return !marker_protocol_ || marker_protocol_->formed(); });
   for (const MemberId other : machine_.members().All()) {
     if (other != replica_.id()) AskWhetherRemoved(other);
   }

@@ -39,7 +39,8 @@ std::string_view DescribeFailure(const MembersResult& result) {
 
 }  // namespace
 
-void MembershipLeader::Start() {
+void MembershipLeader::Start(std::function<bool()> is_formed) {
+  is_formed_ = std::move(is_formed);
   const auto handler = [this](const char* method) {
     return ServeOnLoop(context_.handle, std::bind_front(&MembershipLeader::Serve, this, method));
   };
@@ -83,6 +84,8 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   CO_ASSIGN_OR_RETURN(const cluster::JoinRequest request, cluster::DecodeJoinRequest(bytes));
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
   if (!Leads()) co_return NotLeading();
+  // A new member would halt if the marker still named the cluster that this one replaces.
+  if (!is_formed_()) co_return cluster::RetryJoin("the leader has yet to write the marker");
   const absl::Duration until = context_.runtime.Uptime() + timeout;
   // A linearizable read, because the decision must see all membership changes so far.
   const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
@@ -99,7 +102,20 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
   if (machine_.health() != raft::Health::kSound)
     co_return cluster::RetryJoin("the leader's data is damaged");
-  cluster::JoinDecision decision = DecideJoin(request, seen);
+  cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
+                           .token_hash = self_.token_hash(),
+                           .counted = CountSource() != nullptr,
+                           .desired = leadership_->reconciler.desired(),
+                           .activities = leadership_->reconciler.activities(),
+                           .answering = {},
+                           .fresh_id = context_.runtime.Random(),
+                           .discovers = context_.config.discovery.has_value()};
+  for (const cluster::PeerStatus& holder : seen) {
+    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
+  }
+  const raft::Members members = machine_.members();
+  const auto decision =
+      cluster::DecideAdmission(context_.config.reconciler, members, request, facts);
   cluster::JoinAnswer answer;
   answer.set_kind(decision.kind);
   answer.set_reason(decision.reason);
@@ -107,7 +123,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   if (decision.kind == cluster::JoinAnswer::GRANTED) {
     answer.set_cluster_id(replica_.cluster_id());
     answer.set_member_id(decision.member_id);
-    answer.set_members(raft::Encode(machine_.members()));
+    answer.set_members(raft::Encode(members));
   } else if (decision.kind == cluster::JoinAnswer::REFUSED && refusal_log_limit_.Allow(now)) {
     context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
                               QuoteForLog(request.name()), QuoteForLog(decision.reason)));
@@ -125,22 +141,6 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
     co_return cluster::RetryJoin("the new member was removed again");
   answer.set_members(raft::Encode(result.members));
   co_return answer.SerializeAsString();
-}
-
-cluster::JoinDecision MembershipLeader::DecideJoin(const cluster::JoinRequest& request,
-                                                   const Seen& holders) {
-  cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
-                           .token_hash = self_.token_hash(),
-                           .counted = CountSource() != nullptr,
-                           .desired = leadership_->reconciler.desired(),
-                           .activities = leadership_->reconciler.activities(),
-                           .answering = {},
-                           .fresh_id = context_.runtime.Random(),
-                           .discovers = context_.config.discovery.has_value()};
-  for (const cluster::PeerStatus& holder : holders) {
-    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
-  }
-  return cluster::DecideAdmission(context_.config.reconciler, machine_.members(), request, facts);
 }
 
 // Leaving and restarting.

@@ -5,6 +5,7 @@
 // Every member has one, on the node's loop. On a follower it only forwards requests to the leader.
 #pragma once
 
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -28,8 +29,9 @@ class MembershipLeader {
                    cluster::NodeStatus self)
       : context_(context), replica_(replica), machine_(machine), self_(std::move(self)) {}
 
-  void Start();  // Serves the calls of server/cluster/join.h from now on.
-  void Tick();   // Call it about once a second.
+  // Serves the calls of server/cluster/join.h from now on, but admits disks only once `is_formed`.
+  void Start(std::function<bool()> is_formed);
+  void Tick();  // Call it about once a second.
   // Makes a call to the leader, which may be this member.
   void Ask(const char* method, std::string request, absl::Duration timeout, PeerCompletion caller);
 
@@ -50,7 +52,6 @@ class MembershipLeader {
   bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
 
   Task<std::string> OnJoin(std::string bytes, absl::Duration timeout);  // Yields a JoinAnswer.
-  cluster::JoinDecision DecideJoin(const cluster::JoinRequest& request, const Seen& holders);
   void OnLeave(const MemberRequest& request, PeerCompletion caller);
   void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCompletion caller);
   cluster::Permits::Facts PermitFacts() const;
@@ -67,6 +68,7 @@ class MembershipLeader {
   KvMachine& machine_;
   const cluster::NodeStatus self_;
   std::optional<Leadership> leadership_;
+  std::function<bool()> is_formed_;
   // Each flag is true while its request is outstanding, even if the term has changed.
   bool changing_ = false;
   bool revoking_ = false;

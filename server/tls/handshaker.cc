@@ -64,7 +64,8 @@ struct Handshaker::Handshake {
   RemoteAddress from = {.number = kOwnCalls};
   uint64_t number = 0;
   bool ready = false;
-  bool has_asked = false;                         // For a slot.
+  bool has_sent = false;   // Unlike a load balancer's probe, it has sent something.
+  bool has_asked = false;  // For a slot.
   std::optional<absl::Duration> slot_since = {};  // The uptime at which it got its slot.
   size_t received = 0;
   std::string unsent = {};
@@ -166,11 +167,11 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   std::string_view received(buffer.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
   if (stream == nullptr) {
     if (!handshake.calls() && received.empty()) return false;
+    handshake.has_sent = true;
     std::shared_ptr<const Context> context = credentials_->context();
     if (context == nullptr) return absl::UnavailableError("this process has no TLS keys yet");
     if (!handshake.calls() && received.front() != kHandshakeRecord) {
       if (handshake.plaintext_ok && !credentials_->tls_required()) return true;
-      handshake.received = received.size();
       return absl::UnauthenticatedError("it does not use TLS");
     }
     if (!handshake.calls()) {
@@ -231,8 +232,7 @@ void Handshaker::End(uint64_t number, const absl::Status& result) {
   if (result.ok()) return std::move(handshake->done)(std::move(handshake->connection));
 
   std::move(handshake->done)(result);
-  if (handshake->calls() || (handshake->received == 0 && !absl::IsResourceExhausted(result)))
-    return;
+  if (handshake->calls() || (!handshake->has_sent && !absl::IsResourceExhausted(result))) return;
   if (!log_limits_[std::string(Message(result))].Allow(runtime_->Uptime())) return;
   spdlog::warn("TLS handshake with {} {} failed: {}", credentials_->options().port,
                handshake->from.text, Message(result));

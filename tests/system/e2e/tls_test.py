@@ -399,7 +399,8 @@ def test_probes_are_not_logged_and_a_stalled_handshake_ends(node):
     with socket.create_connection(("127.0.0.1", node.member.client_port), TIMEOUT) as stalled:
         stalled.sendall(b"\x16\x03\x01\x02\x00\x01")
         assert node.put().stdout == "OK\n"
-        assert stalled.recv(1) == b""
+        with pytest.raises(ConnectionResetError):  # The member leaves an incomplete record unread.
+            stalled.recv(1)
     node.member.await_log("failed: timeout")
     assert node.member.log().count("TLS handshake") == 1
     assert "write https://" in node.cluster.kvctl("get", "k", check=False).stderr

@@ -251,7 +251,7 @@ absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
   std::vector<HostSecret> secrets;
   for (const std::string& name : hosts) {
     const std::string directory =
-        (folder.Has("hosts/" + name) ? "hosts/" : "retiring/host-") + name;
+        fmt::format("{}{}", folder.Has("hosts/" + name) ? "hosts/" : "retiring/host-", name);
     ASSIGN_OR_RETURN(const HostSettings host, HostSettings::Read(folder, directory));
     for (const auto& [setting, value] : host.all()) {
       for (HostSecret& secret : SecretsOfSetting(host, setting, value)) {

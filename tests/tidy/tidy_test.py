@@ -42,7 +42,7 @@ ALLOWED_DEPENDENCIES = {
     "server/auth": ["server/http", "server/kv"],
     "server/limits": ["server/kv", "server/rpc"],
     "server/console": ["server/http"],
-    "server/admin": ["server/console", "server/rpc", "server/watch"],
+    "server/admin": ["server/console", "server/limits", "server/watch"],
     "server/tracing": ["server/admin", "server/peers"],
     "server/monitor": ["server/admin"],
     "server/services": ["server/monitor", "server/auth", "server/limits", "storage/etcd"],

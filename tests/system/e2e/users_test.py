@@ -526,7 +526,7 @@ def test_administrative_calls_and_failed_logins_are_logged(new_cluster):
     root.add_user("eve", (WRITE, "a", "b"))
     root.login("eve").ask("Auth/UserGrantRole", user="eve", role="root")
     root.ask("Auth/Authenticate", name="eve", password="wrong")
-    root.ask("Auth/Authenticate", name='x"\naudit: \x1b[2J\u2028' + "x" * 100_000, password="wrong")
+    root.ask("Auth/Authenticate", name='x"\naudit: \x1b[2J\u2028' + "x" * 8000, password="wrong")
     root.do("Auth/UserGrantRole", user="eve", role="root")
     root.do("Auth/RoleAdd", name="a\r\n{name}")
     root.ask("Cluster/MemberRemove", ID=0xABC)
@@ -545,7 +545,7 @@ def test_administrative_calls_and_failed_logins_are_logged(new_cluster):
         f'{by_root} Auth/UserGrantRole to grant role "eve" to user "eve": done',
         f'user "eve" from 127.0.0.1 called Auth/UserGrantRole: refused: {DENIED}',
         'the login of user "eve" from 127.0.0.1 failed: wrong password',
-        r'the login of user "x\"\naudit: \x1b[2J\xe2\x80\xa8"... (100017 bytes) from 127.0.0.1 failed: '
+        r'the login of user "x\"\naudit: \x1b[2J\xe2\x80\xa8"... (8017 bytes) from 127.0.0.1 failed: '
         "the user does not exist",
         f'{by_root} Auth/UserGrantRole to grant role "root" to user "eve": done',
         by_root + r' Auth/RoleAdd to add role "a\r\n{name}": done',

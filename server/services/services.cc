@@ -250,12 +250,7 @@ class Services::Running {
     add_check(ProbeKind::kReady, "non_learner", [this] {
       return context_.learner() ? ToStatus(Error::kNotSupportedForLearner) : CheckStandbyHasRoom();
     });
-    add_check(ProbeKind::kReady, "applied", [this] {
-      const ReplicaStatus status = parts_.replica->Status();
-      const Index lag = status.commit - std::min(status.commit, status.applied.index);
-      if (lag <= kLagMax) return absl::OkStatus();
-      return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
-    });
+    add_check(ProbeKind::kReady, "applied", [this] { return CheckHasApplied(); });
     add_check(ProbeKind::kReady, "keeps_up", [this] { return CheckKeepsUp(); });
     add_check(ProbeKind::kReady, "not_draining", [this] {
       return services_.draining() ? absl::UnavailableError("the member is shutting down")
@@ -298,6 +293,13 @@ class Services::Running {
     }
     if (options_.etcd_probes) KeepEtcdChecks(set);
     parts_.probes->Open(std::move(set));
+  }
+
+  absl::Status CheckHasApplied() const {
+    const ReplicaStatus status = parts_.replica->Status();
+    const Index lag = status.commit - std::min(status.commit, status.applied.index);
+    if (lag <= kLagMax) return absl::OkStatus();
+    return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
   }
 
   // A standby raises no alarm, so it would refuse writes that all other members accept.

@@ -44,6 +44,14 @@ def reached_marks(*arguments, **options):
     return set(re.findall(r"^mark (\S+) \d+$", kvsim(*arguments, "--marks", **options), re.M))
 
 
+def still_missing(missing, first, mode=None):
+    """Only one seed in a hundred reaches the rarest marks, so this tries further seeds, from `first` on."""
+    for batch in range(first, first + HITS_WANTED_FROM, 50):
+        if missing:
+            missing = missing - reached_marks(seeds(50, batch), mode=mode)
+    return missing
+
+
 def marks_in(program):
     content = program.read_bytes()
     return {name for name in (*marks(), "HitMark") if name.encode() in content}
@@ -54,11 +62,7 @@ def test_random_runs_pass_and_reach_every_mark():
     wanted = {name for name in marks() if not name.startswith(tuple(MODES.values()))}
     missing = wanted - reached_marks(seeds(SEEDS))
     if SEEDS >= HITS_WANTED_FROM:
-        # Only one seed in a hundred reaches the rarest marks, so these seeds may miss one by chance.
-        for first in range(FIRST + SEEDS, FIRST + SEEDS + HITS_WANTED_FROM, 50):
-            if missing:
-                missing -= reached_marks(seeds(50, first))
-        assert not missing
+        assert not still_missing(missing, FIRST + SEEDS)
     if SEEDS >= 1000:
         print(kvsim("--calm", seeds(8, first=1)))
 
@@ -67,7 +71,8 @@ def test_random_runs_pass_and_reach_every_mark():
 @pytest.mark.parametrize("mode", MODES)
 def test_random_runs_of_a_mode_pass_and_reach_its_marks(mode):
     wanted = {name for name in marks() if name.startswith(MODES[mode])}
-    assert wanted <= reached_marks(seeds(SEEDS // 3), mode=mode)
+    missing = wanted - reached_marks(seeds(SEEDS // 3), mode=mode)
+    assert not still_missing(missing, FIRST + SEEDS // 3, mode)
 
 
 @pytest.mark.sim

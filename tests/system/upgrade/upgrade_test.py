@@ -284,6 +284,8 @@ def test_data_of_0_2_0_works_after_it_went_through_0_3_0(monkeypatch, folder):
         await_raised(cluster.start())
         replace(cluster, member, NEW)
         assert_same(answers(Store(member)), expected, "the upgraded member")
+        # The recorded data has another peer URL, which `member add` would pass on to the new member.
+        await_condition("the current peer URL", lambda: member.peer_url in cluster.kvctl("member", "list").stdout)
         joined, _ = join(cluster, "m2")  # It replays the log through the versions 1, 2 and 3.
         assert_same(answers(Store(joined)), expected, "the new member")
         cluster.kvctl("put", "last", "1")

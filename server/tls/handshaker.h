@@ -3,8 +3,8 @@
 //
 // A handshake needs memory, so only a limited number run at once. An incoming one asks for a slot
 // when its ClientHello has arrived. If none is free, the addresses take turns, each with its newest
-// handshake, so that a new client never waits behind a backlog of stalled ones. While any handshake
-// waits, one that has held its slot for a second without finishing gives way.
+// handshake, so that a new client never waits behind a backlog of stalled ones. If handshakes wait
+// and half of the slots have been held for over a second, the oldest of those are closed.
 //
 // Thread-safe. The destructor closes open handshakes without a callback.
 #pragma once

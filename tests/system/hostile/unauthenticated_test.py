@@ -12,14 +12,14 @@ import time
 import pytest
 from google.protobuf.message import Message
 
-from kvdtest import strangers
+from kvdtest import attacks
+from kvdtest.attacks import Attacker, add_users, allow_open_files, in_background, use_the_store
 from kvdtest.cluster import Cluster, assert_if_idle, await_condition, fetch, with_mounts
 from kvdtest.environment import SANITIZED, STRICT
 from kvdtest.grpc_client import DATA, Connection, envelope, frame
 from kvdtest.metrics import metric
 from kvdtest.protos import Package, etcd
 from kvdtest.siege import LONGEST_WAIT, MIB, peak_memory
-from kvdtest.strangers import Stranger, add_users, allow_open_files, in_background, use_the_store
 from kvdtest.users import ANONYMOUS, INVALID, READWRITE, Client
 
 LIMIT = 256 * MIB
@@ -51,21 +51,21 @@ def problems(member):
     return member.cluster.status("--user=root:root-password").stderr
 
 
-@pytest.mark.parametrize("attacker", ["stranger", "user"])
-def test_idle_watches_and_unread_echoes_starve_nobody(small_member, stack, attacker):
+@pytest.mark.parametrize("kind", ["unauthenticated", "user"])
+def test_idle_watches_and_unread_echoes_starve_nobody(small_member, stack, kind):
     member = small_member()
     _, guest = add_users(member)
-    token = guest.token if attacker == "user" else None
-    watcher = stack.enter_context(Stranger(member, ["127.0.0.2"], token))
+    token = guest.token if kind == "user" else None
+    watcher = stack.enter_context(Attacker(member, ["127.0.0.2"], token))
     while client_memory(member) < 0.8 * BUDGET:
-        watcher.repeat(strangers.idle_watches, 2)
+        watcher.repeat(attacks.idle_watches, 2)
     # The echoes take the rest. The attacker replaces each connection before it counts as a slow reader.
-    first = stack.enter_context(Stranger(member, ["127.0.0.2"], token, open_max=4))
-    second = stack.enter_context(Stranger(member, ["127.0.0.2" if token else "127.0.0.3"], open_max=4))
+    first = stack.enter_context(Attacker(member, ["127.0.0.2"], token, open_max=4))
+    second = stack.enter_context(Attacker(member, ["127.0.0.2" if token else "127.0.0.3"], open_max=4))
 
     def echo(rounds=1):
         for each in first, second:
-            each.repeat(strangers.unread_echoes, rounds)
+            each.repeat(attacks.unread_echoes, rounds)
 
     echo(4)
     with in_background(echo):
@@ -80,33 +80,33 @@ def test_long_tokens_and_unread_bodies_count_against_one_budget(small_member, st
     allow_open_files(3000)
     member = small_member("--bcrypt-cost=10")
     add_users(member)
-    stranger = stack.enter_context(Stranger(member, ["127.0.0.1"]))
-    stranger.repeat(strangers.wrong_json_login, 2000)
-    stranger.repeat(strangers.half_sent_admin_post, 100)
+    attacker = stack.enter_context(Attacker(member, ["127.0.0.1"]))
+    attacker.repeat(attacks.wrong_json_login, 2000)
+    attacker.repeat(attacks.half_sent_admin_post, 100)
     assert fetch(member, "/readyz")[0] == 200
     assert SANITIZED or peak_memory(member) < 0.75 * LIMIT
     use_the_store(member)
     assert "unauthenticated clients" in problems(member)
 
 
-@pytest.mark.parametrize("attack", [strangers.tiny_compressed_messages, strangers.long_invalid_headers])
+@pytest.mark.parametrize("attack", [attacks.tiny_compressed_messages, attacks.long_invalid_headers])
 def test_small_requests_hold_no_uncounted_memory(new_cluster, stack, attack):
     (member,) = new_cluster(1).start().members
     before = peak_memory(member)
-    stack.enter_context(Stranger(member, ["127.0.0.2"])).repeat(attack, 20)
+    stack.enter_context(Attacker(member, ["127.0.0.2"])).repeat(attack, 20)
     assert SANITIZED or peak_memory(member) - before < client_memory(member) + 20 * MIB
 
 
 def test_silent_connections_do_not_evict_a_request_on_the_admin_port(new_cluster, stack):
     (member,) = new_cluster(1).start().members
-    stranger = stack.enter_context(Stranger(member, ["127.0.0.1"]))
+    attacker = stack.enter_context(Attacker(member, ["127.0.0.1"]))
 
     def survives():
         """The request times out after five seconds, so a slow machine may need several attempts."""
-        honest = stranger.connect(member.admin_port)
+        honest = attacker.connect(member.admin_port)
         honest.sendall(b"GET /livez HTTP/1.1\r\nHost: kvd\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
         assert b"100 Continue" in honest.recv(100)
-        with Stranger(member, ["127.0.0.1"]) as flood, contextlib.suppress(ConnectionError):
+        with Attacker(member, ["127.0.0.1"]) as flood, contextlib.suppress(ConnectionError):
             oldest, *_ = [flood.connect(member.admin_port) for _ in range(300)]
             oldest.recv(1)  # Waits for its eviction.
             honest.sendall(b"x")
@@ -115,17 +115,17 @@ def test_silent_connections_do_not_evict_a_request_on_the_admin_port(new_cluster
     assert_if_idle("an answer", survives)
 
 
-@pytest.mark.parametrize("attack", [strangers.first_byte_of_a_handshake, strangers.stalled_handshake])
+@pytest.mark.parametrize("attack", [attacks.first_byte_of_a_handshake, attacks.stalled_handshake])
 def test_a_client_behind_the_same_address_gets_its_handshake(tls, small_member, stack, attack):
     allow_open_files(8192)
     member = small_member()
-    stranger = stack.enter_context(Stranger(member, ["127.0.0.1"]))
-    stranger.repeat(attack, 1500)
+    attacker = stack.enter_context(Attacker(member, ["127.0.0.1"]))
+    attacker.repeat(attack, 1500)
     began = time.monotonic()
     with Connection(member.endpoint) as client:
         assert client.call("/etcdserverpb.KV/Range", etcd.RangeRequest(key="k"))
     assert not STRICT or time.monotonic() - began < LONGEST_WAIT
-    if attack is strangers.stalled_handshake:
+    if attack is attacks.stalled_handshake:
         assert "TLS handshakes" in member.cluster.status().stderr
 
 
@@ -201,29 +201,29 @@ def test_the_status_reports_a_client_that_waits_for_memory(small_member, stack):
     Client(member).do("KV/Put", key="large", value=b"x" * 1_000_000)
     request = etcd.RangeRequest(key="large")
     # It takes several rounds of evictions until the last of these reads gets its turn.
-    stranger = stack.enter_context(Stranger(member, ["127.0.0.1"]))
+    attacker = stack.enter_context(Attacker(member, ["127.0.0.1"]))
 
-    def hold(stranger):
-        stranger.send_http2(lambda each: b"".join(each.request("/etcdserverpb.KV/Range", request) for _ in range(15)))
+    def hold(attacker):
+        attacker.send_http2(lambda each: b"".join(each.request("/etcdserverpb.KV/Range", request) for _ in range(15)))
 
-    stranger.repeat(hold, 20)
+    attacker.repeat(hold, 20)
     await_condition("the report", lambda: "delayed" in member.cluster.status().stderr)
     assert "client memory" in member.cluster.status().stderr
 
 
 ATTACKS = {
-    strangers.idle_watches: 60,
-    strangers.unread_echoes: 20,
-    strangers.wrong_json_login: 300,
-    strangers.wrong_logins: 20,
-    strangers.tiny_compressed_messages: 50,
-    strangers.long_invalid_headers: 20,
-    strangers.reflection_requests: 8,
-    strangers.half_sent_admin_post: 20,
-    strangers.half_sent_json_put: 20,
-    strangers.unread_scrapes: 100,
-    strangers.first_byte_of_a_handshake: 1000,
-    strangers.stalled_handshake: 100,
+    attacks.idle_watches: 60,
+    attacks.unread_echoes: 20,
+    attacks.wrong_json_login: 300,
+    attacks.wrong_logins: 20,
+    attacks.tiny_compressed_messages: 50,
+    attacks.long_invalid_headers: 20,
+    attacks.reflection_requests: 8,
+    attacks.half_sent_admin_post: 20,
+    attacks.half_sent_json_put: 20,
+    attacks.unread_scrapes: 100,
+    attacks.first_byte_of_a_handshake: 1000,
+    attacks.stalled_handshake: 100,
 }  # With the most rounds in a row.
 
 
@@ -232,17 +232,17 @@ ATTACKS = {
 def test_a_random_mix_of_attacks_in_a_real_container(tls, stack):
     seed = int(os.environ.get("KVD_FIRST_SEED", random.randrange(1 << 30)))
     print(f"KVD_FIRST_SEED={seed}", file=sys.stderr)
-    allow_open_files(3 * strangers.OPEN_MAX + 1000)
-    container = stack.enter_context(strangers.memory_cgroup(f"kvd-test-{os.getpid()}", 1024 * MIB))
+    allow_open_files(3 * attacks.OPEN_MAX + 1000)
+    container = stack.enter_context(attacks.memory_cgroup(f"kvd-test-{os.getpid()}", 1024 * MIB))
     cluster = stack.enter_context(Cluster(1))
     (member,) = cluster.members
     member.start(prefix=container)
     cluster.await_healthy()
     _, guest = add_users(member)
     attackers = [
-        Stranger(member, ["127.0.0.1"]),  # It shares the honest client's address.
-        Stranger(member, [f"127.0.1.{number}" for number in range(1, 9)]),
-        Stranger(member, ["127.0.2.1"], guest.token),
+        Attacker(member, ["127.0.0.1"]),  # It shares the honest client's address.
+        Attacker(member, [f"127.0.1.{number}" for number in range(1, 9)]),
+        Attacker(member, ["127.0.2.1"], guest.token),
     ]
     for number, attacker in enumerate(attackers):
 

@@ -1,6 +1,6 @@
 """Attacks by clients without credentials, and a member with users to try them on.
 
-Each attack takes a Stranger and runs one round. Its connections stay open until the member closes them.
+Each attack takes an Attacker and runs one round. Its connections stay open until the member closes them.
 """
 
 import collections
@@ -47,7 +47,7 @@ def allow_open_files(count):
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
-class Stranger:
+class Attacker:
     """Holds the connections of one attacker. With a `token`, the attacker is a user without permissions."""
 
     def __init__(self, member, addresses, token=None, open_max=OPEN_MAX):
@@ -91,44 +91,44 @@ class Stranger:
                 attack(self)
 
 
-def idle_watches(stranger, count=20):
+def idle_watches(attacker, count=20):
     """A few bytes make the member count 60 kB for each stream, because HPACK repeats the token."""
-    token = stranger.token or "x" * 3600
+    token = attacker.token or "x" * 3600
     block = bytes(0x80 | index for index in range(68, 62, -1)) + b"\xbe" * (60_000 // (len(token) + 40))
     frames = [frame(HEADERS, END_HEADERS, 1, indexed_headers(WATCH, token))]
     frames += [frame(HEADERS, END_HEADERS, 2 * number + 1, block) for number in range(1, count)]
-    stranger.send_http2(lambda _: b"".join(frames))
+    attacker.send_http2(lambda _: b"".join(frames))
 
 
-def unread_echoes(stranger):
+def unread_echoes(attacker):
     """Compressed, each request has 300 bytes. Its response has 400 kB."""
 
     def frames(connection):
         # A first call with the token makes the connection count for that user.
         login = (
-            connection.request(WATCH, b"", close=False, extra=[("token", stranger.token)]) if stranger.token else b""
+            connection.request(WATCH, b"", close=False, extra=[("token", attacker.token)]) if attacker.token else b""
         )
         options = {"compressed": True, "extra": [("grpc-encoding", "gzip")]}
         return login + b"".join(connection.request(REFLECTION, ECHO, **options) for _ in range(2))
 
-    stranger.send_http2(frames)
+    attacker.send_http2(frames)
 
 
-def tiny_compressed_messages(stranger):
+def tiny_compressed_messages(attacker):
     block = request_headers(REFLECTION, extra=[("grpc-encoding", "gzip")])
     messages = envelope(gzip.compress(b""), compressed=True) * 240
     streams = (frame(HEADERS, END_HEADERS, n, block) + frame(DATA, 0, n, messages) for n in range(1, 20, 2))
-    stranger.send_http2(lambda _: b"".join(streams))
+    attacker.send_http2(lambda _: b"".join(streams))
 
 
-def long_invalid_headers(stranger):
+def long_invalid_headers(attacker):
     fields = [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "kvd"), ("origin", "x")]
     block = b"".join(header(name, value) for name, value in [*fields, ("grpc-timeout", "x" * 16_000)])
-    stranger.send_http2(lambda _: b"".join(frame(HEADERS, END_HEADERS, n, block) for n in range(1, 300, 2)))
+    attacker.send_http2(lambda _: b"".join(frame(HEADERS, END_HEADERS, n, block) for n in range(1, 300, 2)))
 
 
-def reflection_requests(stranger):
-    stranger.send_http2(lambda _: open_streams(REFLECTION, 1000, field(4, "kvd.v1.Admin")))
+def reflection_requests(attacker):
+    attacker.send_http2(lambda _: open_streams(REFLECTION, 1000, field(4, "kvd.v1.Admin")))
 
 
 def post(path, body, length=None, token=""):
@@ -136,35 +136,35 @@ def post(path, body, length=None, token=""):
     return f"{head}Content-Length: {length or len(body)}\r\n\r\n{body}".encode()
 
 
-def wrong_json_login(stranger):
+def wrong_json_login(attacker):
     login = json.dumps({"name": "guest", "password": "wrong"})
-    stranger.connect().sendall(post("/v3/auth/authenticate", login, token="x" * 60_000))
+    attacker.connect().sendall(post("/v3/auth/authenticate", login, token="x" * 60_000))
 
 
-def wrong_logins(stranger):
+def wrong_logins(attacker):
     login = etcd.AuthenticateRequest(name="nobody", password="wrong")
-    stranger.send_http2(lambda _: open_streams("/etcdserverpb.Auth/Authenticate", 200, login))
+    attacker.send_http2(lambda _: open_streams("/etcdserverpb.Auth/Authenticate", 200, login))
 
 
-def half_sent_admin_post(stranger):
-    stranger.connect(stranger.member.admin_port).sendall(post("/metrics", '{"a":"' + "x" * 2_000_000, 2_500_000))
+def half_sent_admin_post(attacker):
+    attacker.connect(attacker.member.admin_port).sendall(post("/metrics", '{"a":"' + "x" * 2_000_000, 2_500_000))
 
 
-def half_sent_json_put(stranger):
-    stranger.connect().sendall(post("/v3/kv/put", '{"key":"' + "x" * 1_000_000, 2_500_000))
+def half_sent_json_put(attacker):
+    attacker.connect().sendall(post("/v3/kv/put", '{"key":"' + "x" * 1_000_000, 2_500_000))
 
 
-def unread_scrapes(stranger):
-    for port in stranger.member.admin_port, None:
-        stranger.connect(port).sendall(b"GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n" * 10)
+def unread_scrapes(attacker):
+    for port in attacker.member.admin_port, None:
+        attacker.connect(port).sendall(b"GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n" * 10)
 
 
-def first_byte_of_a_handshake(stranger):
-    stranger.connect(handshake=False).sendall(b"\x16")
+def first_byte_of_a_handshake(attacker):
+    attacker.connect(handshake=False).sendall(b"\x16")
 
 
-def stalled_handshake(stranger, hello=client_hello()):
-    stranger.connect(handshake=False).sendall(hello)
+def stalled_handshake(attacker, hello=client_hello()):
+    attacker.connect(handshake=False).sendall(hello)
 
 
 @contextlib.contextmanager

@@ -18,8 +18,8 @@ validation:
 theme:
   name: material
   font: false  # The theme would load its fonts from Google.
-  logo: server/console/page/icon.svg
-  favicon: server/console/page/icon.svg
+  logo: server/ops/console/page/icon.svg
+  favicon: server/ops/console/page/icon.svg
   features: [content.code.copy, content.tabs.link, navigation.footer, search.highlight, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"

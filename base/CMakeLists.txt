@@ -13,6 +13,7 @@ kv_module(password_hash SRCS password_hash.cc DEPS PkgConfig::xcrypt)
 kv_module(x509 COLD
   SRCS x509/certificates.cc x509/chain.cc x509/issue.cc x509/names.cc
   DEPS kv_base OpenSSL::SSL absl::strings absl::time)
+add_subdirectory(runtime)
 
 # The commit for --version. A build outside git, such as the Dockerfile's, gets its commit from the
 # environment variable KVD_COMMIT.

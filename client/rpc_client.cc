@@ -104,8 +104,8 @@ absl::Status CheckToken(const std::string& token) {
       bad - token.begin() + 1, static_cast<unsigned char>(*bad));
 }
 
-// The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
-// carried out.
+// The error of a kvd process that is not a member yet (server/api/services/waiting_port.h). Nothing
+// was carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
 // The error of a member that lacks what it needs to check a token. Nothing was carried out.
 constexpr std::string_view kCannotVerifyToken = "cannot verify the token: ";

@@ -1,9 +1,6 @@
-foreach(folder runtime raft replica kv watch backup cluster repair node kube tls auth http peers rpc
-             limits console admin tracing monitor services config process)
+foreach(folder raft net replica kv api member ops app)
   add_subdirectory(${folder})
 endforeach()
-
-kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing)
 
 add_library(kvd_main OBJECT main.cc)
 kv_fast_build(kvd_main ON)
@@ -14,7 +11,7 @@ target_link_libraries(kvd PRIVATE kv_server kv_allocator)
 # The same program with the failpoints of base/failpoint.h: the files that contain failpoints are
 # compiled again. The program has its own folder, from which an image can be packed.
 add_executable(kvd_failpoints EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main>
-  node/data_directory.cc node/membership.cc node/bootstrap_driver.cc)
+  member/data_directory.cc member/membership.cc member/bootstrap_driver.cc)
 target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
 target_compile_options(kvd_failpoints PRIVATE -O0)
 kv_fast_build(kvd_failpoints ON)

@@ -1,6 +1,6 @@
 // The flags of kvd and kvctl: their description and their help page.
 //
-// Each program has a table whose rows add a field to Flag: server/config/flags.h and
+// Each program has a table whose rows add a field to Flag: server/app/config/flags.h and
 // client/kvctl/cli/arguments.h. The type of the field decides the type of the flag.
 #pragma once
 

@@ -1,8 +1,8 @@
 // Verifies the certificates that the other end of a connection presents. kvd and kvctl use it.
 //
 // The rules are those of Go's crypto/x509, because people bring the certificates that they have
-// made for etcd. server/tls/README.md lists how OpenSSL's own verification differs. Revocation is
-// not checked here. All functions are thread-safe.
+// made for etcd. server/net/tls/README.md lists how OpenSSL's own verification differs. Revocation
+// is not checked here. All functions are thread-safe.
 #pragma once
 
 #include <openssl/types.h>

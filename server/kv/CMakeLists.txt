@@ -7,3 +7,4 @@ kv_module(kv
        absl::any_invocable fmt::fmt)
 # This file is compiled alone, so that kvd_next can link its own version instead.
 set_source_files_properties(machine_version.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+add_subdirectory(watch)

@@ -11,6 +11,7 @@
 #include "absl/cleanup/cleanup.h"
 #include "base/check.h"
 #include "base/mark.h"
+#include "base/runtime/completion.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -19,7 +20,6 @@
 #include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
 #include "server/kv/txn.h"
-#include "server/runtime/completion.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 

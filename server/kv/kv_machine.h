@@ -2,7 +2,7 @@
 //
 // Only the apply loop calls Apply and Adopt. Everything else may be called from any thread. Each
 // read is consistent at one revision and never waits for a disk write. Replies and responses are
-// etcdserverpb messages whose header contains only the revision; server/services adds the rest.
+// etcdserverpb messages whose header contains only the revision; server/api/services adds the rest.
 #pragma once
 
 #include <atomic>
@@ -58,7 +58,7 @@ const std::string& LandmarkCommand();
 // From this machine version on, STATE_CHECK exists, and HashKV covers the history.
 inline constexpr uint32_t kWholeHashVersion = 3;
 
-// The metadata row with StateHash::sources (server/node/state_check.h). It is not replicated.
+// The metadata row with StateHash::sources (server/member/state_check.h). It is not replicated.
 inline constexpr std::string_view kSourcesRow = "sources";
 
 struct KvMachineOptions {
@@ -219,8 +219,8 @@ class KvMachine : public StateMachine {
   Maintenance maintenance() const;  // Alarms and downgrade, as of applied().
   // The size of the data that counts for the quota.
   uint64_t data_bytes() const override { return store()->data_bytes(); }
-  // Returns the clusters that this cluster has replaced, encoded by server/cluster. Reads the disk,
-  // and returns an empty string if that fails.
+  // Returns the clusters that this cluster has replaced, encoded by server/member/cluster. Reads
+  // the disk, and returns an empty string if that fails.
   std::string Ancestors() const;
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.

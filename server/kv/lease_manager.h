@@ -21,15 +21,15 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/runtime/completion.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/runtime.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/lessor.h"
 #include "server/kv/permissions.h"
 #include "server/kv/unapplied_leases.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
-#include "server/runtime/completion.h"
-#include "server/runtime/loop_handle.h"
-#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -4,3 +4,4 @@ kv_module(replica
   COLD_SRCS cluster_clock.cc membership_changes.cc recovery.cc snapshot_transfer.cc snapshots.cc
   DEPS kv_base kv_raft kv_runtime kv_storage kv_proto absl::any_invocable absl::status absl::statusor absl::time
        fmt::fmt spdlog::spdlog Threads::Threads RocksDB::rocksdb)
+add_subdirectory(peers)

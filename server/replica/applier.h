@@ -14,10 +14,10 @@
 
 #include "absl/base/thread_annotations.h"
 #include "base/mutex.h"
+#include "base/runtime/completion.h"
+#include "base/runtime/runtime.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
-#include "server/runtime/completion.h"
-#include "server/runtime/runtime.h"
 
 namespace kv {
 

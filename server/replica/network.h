@@ -14,8 +14,8 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/runtime/completion.h"
 #include "server/raft/message.h"
-#include "server/runtime/completion.h"
 #include "storage/snapshot/snapshot.h"
 
 namespace kv {

@@ -14,11 +14,11 @@
 #include <utility>
 
 #include "base/mark.h"
+#include "base/runtime/completion.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/phases.h"
+#include "base/runtime/runtime.h"
 #include "server/raft/core.h"
-#include "server/runtime/completion.h"
-#include "server/runtime/loop_handle.h"
-#include "server/runtime/phases.h"
-#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -22,11 +22,11 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
 #include "absl/time/time.h"
+#include "base/runtime/completion.h"
 #include "server/replica/loop_progress.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
 #include "server/replica/status_board.h"
-#include "server/runtime/completion.h"
 
 namespace kv {
 

@@ -11,11 +11,11 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/runtime/runtime.h"
 #include "server/raft/core.h"
 #include "server/replica/network.h"
 #include "server/replica/state_machine.h"
 #include "server/replica/vitals.h"
-#include "server/runtime/runtime.h"
 #include "storage/log/floor.h"
 #include "storage/log/log_store.h"
 

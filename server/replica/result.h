@@ -5,9 +5,9 @@
 #include <string_view>
 
 #include "base/entry.h"
+#include "base/runtime/phases.h"
 #include "server/raft/members.h"
 #include "server/replica/state_machine.h"
-#include "server/runtime/phases.h"
 
 namespace kv {
 

@@ -7,8 +7,8 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/runtime/loop_handle.h"
 #include "server/replica/network.h"
-#include "server/runtime/loop_handle.h"
 
 namespace kv {
 

@@ -32,7 +32,8 @@ struct Reply {
   absl::Status status;
   std::string body;
 };
-// Makes a reply from an etcd response. The header gets the revision; server/services adds the rest.
+// Makes a reply from an etcd response. The header gets the revision; server/api/services adds the
+// rest.
 template <typename Response>
 Reply RepliedAt(int64_t revision, Response response) {
   response.mutable_header()->set_revision(revision);

@@ -6,7 +6,7 @@
 #include <cstdint>
 #include <optional>
 
-#include "server/runtime/runtime.h"
+#include "base/runtime/runtime.h"
 
 namespace kv {
 

@@ -3,7 +3,7 @@
 //
 // A Batch counts each change of a key. It cannot count the data from before a quota, or the history
 // that a compaction frees, because that takes long. The leader measures these in a View, and
-// proposes the difference (server/limits/quota_keeper.h).
+// proposes the difference (server/api/limits/quota_keeper.h).
 //
 // The row kQuotasRow has the numbers of some revision that is not compacted. ReadQuotas adds the
 // later changes from the history, so a put writes no row for its quota.

@@ -45,7 +45,7 @@ struct User {
   std::set<std::string, std::less<>> roles = {};
 };
 
-// The key that signs tokens (server/auth/tokens.h).
+// The key that signs tokens (server/api/auth/tokens.h).
 struct SigningKey {
   std::string secret = {};
   uint64_t cluster_id = 0;  // The only cluster in which the key is valid, or 0 if there is no key.

@@ -8,8 +8,8 @@
 //   <data>/restore.wanted      an empty file: a running kvd waits for a restore (--restore-from=-)
 //
 // `kvctl snapshot restore` prepares the directory as restore.part and then renames it, so restore/
-// is always complete. `kvd` founds a cluster with it (server/cluster/bootstrap.h), and then removes
-// it. The functions are stateless and block. Format: storage/README.md.
+// is always complete. `kvd` founds a cluster with it (server/member/cluster/bootstrap.h), and then
+// removes it. The functions are stateless and block. Format: storage/README.md.
 #pragma once
 
 #include <cstdint>

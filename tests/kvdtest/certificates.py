@@ -151,7 +151,7 @@ def key_id(key):
 
 
 def call_with_key(endpoint, key, disk="0" * 32):
-    """A command that connects its input and output to a peer port, as server/tls/README.md says."""
+    """A command that connects its input and output to a peer port, as server/net/tls/README.md says."""
     shared = hashlib.sha256(b"kvd peer key:" + bytes.fromhex(key)).hexdigest()
     return [
         "openssl",

@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/backup/uploader.h"
+#include "server/ops/backup/uploader.h"
 
 namespace kv::sim {
 namespace {

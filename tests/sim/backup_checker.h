@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "server/backup/replay.h"
+#include "server/ops/backup/replay.h"
 #include "tests/sim/cluster.h"
 #include "tests/support/memory_store.h"
 

@@ -5,7 +5,7 @@
 #include <algorithm>
 
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/backup/uploader.h"
+#include "server/ops/backup/uploader.h"
 #include "tests/sim/blocking_sequence.h"
 
 namespace kv::sim {

@@ -15,9 +15,9 @@
 #include <string_view>
 #include <vector>
 
-#include "server/cluster/shutdown_driver.h"
-#include "server/node/node.h"
-#include "server/watch/watch_hub.h"
+#include "server/kv/watch/watch_hub.h"
+#include "server/member/cluster/shutdown_driver.h"
+#include "server/member/node.h"
 #include "tests/sim/invariants.h"
 #include "tests/sim/member_port.h"
 #include "tests/sim/platform.h"
@@ -44,7 +44,7 @@ struct ClusterOptions {
   Time acknowledged_interval = 10 * kSecond;  // Between records of what members have acknowledged.
   uint64_t thorough = 64;  // One in so many checks of a core checks all of its invariants.
   bool real_rocksdb = false;
-  bool real_links = false;                     // Members are connected by the code of server/peers.
+  bool real_links = false;  // Members are connected by the code of server/replica/peers.
   size_t outbox_bytes_max = size_t{32} << 20;  // With real links.
   // Hosts are pods named kvd-0, kvd-1, …. They discover each other and manage their membership
   // themselves, as the simulated platform tells them. The cluster begins without hosts (pods.h).

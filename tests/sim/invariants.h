@@ -16,8 +16,8 @@
 #include <utility>
 #include <vector>
 
-#include "server/cluster/identity.h"
 #include "server/kv/kv_machine.h"
+#include "server/member/cluster/identity.h"
 #include "server/raft/core.h"
 #include "storage/mvcc/mvcc.h"
 #include "tests/sim/history.h"

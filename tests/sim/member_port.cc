@@ -3,8 +3,8 @@
 #include <fmt/format.h>
 
 #include "base/check.h"
-#include "server/node/node.h"
-#include "server/services/service_set.h"
+#include "server/api/services/service_set.h"
+#include "server/member/node.h"
 #include "storage/disk/files.h"
 
 namespace kv::sim {

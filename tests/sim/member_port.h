@@ -1,8 +1,8 @@
 // The services of a simulated member, and calls to them in memory.
 //
-// The services are the product's ServiceSet. MemberPort takes the place of server/http: it starts
-// calls, carries their encoded messages, and counts what they hold in the product's MemoryBudget.
-// Each call has a connection of its own, which closes when the budget sheds it.
+// The services are the product's ServiceSet. MemberPort takes the place of server/net/http: it
+// starts calls, carries their encoded messages, and counts what they hold in the product's
+// MemoryBudget. Each call has a connection of its own, which closes when the budget sheds it.
 #pragma once
 
 #include <atomic>
@@ -17,8 +17,8 @@
 #include <utility>
 
 #include "absl/status/statusor.h"
-#include "server/http/call.h"
-#include "server/http/client_memory.h"
+#include "server/net/http/call.h"
+#include "server/net/http/client_memory.h"
 #include "tests/sim/invariants.h"
 #include "tests/sim/scheduler.h"
 

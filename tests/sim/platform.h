@@ -1,7 +1,7 @@
-// The platform of a simulated cluster, in place of Kubernetes (server/cluster/platform.h). It tells
-// members how many of them are wanted and which pods exist, and stores the cluster marker. Members
-// reach each of these over an unreliable network: answers can be late or lost, and a write to the
-// marker can succeed but report an error.
+// The platform of a simulated cluster, in place of Kubernetes (server/member/cluster/platform.h).
+// It tells members how many of them are wanted and which pods exist, and stores the cluster marker.
+// Members reach each of these over an unreliable network: answers can be late or lost, and a write
+// to the marker can succeed but report an error.
 #pragma once
 
 #include <cstdint>
@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/cluster/platform.h"
+#include "server/member/cluster/platform.h"
 #include "tests/sim/scheduler.h"
 
 namespace kv::sim {

@@ -6,8 +6,8 @@
 #include <ranges>
 
 #include "base/check.h"
-#include "server/cluster/identity.h"
-#include "server/cluster/slots.h"
+#include "server/member/cluster/identity.h"
+#include "server/member/cluster/slots.h"
 #include "server/replica/forward.h"
 
 namespace kv::sim {
@@ -342,7 +342,7 @@ void PodsRun::KeepCopy(uint64_t slot) {
 
 // Only if the members have recorded that this one acknowledged more than the copy holds. Without a
 // leader they cannot recognize a copy that is newer than the last record
-// (server/cluster/README.md).
+// (server/member/cluster/README.md).
 void PodsRun::PutBackOld(uint64_t slot) {
   const auto copy = copies_.find(slot);
   Host* const host = ServingAt(slot);

@@ -16,7 +16,7 @@
 #include <string>
 #include <string_view>
 
-#include "server/cluster/recovery_plan.h"
+#include "server/member/cluster/recovery_plan.h"
 #include "tests/sim/run.h"
 #include "tests/support/memory_store.h"
 

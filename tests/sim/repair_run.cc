@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "server/cluster/recovery_plan.h"
+#include "server/member/cluster/recovery_plan.h"
 
 namespace kv::sim {
 namespace {

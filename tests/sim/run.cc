@@ -59,7 +59,8 @@ RunResult Run::Execute() {
   for (Host& host : cluster_.hosts()) {
     if (swarm_.upgrade_after) host.machine_version = kMachineVersion;
   }
-  // No network faults while the cluster is founded: slots_test.cc and tests/unit/cluster test that.
+  // No network faults while the cluster is founded: slots_test.cc and tests/unit/member/cluster
+  // test that.
   const WireOptions wild = cluster_.wire().options();
   cluster_.wire().Calm();
   cluster_.Found();

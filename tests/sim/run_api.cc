@@ -7,8 +7,8 @@
 
 #include "proto/etcd/election.pb.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/api/limits/space_guard.h"
 #include "server/kv/maintenance.h"
-#include "server/limits/space_guard.h"
 #include "server/replica/forward.h"
 #include "tests/sim/run.h"
 

@@ -4,9 +4,9 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 
-#include "server/limits/space_guard.h"
+#include "server/api/limits/space_guard.h"
+#include "server/api/services/service_set.h"
 #include "server/replica/forward.h"
-#include "server/services/service_set.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {

@@ -16,8 +16,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/runtime/runtime.h"
 #include "server/raft/random.h"
-#include "server/runtime/runtime.h"
 
 namespace kv::sim {
 

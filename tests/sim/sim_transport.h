@@ -1,4 +1,4 @@
-// Connections between simulated processes, for the real code of server/peers.
+// Connections between simulated processes, for the real code of server/replica/peers.
 //
 // The bytes of a connection arrive in order, late, and in other pieces than they were sent. A cut
 // link holds them back, as TCP sends them again. If a process ends, the other ends of its
@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "server/peers/transport.h"
+#include "server/replica/peers/transport.h"
 #include "tests/sim/sim_network.h"
 
 namespace kv::sim {

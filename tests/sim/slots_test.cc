@@ -23,7 +23,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/node/node.h"
+#include "server/member/node.h"
 #include "tests/sim/platform.h"
 #include "tests/sim/scheduler.h"
 #include "tests/sim/sim_disk.h"

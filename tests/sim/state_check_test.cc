@@ -3,7 +3,7 @@
 #include <catch2/generators/catch_generators.hpp>
 
 #include "proto/internal/peer.pb.h"
-#include "server/node/state_check.h"
+#include "server/member/state_check.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {

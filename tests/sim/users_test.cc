@@ -6,8 +6,8 @@
 #include <catch2/catch_test_macros.hpp>
 #include <cstdlib>
 
+#include "server/api/services/service_set.h"
 #include "server/kv/errors.h"
-#include "server/services/service_set.h"
 #include "storage/disk/files.h"
 #include "tests/sim/story.h"
 #include "tests/support/seed.h"

@@ -11,8 +11,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/runtime/runtime.h"
 #include "server/raft/random.h"
-#include "server/runtime/runtime.h"
 
 namespace kv::test {
 

@@ -1,4 +1,3 @@
-foreach(folder admin auth backup base client cluster config http kube kv limits monitor node peers process raft
-               replica rpc runtime services storage watch)
+foreach(folder base storage raft net replica kv api member ops app client)
   add_subdirectory(${folder})
 endforeach()

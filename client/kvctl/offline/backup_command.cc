@@ -10,7 +10,7 @@
 #include "client/kvctl/offline/replay_job.h"
 #include "client/kvctl/offline/restoring.h"
 #include "client/kvctl/output/json_lines.h"
-#include "server/backup/restore.h"
+#include "server/ops/backup/restore.h"
 #include "storage/backup/succession.h"
 
 namespace kv::kvctl {

@@ -16,7 +16,7 @@
 #include "client/kvctl/offline/owner_env.h"
 #include "client/kvctl/output/progress_line.h"
 #include "client/kvctl/remote/store_queries.h"
-#include "server/backup/restore.h"
+#include "server/ops/backup/restore.h"
 #include "storage/disk/disk_error.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"

@@ -16,7 +16,7 @@
 #include "client/kvctl/offline/owner_env.h"
 #include "client/kvctl/offline/restoring.h"
 #include "client/kvctl/output/progress_line.h"
-#include "server/backup/restore.h"
+#include "server/ops/backup/restore.h"
 #include "storage/disk/disk_error.h"
 
 namespace kv::kvctl {

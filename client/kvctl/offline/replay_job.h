@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "client/kvctl/cli/arguments.h"
-#include "server/backup/replay.h"
+#include "server/ops/backup/replay.h"
 
 namespace kv::kvctl {
 

@@ -20,7 +20,7 @@
 #include "client/kvctl/offline/owner_env.h"
 #include "client/kvctl/offline/restoring.h"
 #include "client/kvctl/output/progress_line.h"
-#include "server/backup/restore.h"
+#include "server/ops/backup/restore.h"
 #include "storage/etcd/export.h"
 #include "storage/etcd/import.h"
 #include "storage/etcd/summary.h"

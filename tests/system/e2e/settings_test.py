@@ -1,5 +1,5 @@
 """Tests settings that users of etcd bring along, with real processes. The tables of values
-are in tests/unit/config/config_test.cc.
+are in tests/unit/app/config/config_test.cc.
 """
 
 import json
@@ -21,7 +21,7 @@ READY = "ready to serve client requests"
 
 def etcd_defaults(release):
     """The flags of the release whose default is known, with that default."""
-    lines = (ROOT / "tests/unit/config/etcd_flags.txt").read_text().splitlines()
+    lines = (ROOT / "tests/unit/app/config/etcd_flags.txt").read_text().splitlines()
     rows = [line.split(" ", 3) for line in lines if not line.startswith("#")]
     return {row[0]: row[3] for row in rows if len(row) == 4 and release in row[2]}
 

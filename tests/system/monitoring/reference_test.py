@@ -18,7 +18,7 @@ pytestmark = pytest.mark.usefixtures("tls")
 INTRODUCTION = """\
 # Metrics
 
-<!-- Generated. Change server/admin/metrics.cc, build, and run: KVD_REWRITE=1 pytest tests/system/monitoring/reference_test.py -->
+<!-- Generated. Change server/api/admin/metrics.cc, build, and run: KVD_REWRITE=1 pytest tests/system/monitoring/reference_test.py -->
 
 Each member serves these metrics at `/metrics`, on its admin port and on its client port. The
 [alerts and the dashboard](alerts.md) use them.
@@ -75,7 +75,7 @@ def page_of(rows):
 
 @pytest.mark.core
 def test_the_page_is_complete_and_up_to_date():
-    source = (ROOT / "server/admin/metrics.cc").read_text()
+    source = (ROOT / "server/api/admin/metrics.cc").read_text()
     in_code = set(re.findall(r'"((?:kvd|etcd|grpc_server|process|os)_\w+)"', source))
     rows = {}
     with Cluster(3) as cluster:

@@ -19,11 +19,11 @@
 #include "absl/status/status.h"
 #include "absl/strings/escaping.h"
 #include "absl/time/time.h"
+#include "base/runtime/thread_runtime.h"
 #include "base/status.h"
-#include "server/http/server.h"
-#include "server/rpc/adapters.h"
-#include "server/runtime/thread_runtime.h"
-#include "server/tls/credentials.h"
+#include "server/api/rpc/adapters.h"
+#include "server/net/http/server.h"
+#include "server/net/tls/credentials.h"
 #include "tests/system/transport/test_service.pb.h"
 
 namespace kv::interop {

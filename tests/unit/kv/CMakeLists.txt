@@ -6,3 +6,4 @@ kv_test(kv_test LABEL unit
   DEPS kv_machine_fixture kv_script)
 # It asks jemalloc for its peak, so the sanitizers must not run it.
 kv_test(worst_entry_test LABEL costs SRCS worst_entry_test.cc DEPS kv_machine_fixture kv_allocator)
+add_subdirectory(watch)

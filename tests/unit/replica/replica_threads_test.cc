@@ -6,8 +6,8 @@
 #include <future>
 #include <thread>
 
+#include "base/runtime/thread_runtime.h"
 #include "server/replica/replica.h"
-#include "server/runtime/thread_runtime.h"
 #include "tests/unit/replica/cluster.h"
 #include "tests/unit/replica/no_network.h"
 

@@ -6,3 +6,4 @@ kv_test(storage_test LABEL unit
 kv_test(storage_crash_test LABEL crash LONG
   SRCS conversion_crash_test.cc log_crash_test.cc state_crash_test.cc DEPS kv_etcd_files kv_crash)
 kv_test(member_crash_test LABEL crash LONG SRCS member_crash_test.cc DEPS kv_replica kv_kv kv_crash)
+add_subdirectory(backup)

@@ -1,0 +1,97 @@
+// The event loop of production: one thread that waits for sockets, tasks and timers.
+//
+// It works in batches. A batch runs the callbacks of the sockets that are ready, then all queued
+// tasks, then the timers that are due, then LoopOptions::after_batch. So a member that got no
+// processor for a while handles its peers' messages before its own election timeout. A post to a
+// loop that is awake costs no system call.
+//
+// Inline execution: to wake a thread takes 30 µs and more. So if a loop with `runs_inline` posts to
+// another such loop that sleeps, its thread runs the tasks of that loop itself, for 2 ms at most.
+// Only the loop's own thread runs timers and the callbacks of sockets.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <string_view>
+#include <thread>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/runtime/poller.h"
+#include "base/runtime/runtime.h"
+
+namespace kv {
+
+class ABSL_LOCKABLE EventLoop final : public Loop {
+ public:
+  // `name` is the thread's name, cut to 15 characters.
+  EventLoop(std::string_view name, LoopOptions options);
+  ~EventLoop() override { Stop(); }
+
+  void Stop() override;
+  void Post(Task task) override;
+  void PostAfter(absl::Duration delay, Task task) override;
+  void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override;
+  bool IsCurrent() const;  // Whether the calling thread runs this loop.
+
+  // Calls `ready` on this loop when epoll reports one of `events` for `socket`. Thread-safe.
+  // Returns null if the loop has stopped.
+  [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, uint32_t events,
+                                                   Poller::Ready ready) {
+    return poller_->Watch(socket, events, std::move(ready));
+  }
+  // Edge-triggered: calls `ready` once at the beginning, and once each time that `socket` has
+  // received bytes, has become writable again, or was closed.
+  [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> ready);
+
+  // Only code that runs on this loop may call the next three functions.
+  bool IsInline() const { return inline_until_.has_value(); }  // True on another loop's thread.
+  // Whether an inline run has used up its time. If so, leave further work to a timer.
+  bool MustYield() const { return IsInline() && Clock::now() >= *inline_until_; }
+  void SkipPoll() { skips_poll_ = true; }  // Makes the next wait sleep without polling.
+
+ private:
+  using Clock = std::chrono::steady_clock;
+  // The lock that a thread holds to run the loop. Other loops share it, so it may outlive the loop.
+  struct Runner {
+    std::mutex mutex;
+    EventLoop* loop = nullptr;  // Null after Stop.
+    std::shared_ptr<Poller> poller;
+  };
+
+  void Run();
+  int PrepareToSleep();  // Returns the timeout for Poller::Wait, in milliseconds.
+  bool RunTasks();       // Returns whether any task was due.
+  void RunInlineTargets();
+  void RunInline();
+
+  const LoopOptions options_;
+  const std::shared_ptr<Poller> poller_ = std::make_shared<Poller>();
+  const std::shared_ptr<Runner> runner_ = std::make_shared<Runner>();
+
+  Mutex mutex_;
+  std::atomic<bool> closed_ = false;             // It is set while `mutex_` is held.
+  bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and may need a signal.
+  std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
+  std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);
+
+  // Only the thread that holds the mutex of `runner_` uses the next four fields.
+  std::deque<Task> batch_;
+  std::optional<Clock::time_point> inline_until_;
+  bool skips_poll_ = false;
+  std::vector<std::shared_ptr<Runner>> inline_targets_;  // Sleeping loops to run on this thread.
+
+  std::thread thread_;
+};
+
+// Each loop from ThreadRuntime::NewLoop is an EventLoop. Those of the simulation are not.
+EventLoop& AsEventLoop(Loop& loop);
+
+}  // namespace kv

@@ -1,0 +1,36 @@
+// The Runtime for production: threads, a monotonic clock and the kernel's random numbers. No other
+// code of the server starts threads.
+#pragma once
+
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <string_view>
+
+#include "base/runtime/runtime.h"
+#include "base/runtime/worker_pool.h"
+
+namespace kv {
+
+class ThreadRuntime final : public Runtime {
+ public:
+  // Without `busy_poll`, no loop polls.
+  explicit ThreadRuntime(bool busy_poll = false);
+
+  absl::Duration Uptime() override;
+  uint64_t Random() override;
+  using Runtime::NewLoop;
+  std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) override;
+  std::unique_ptr<Loop> NewSequence(std::string_view name) override;
+  std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads_max) override;
+
+ private:
+  WorkerPool& pool();  // Creates the pool at its first use, because it starts a thread.
+
+  const absl::Duration start_;  // The value of CLOCK_BOOTTIME at construction.
+  const bool busy_poll_;
+  std::once_flag has_pool_;
+  std::optional<WorkerPool> pool_;
+};
+
+}  // namespace kv

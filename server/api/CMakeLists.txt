@@ -1,0 +1,5 @@
+add_subdirectory(admin)
+add_subdirectory(auth)
+add_subdirectory(limits)
+add_subdirectory(rpc)
+add_subdirectory(services)

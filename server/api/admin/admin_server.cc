@@ -1,0 +1,188 @@
+#include "server/api/admin/admin_server.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+#include "base/status.h"
+#include "base/version.h"
+#include "server/api/limits/throttle.h"
+#include "server/net/http/plain_http.h"
+#include "storage/disk/disk_watch.h"
+
+namespace kv::api {
+namespace {
+
+constexpr std::string_view kJson = "application/json";
+constexpr std::string_view kPrometheus = "text/plain; version=0.0.4; charset=utf-8";
+constexpr uint64_t kRunningPerRoute = 16;
+
+std::string_view NameOf(ProbeKind kind) { return kind == ProbeKind::kLive ? "livez" : "readyz"; }
+
+// Whether the query has `exclude=NAME`.
+bool Excludes(const HttpRequest& request, std::string_view name) {
+  const auto [at, end] = request.query.equal_range("exclude");
+  return std::any_of(at, end, [name](const auto& entry) { return entry.second == name; });
+}
+
+// Returns lines for /readyz?verbose about a slow disk or a shortage of file descriptors. They are
+// only informational: the probes alone decide whether the member is ready.
+std::string Remarks() {
+  std::string lines;
+  if (const std::optional<DiskHang> hang = FindDiskHang()) {
+    lines += fmt::format("[ ]disk is slow: {}\n", hang->text);
+  }
+  if (const uint64_t shortages = DescriptorShortages(); shortages > 0) {
+    lines += fmt::format(
+        "[ ]connections: too many files and connections were open {} times since the start; raise "
+        "the limit (ulimit -n)\n",
+        shortages);
+  }
+  return lines;
+}
+
+}  // namespace
+
+HttpRoutes AdminServer::Routes(const std::string& console_folder) {
+  HttpRoutes routes;
+  if (options_.console)
+    routes = ConsoleRoutes(console_folder, options_.console_read_only, options_.console);
+  for (const ProbeKind kind : {ProbeKind::kLive, ProbeKind::kReady}) {
+    const HttpHandler handler = std::bind_front(&AdminServer::AnswerProbes, this, kind);
+    routes[fmt::format("/{}", NameOf(kind))] = handler;
+    routes[fmt::format("/{}/", NameOf(kind))] = handler;
+  }
+  routes["/health"] = std::bind_front(&AdminServer::AnswerHealth, this);
+  routes["/startupz"] = [this](const HttpRequest&, HttpRespond respond) {
+    const bool started = started_ || (options_.idle && options_.idle());
+    std::move(respond)(started
+                           ? HttpResponse{200, "ok\n"}
+                           : HttpResponse{503, "[-]started failed: the storage is not open yet\n"});
+  };
+  routes["/version"] = [](const HttpRequest&, HttpRespond respond) {
+    std::move(respond)({200,
+                        fmt::format(R"({{"etcdserver":"{}","etcdcluster":"{}","storage":"{}"}})",
+                                    kApiVersion, kClusterVersion, kClusterVersion),
+                        kJson});
+  };
+  routes["/metrics"] = [this](const HttpRequest&, HttpRespond respond) {
+    std::move(respond)({200, metrics_->Scrape(), kPrometheus});
+  };
+  return routes;
+}
+
+// Each route has a queue of its own, so that a flood of scrapes doesn't delay the probes.
+HttpHandler AdminServer::OnRoutesThread(HttpHandler handler) {
+  return [this, handler = std::move(handler), throttle = std::make_shared<Throttle>()](
+             const HttpRequest& request, HttpRespond respond) {
+    auto begin = [=, this, respond = std::move(respond)](Throttle::Ticket ticket) mutable {
+      if (ticket == nullptr) return;  // The client has left.
+      // A pair destroys its second element first, so the throttle outlives the ticket.
+      HttpRespond release = [held = std::pair(throttle, std::move(ticket)),
+                             respond = std::move(respond)](HttpResponse response) mutable {
+        std::move(respond)(std::move(response));
+        held.second = nullptr;
+      };
+      routes_loop_->Post(std::bind_front(handler, request, std::move(release)));
+    };
+    const Call own;
+    throttle->Acquire(request.call != nullptr ? *request.call : own,
+                      Throttle::kCostMax / kRunningPerRoute, std::move(begin));
+  };
+}
+
+HttpRoutes AdminServer::RoutesForClientPort() {
+  HttpRoutes routes = Routes("/ui/");
+  for (auto& [path, handler] : routes) handler = OnRoutesThread(std::move(handler));
+  return routes;
+}
+
+void AdminServer::Stop() {
+  server_.Stop(absl::ZeroDuration());
+  routes_loop_->Stop();
+}
+
+absl::Status AdminServer::Start() {
+  if (options_.urls.empty()) return absl::OkStatus();
+  HttpOptions http;
+  http.listen_urls = options_.urls;
+  http.tls = options_.tls;
+  http.serves_pages = true;
+  http.thread_name = "admin";
+  http.connections_max = options_.connections_max;
+  http.handshake_timeout = http.idle_call_timeout = options_.request_timeout;
+  http.handler_timeout = options_.probe_timeout;
+  http.budget = options_.budget;
+  HttpRoutes routes = Routes("/");
+  routes["/metrics"] = OnRoutesThread(std::move(routes["/metrics"]));
+  return server_.Start(runtime_, http, {}, std::move(routes));
+}
+
+// /livez and /readyz ask all probes of their kind; /readyz/NAME asks one.
+void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond) {
+  const size_t slash = request.path.rfind('/');
+  const std::string only = slash == 0 ? std::string() : request.path.substr(slash + 1);
+  if (!only.empty() && !probes_.Has(kind, only)) {
+    return std::move(respond)({404, "404 page not found\n"});
+  }
+  std::string stopping;
+  if (kind == ProbeKind::kReady && options_.stopping) stopping = options_.stopping();
+  probes_.Ask(
+      kind,
+      [&](std::string_view name) { return only.empty() ? !Excludes(request, name) : name == only; },
+      [metrics = metrics_, kind, verbose = request.query.contains("verbose"),
+       stopping = std::move(stopping),
+       respond = std::move(respond)](Probes::Answers answers) mutable {
+        std::string lines;
+        bool good = true;
+        for (const Probes::Answer& answer : answers) {
+          // /livez succeeds also during startup and shutdown, when the probes are closed.
+          const bool ok =
+              answer.status.ok() || (kind == ProbeKind::kLive && answer.name == Probes::kClosed);
+          good = good && ok;
+          metrics->CountProbe(NameOf(kind), answer.name, ok);
+          lines += ok ? fmt::format("[+]{} ok\n", answer.name)
+                      : fmt::format("[-]{} failed: {}\n", answer.name, Message(answer.status));
+        }
+        if (kind == ProbeKind::kReady) lines += Remarks();
+        if (!stopping.empty()) lines += fmt::format("[ ]stopping waits for: {}\n", stopping);
+        if (!good) {
+          std::move(respond)({503, lines + "\n"});
+        } else {
+          std::move(respond)({200, verbose ? lines + "ok\n" : "ok\n"});
+        }
+      });
+}
+
+void AdminServer::AnswerHealth(const HttpRequest& request, HttpRespond respond) {
+  const auto serializable = request.query.find("serializable");
+  const ProbeKind kind = serializable != request.query.end() && serializable->second == "true"
+                             ? ProbeKind::kHealthSerializable
+                             : ProbeKind::kHealth;
+  probes_.Ask(
+      kind,
+      [&request](std::string_view name) {  // Only alarms can be excluded.
+        return !((name == "NOSPACE" || name == "CORRUPT") && Excludes(request, name));
+      },
+      [metrics = metrics_, kind, respond = std::move(respond)](Probes::Answers answers) mutable {
+        // Older kubeadm uses this as its liveness probe, so like /livez it must not end a wait.
+        if (kind == ProbeKind::kHealthSerializable)
+          std::erase_if(answers, [](const auto& answer) { return answer.name == Probes::kClosed; });
+        const auto bad = std::find_if(answers.begin(), answers.end(),
+                                      [](const auto& answer) { return !answer.status.ok(); });
+        metrics->CountHealth(bad == answers.end());
+        if (bad == answers.end()) {
+          return std::move(respond)({200, R"({"health":"true","reason":""})", kJson});
+        }
+        std::move(respond)({503,
+                            fmt::format("{{\"health\":\"false\",\"reason\":{}}}\n",
+                                        QuoteJson(Message(bad->status))),
+                            kJson});
+      });
+}
+
+}  // namespace kv::api

@@ -1,0 +1,76 @@
+// The admin port: /livez /readyz /startupz /health /version /metrics over HTTP/1, for probes,
+// Prometheus and people. The response bodies are etcd's. It also serves the console.
+//
+// It starts before the process is a member; then /readyz tells what the process waits for.
+#pragma once
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/runtime/runtime.h"
+#include "server/api/admin/metrics.h"
+#include "server/api/admin/probes.h"
+#include "server/net/http/server.h"
+#include "server/ops/console/console.h"
+
+namespace kv::api {
+
+struct AdminOptions {
+  std::vector<std::string> urls = {};     // --listen-metrics-urls. Empty if the port is off.
+  const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
+  size_t connections_max = 256;           // At the limit, a new connection evicts another.
+  absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
+  absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of probers.
+  std::shared_ptr<MemoryBudget> budget = nullptr;     // See HttpOptions.
+  bool console_read_only = false;
+  // The functions below are optional, and run on any thread.
+  //
+  // Whether the process waits for other founders, a leader or an operator. /startupz then succeeds,
+  // because a restart would not help.
+  std::function<bool()> idle = {};
+  // What a process waits for before it serves, shown by /readyz.
+  std::function<std::string()> waits_for = {};
+  // Why a stopping process still waits, shown by /readyz?verbose. Empty if it does not wait.
+  std::function<std::string()> stopping = {};
+  ReadClusterJson console = {};  // Empty if the console is off.
+};
+
+class AdminServer {
+ public:
+  AdminServer(Runtime* runtime, AdminOptions options, Metrics* metrics)
+      : runtime_(runtime), options_(std::move(options)), metrics_(metrics) {}
+
+  absl::Status Start();
+  void Stop();
+
+  // Returns the admin routes for use on the client port, even if the admin port is off. They run on
+  // their own thread, because /metrics takes milliseconds and may wait for the disk.
+  HttpRoutes RoutesForClientPort();
+
+  // Thread-safe. /startupz succeeds from now on: the storage is open and the ports listen.
+  void SetStarted() { started_ = true; }
+  Probes& probes() { return probes_; }
+
+  int port() const { return server_.port(); }  // The port of the first URL.
+
+ private:
+  HttpRoutes Routes(const std::string& console_folder);
+  HttpHandler OnRoutesThread(HttpHandler handler);
+  void AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond);
+  void AnswerHealth(const HttpRequest& request, HttpRespond respond);
+
+  Runtime* const runtime_;
+  const AdminOptions options_;
+  Metrics* const metrics_;
+  std::atomic<bool> started_ = false;
+  Probes probes_{options_.waits_for};
+  const std::unique_ptr<Loop> routes_loop_ = runtime_->NewSequence("routes");
+  HttpServer server_;  // It is destroyed first, because its handlers use the other fields.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,124 @@
+// The Prometheus metrics of kvd. Metrics with the same meaning as in etcd have etcd's names.
+// The others begin with kvd_.
+//
+// Counters and histograms are updated by the functions below, from any thread. Gauges are read at
+// each scrape, from the function that Watch() sets.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/entry.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/api/rpc/call.h"
+#include "server/kv/lease_manager.h"
+#include "server/kv/watch/watch_hub.h"
+#include "server/net/http/server.h"
+#include "server/replica/replica.h"
+#include "storage/db/database.h"
+#include "storage/disk/disk_space.h"
+
+namespace kv::api {
+
+struct QuotaReport {
+  std::vector<kvd::v1::QuotaStatus> quotas = {};
+  bool public_prefixes = false;  // Whether callers without a login may see the prefixes.
+};
+
+// The state of a member at the time of a scrape.
+struct Gauges {
+  ReplicaStatus replica;
+  uint64_t member_id = 0;
+  bool learner = false;
+  bool standby = false;
+  uint64_t db_bytes = 0;       // The size of the data.
+  uint64_t db_file_bytes = 0;  // The size of the files that hold the data.
+  DatabaseMemory db_memory;
+  uint64_t client_bytes = 0;  // The memory that clients use.
+  int64_t db_bytes_max = 0;   // The limit of the data, or 0 if there is none.
+  int64_t revision = 0;
+  int64_t compact_revision = 0;
+  WatchHub::Counts watch;
+  int64_t keys = 0;
+  size_t leases = 0;
+  uint64_t compaction_debt_bytes = 0;
+  DiskSpace disk = {};
+  bool disk_limit_exceeded = false;
+  bool no_space_alarm = false;
+  bool corrupt_alarm = false;
+  uint64_t audit_lines_lost = 0;
+  kvd::v1::ContinuousBackup backup = {};  // Empty if the backup is off.
+  absl::Duration slow_tolerance = {};     // --slow-member-tolerance
+  QuotaReport quotas = {};
+};
+
+// Returns "disk", "processor" or "link", or "" if the member is not slow beyond the tolerance.
+std::string ReportedCause(const Slowness& slow, absl::Duration tolerance);
+
+// The requests for keys and leases since the start of the process.
+struct RequestTotals {
+  double reads = 0;  // Operations, including those in transactions.
+  double writes = 0;
+  double failures = 0;  // Requests that failed through no fault of their client.
+  // A cumulative histogram: how many requests took at most each number of seconds, up to infinity.
+  std::map<double, double> within = {};
+};
+
+uint64_t ResidentBytes();  // The memory of this process.
+
+class Metrics {
+ public:
+  Metrics();
+  ~Metrics();
+
+  // The hooks for Replica::Parts::metrics. This object must outlive the returned functions.
+  ReplicaMetrics ForReplica();
+  LeaseMetrics ForLeases();
+  const std::shared_ptr<HttpCounts>& ForClientPort();
+  // The peer network reports its events through these functions.
+  void PeerSent(MemberId to, size_t bytes);
+  void PeerReceived(MemberId from, size_t bytes);
+  void PeerSendFailed(MemberId to);
+  void PeerReceiveFailed(MemberId from);
+  void PeerRoundTrip(MemberId to, absl::Duration took);
+  void PeerConnected(MemberId peer, bool connected);  // Call it at each change.
+
+  void SetCertificateExpiry(const std::string& port, absl::Duration left);
+  // Sets the function that each scrape calls for the disk health, even before the member serves.
+  void WatchDisk(std::function<kvd::v1::DiskHealth()> read);
+
+  // Returns the counters of one RPC method. They record latencies only if `timed` is true.
+  RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type, bool timed);
+
+  // Sets the function that each scrape calls. An empty one removes it. The previous function is not
+  // called after Watch returns.
+  void Watch(std::function<Gauges()> gauges);
+  // Operations that clients of this member requested, including those in transactions.
+  void CountRange();
+  void CountPut(size_t bytes);
+  void CountDelete();
+  void CountTxn();
+  void CountSlowRequest();
+  void CountSpans(int64_t exported, int64_t dropped);
+  // Counts one result of a probe. `type` is livez or readyz.
+  void CountProbe(std::string_view type, std::string_view name, bool ok);
+  void CountHealth(bool ok);  // Counts one result of /health.
+
+  RequestTotals Totals();
+  // All metrics in Prometheus' text format.
+  std::string Scrape();
+
+ private:
+  struct State;
+  class CountedRpc;
+  std::unique_ptr<State> state_;
+};
+
+}  // namespace kv::api

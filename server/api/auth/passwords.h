@@ -1,0 +1,89 @@
+// Hashes and checks passwords with bcrypt, on a work queue. Thread-safe.
+//
+// A hash takes about 80 ms, so jobs wait in a FairQueue. The client that has caused the
+// least work goes first. The queue has no limit, because its calls count for the clients' memory.
+//
+// Correct passwords are cached as HMACs, and accepted without bcrypt. An attacker could guess
+// quickly by treating any delay as "wrong". So a cache miss turns the cache off for that user until
+// bcrypt has finished, and each guess costs the time of a hash.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/statusor.h"
+#include "base/mutex.h"
+#include "base/runtime/fair_queue.h"
+#include "base/runtime/runtime.h"
+#include "server/api/auth/secrets.h"
+#include "server/net/http/call_context.h"
+
+namespace kv::auth {
+
+// Refuses a password that bcrypt would truncate.
+absl::Status CheckPassword(std::string_view password);
+
+// The content of a password file: a password, or its hash (base/password_hash.h).
+struct PasswordFile {
+  std::string text;  // Without the line end, and without the prefix of a hash.
+  bool is_hash = false;
+};
+// `cost` is the value of --bcrypt-cost. A hash that would take far longer to check is an error.
+absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
+                                              const Sources& sources = {});
+
+class Passwords {
+ public:
+  Passwords(Runtime* runtime, int cost, int threads, Sources sources = {});
+  ~Passwords() { threads_->Stop(); }
+
+  // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
+  absl::Status CheckHash(const std::string& hash) const;
+  absl::StatusOr<PasswordFile> ReadRootPassword(const std::string& path) const;
+
+  // `done` runs once, on any thread. It gets CANCELLED if the client has left.
+  using Done = absl::AnyInvocable<void(absl::StatusOr<std::string> hash) &&>;
+  void Hash(const api::Call& call, std::string password, Done done);
+  // Fails with UNAUTHENTICATED if the password is wrong. For an unknown user, pass an empty `hash`:
+  // it fails just as slowly, so the timing does not reveal which users exist.
+  void Verify(const api::Call& call, std::string_view user, std::string password, std::string hash,
+              Done done);
+
+ private:
+  struct Job {
+    std::string password;
+    std::string hash;  // The hash to verify against. If it is empty, the job computes a new hash.
+    api::ClientWaits client_waits;
+    Done done;
+    std::optional<size_t> user = {};  // The hash of the name, if the job verifies a password.
+    bool closed_shortcut = false;
+  };
+
+  void Add(const ConnectionId& from, Job job);
+  void RunNext();
+  absl::StatusOr<std::string> Run(uint64_t client, const Job& job);
+  void UpdatePenalty(uint64_t client) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Trust(uint64_t client) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  bool WasRight(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+
+  const int cost_;
+  const Sources sources_;
+  const std::string key_ = sources_.secret();
+  Mutex mutex_;
+  FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
+  // How many hashes were computed for each client since the queue was last empty.
+  std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
+  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Clients that sent a right password.
+  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // The users for whom the cache is off.
+  // The cache of correct passwords. It maps a bcrypt hash to the keyed hash of its password.
+  std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);
+  const std::unique_ptr<Executor> threads_;
+};
+
+}  // namespace kv::auth

@@ -1,0 +1,85 @@
+#include "server/api/auth/service_accounts.h"
+
+#include <algorithm>
+#include <functional>
+#include <optional>
+
+#include "base/status.h"
+
+namespace kv::auth {
+namespace {
+
+// Forgetting a missed token is harmless: it gets UNAVAILABLE again until the next fetch.
+constexpr size_t kMissedTokensMax = 10'000;
+
+}  // namespace
+
+bool NamesServiceAccount(const Claims& claims) {
+  return claims.subject.starts_with("system:serviceaccount:");
+}
+
+void ServiceAccounts::BeginFetch() {
+  const MutexLock lock(mutex_);
+  ++fetches_;
+  key_missed_ = false;
+}
+
+absl::Status ServiceAccounts::SetKeys(Source source, const std::string& key_set,
+                                      std::string_view own_token) {
+  const std::optional<Claims> own = PeekClaims(own_token);
+  if (!own || own->issuer.empty()) {
+    return absl::FailedPreconditionError("the token of this pod names no issuer");
+  }
+  if (std::ranges::count(own->audiences, audience_) > 0) {
+    return FailedPrecondition(
+        "--auth-kubernetes={} is the audience of the API server; choose another name", audience_);
+  }
+  ASSIGN_OR_RETURN(JwtKeys keys, JwtKeys::FromKeySet(key_set));
+  const bool fetched = source == Source::kFetched;
+  const MutexLock lock(mutex_);
+  if (fetched || issuer_ == nullptr) {
+    issuer_ =
+        std::make_shared<Issuer>(Issuer{own->issuer, std::move(keys), fetched ? fetches_ : 0});
+  }
+  return absl::OkStatus();
+}
+
+std::shared_ptr<const ServiceAccounts::Issuer> ServiceAccounts::issuer() {
+  const MutexLock lock(mutex_);
+  return issuer_;
+}
+
+bool ServiceAccounts::key_missed() {
+  const MutexLock lock(mutex_);
+  return key_missed_;
+}
+
+uint64_t ServiceAccounts::NoteMiss(std::string_view token) {
+  const size_t hash = std::hash<std::string_view>()(token);
+  const MutexLock lock(mutex_);
+  key_missed_ = true;
+  if (first_missed_.size() >= kMissedTokensMax) first_missed_.clear();
+  return first_missed_.try_emplace(hash, fetches_).first->second;
+}
+
+absl::StatusOr<bool> ServiceAccounts::Verify(std::string_view token, const Claims& claims) {
+  if (claims.expires == absl::InfiniteFuture() || claims.audiences.size() != 1 ||
+      claims.audiences.front() != audience_ || !NamesServiceAccount(claims)) {
+    return false;
+  }
+  const std::shared_ptr<const Issuer> known = issuer();
+  if (known == nullptr) {
+    return absl::UnavailableError(
+        "this member has not been able to fetch the ServiceAccount keys from the Kubernetes API "
+        "server");
+  }
+  if (claims.issuer != known->name) return false;
+  if (known->keys.Verify(token)) return true;
+  if (known->keys.HasKeyIdOf(token) || NoteMiss(token) < known->fetch) return false;
+  return absl::UnavailableError(
+      "its signing key is unknown, and this member has yet to fetch the current ServiceAccount "
+      "keys "
+      "from the Kubernetes API server");
+}
+
+}  // namespace kv::auth

@@ -1,0 +1,64 @@
+// Verifies the tokens that Kubernetes gives to pods, with the public keys of its API server.
+// LoginSources fetches the keys. While the API server is unreachable, the known keys stay in use.
+//
+// The API server may have added a key since the last fetch. So a token that no known key has signed
+// is invalid only if a fetch that began after its first use has not found the key either.
+// Thread-safe.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <utility>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/mutex.h"
+#include "server/api/auth/jwt.h"
+
+namespace kv::auth {
+
+// Whether the claims, which need not be verified, name a ServiceAccount.
+bool NamesServiceAccount(const Claims& claims);
+
+class ServiceAccounts {
+ public:
+  explicit ServiceAccounts(std::string audience) : audience_(std::move(audience)) {}
+
+  // Call it right before each request for the keys. Only one request may run at a time.
+  void BeginFetch();
+  // Replaces all keys with those in `key_set`, a response of /openid/v1/jwks. The expected issuer
+  // comes from `own_token`, this pod's token. Fails if kvd's audience is also the API server's.
+  // Keys that an earlier process has saved never replace others.
+  enum class Source { kFetched, kSaved };
+  absl::Status SetKeys(Source source, const std::string& key_set, std::string_view own_token);
+  bool has_keys() { return issuer() != nullptr; }
+  bool key_missed();  // Whether Verify has missed a key since the last BeginFetch.
+
+  // Checks signature and claims; the caller checks the times. The token needs an expiry, and kvd as
+  // its only audience, so that it cannot be replayed between kvd and another service. Fails with
+  // UNAVAILABLE if the answer depends on keys that this member has not been able to fetch.
+  absl::StatusOr<bool> Verify(std::string_view token, const Claims& claims);
+
+ private:
+  struct Issuer {
+    std::string name;
+    JwtKeys keys;
+    uint64_t fetch = 0;  // The number of the fetch that got the keys, or 0 for saved keys.
+  };
+  std::shared_ptr<const Issuer> issuer();
+  uint64_t NoteMiss(std::string_view token);  // Returns the token's value in `first_missed_`.
+
+  const std::string audience_;
+  Mutex mutex_;
+  std::shared_ptr<const Issuer> issuer_ ABSL_GUARDED_BY(mutex_);
+  uint64_t fetches_ ABSL_GUARDED_BY(mutex_) = 0;  // How many have begun.
+  bool key_missed_ ABSL_GUARDED_BY(mutex_) = false;
+  // For the hash of each token with an unknown key, the value of `fetches_` at its first use.
+  std::unordered_map<size_t, uint64_t> first_missed_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv::auth

@@ -1,0 +1,252 @@
+#include "server/api/auth/tokens.h"
+
+#include <algorithm>
+#include <numeric>
+#include <utility>
+
+#include "absl/strings/escaping.h"
+#include "base/sha256.h"
+#include "base/status.h"
+#include "proto/internal/command.pb.h"
+#include "server/kv/kv_machine.h"
+#include "storage/disk/files.h"
+
+namespace kv::auth {
+namespace {
+
+constexpr size_t kKnownBytesMax = size_t{16} << 20;
+constexpr size_t kKnownOverhead = 200;
+constexpr size_t kNonceBytes = 16;
+constexpr absl::Duration kKeyLifetime = absl::Hours(1);
+constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
+// How long a verified service account token is cached. Kubernetes may withdraw the signing key.
+constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
+
+bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
+
+std::string ClusterClaim(uint64_t cluster_id) { return fmt::format("{:x}", cluster_id); }
+
+struct OwnToken {
+  std::string signature;
+  std::string body;  // The encoded token after the signature.
+  absl::Time first_end;
+  Principal principal;
+};
+
+std::optional<OwnToken> Split(const std::string& token) {
+  const std::string bytes = DecodeBase64Url(token).value_or("");
+  ByteReader in(bytes);
+  OwnToken parts;
+  parts.signature = in.Take(kSecretBytes);
+  parts.body = in.rest();
+  parts.principal.revision = in.U64();
+  parts.first_end = absl::FromUnixMillis(static_cast<int64_t>(in.U64()));
+  in.Take(kNonceBytes);
+  parts.principal.user = in.rest();
+  if (!in.ok()) return std::nullopt;
+  return parts;
+}
+
+// Returns nullopt if the cluster has no key, or if the user cannot log in with a password.
+std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
+                                     const std::string& name, const std::string& body) {
+  const User* user = users.Find(name);
+  if (users.signing_key.cluster_id != cluster_id || user == nullptr ||
+      user->password_hash.empty()) {
+    return std::nullopt;
+  }
+  std::string bytes;
+  PutBytes(bytes, user->password_hash);
+  return Hmac(users.signing_key.secret, bytes + body);
+}
+
+// Sums the ids of removed members, to detect a removal. A count would not work: the list is capped.
+uint64_t SumOfRemoved(const raft::Members& members) {
+  return std::accumulate(members.removed.begin(), members.removed.end(), uint64_t{0});
+}
+
+}  // namespace
+
+absl::Time Tokens::Now() const {
+  const std::optional<absl::Time> time = parts_.cluster_time();
+  return time ? *time : parts_.sources.now();
+}
+
+std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
+  const std::shared_ptr<const Users> users = parts_.machine->users();
+  const raft::Members members = parts_.machine->members();
+  // Only a current member creates a key: a leader that has removed itself must not know it.
+  if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id)) {
+    return std::nullopt;
+  }
+  const SigningKey& key = users->signing_key;
+  // Keep a key that is still valid. AbsDuration also expires keys that a wrong clock dated ahead.
+  if (key.cluster_id == parts_.cluster_id && key.removed_members == SumOfRemoved(members) &&
+      absl::AbsDuration(now - absl::FromUnixMillis(key.created)) < kKeyLifetime) {
+    return std::nullopt;
+  }
+  kvd::internal::SigningKey body;
+  body.set_cluster_id(parts_.cluster_id);
+  body.set_key(parts_.sources.secret());
+  body.set_created(absl::ToUnixMillis(now));
+  body.set_removed_members(SumOfRemoved(members));
+  return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString());
+}
+
+TokenId Tokens::IdOf(const std::string& token) const {
+  const std::string hash = Hmac(ClusterClaim(parts_.cluster_id), token);
+  ByteReader in(hash);
+  return {in.U64(), in.U64()};
+}
+
+// Returns the expiry: now + TTL + 1 to 2 periods. The margin spares brief clients an extension.
+absl::Time Tokens::EndAfterUse(absl::Time now) const {
+  return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
+         settings_.token_ttl;
+}
+
+std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
+  const int64_t end = absl::ToUnixMillis(EndAfterUse(now));
+  std::string body;
+  PutU64(body, principal.revision);
+  PutU64(body, static_cast<uint64_t>(end));
+  body += Hmac(nonce_key_, body + principal.user).substr(0, kNonceBytes) + principal.user;
+  // Without a signing key the signature is zeros. The token is then valid only as a recorded one.
+  const std::string signature =
+      Signature(*parts_.machine->users(), parts_.cluster_id, principal.user, body)
+          .value_or(std::string(kSecretBytes, '\0'));
+  std::string token = absl::WebSafeBase64Escape(signature + body);
+  const TokenId id = IdOf(token);
+  const MutexLock lock(mutex_);
+  if (unshared_.size() < kTokenEndsMax) unshared_.try_emplace(id, end);
+  return token;
+}
+
+bool Tokens::NeedsRecord(const std::string& token) const {
+  return parts_.jwt == nullptr && !parts_.machine->token_ends()->contains(IdOf(token));
+}
+
+absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time now) {
+  if (parts_.jwt == nullptr) return IssueOwn(principal, now);
+  const std::pair who(principal.user, principal.revision);
+  {
+    const MutexLock lock(mutex_);
+    const int64_t second = absl::ToUnixSeconds(now);
+    if (std::exchange(signed_second_, second) != second) signed_.clear();
+    if (const auto token = signed_.find(who); token != signed_.end()) return token->second;
+  }
+  ASSIGN_OR_RETURN(const std::string token,
+                   parts_.jwt->Sign({principal.user, principal.revision, now + settings_.jwt->ttl,
+                                     ClusterClaim(parts_.cluster_id)}));
+  const MutexLock lock(mutex_);
+  return signed_[who] = token;
+}
+
+absl::StatusOr<Principal> Tokens::Use(const std::string& token, absl::Time now) {
+  {
+    const MutexLock lock(mutex_);
+    const auto known = known_.find(token);
+    if (known != known_.end() && now < known->second.end) return Extend(known->second, now);
+  }
+  std::optional<Known> verified;
+  if (IsJwt(token)) {
+    ASSIGN_OR_RETURN(verified, VerifyJwt(token, now));
+  } else {
+    verified = FindRecorded(token);
+  }
+  if (!verified || now >= verified->end) return VerifySignature(token, now);
+  const MutexLock lock(mutex_);
+  if (!known_.contains(token)) known_bytes_ += 2 * token.size() + kKnownOverhead;
+  if (known_bytes_ > kKnownBytesMax) {
+    known_.clear();
+    known_bytes_ = 0;
+  }
+  return Extend(known_[token] = *std::move(verified), now);
+}
+
+Principal Tokens::Extend(Known& known, absl::Time now) {
+  if (known.id && known.end < now + settings_.token_ttl) {
+    known.end = EndAfterUse(now);
+    unshared_[*known.id] = absl::ToUnixMillis(known.end);
+  }
+  return known.principal;
+}
+
+std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
+  std::optional<OwnToken> parts = Split(token);
+  if (!parts || parts_.jwt != nullptr) return std::nullopt;
+  const TokenId id = IdOf(token);
+  const auto end_in = [&id](const TokenEnds& ends) {
+    const auto found = ends.find(id);
+    return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
+  };
+  absl::Time end;
+  {  // Read `unshared_` before token_ends(), or a token that moves between them could be missed.
+    const MutexLock lock(mutex_);
+    end = end_in(unshared_);
+  }
+  return Known{std::move(parts->principal), std::max(end, end_in(*parts_.machine->token_ends())),
+               id};
+}
+
+// Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
+Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
+  std::optional<OwnToken> parts = Split(token);
+  if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Principal::Invalid();
+  const std::shared_ptr<const Users> users = parts_.machine->users();
+  const std::optional<std::string> signature =
+      Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
+  // Refuse a future revision, because the token would survive the next password change. Also refuse
+  // if a member was removed since the signing key was made, because that member knows the key.
+  if (!signature || !SameSecret(parts->signature, *signature) ||
+      parts->principal.revision > users->revision ||
+      users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
+    return Principal::Invalid();
+  }
+  return {std::move(parts->principal.user), parts->principal.revision, /*ends_with_token=*/true};
+}
+
+absl::StatusOr<std::optional<Tokens::Known>> Tokens::VerifyJwt(const std::string& token,
+                                                               absl::Time now) const {
+  const std::optional<Claims> claims = PeekClaims(token);
+  if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockAhead) {
+    return std::nullopt;
+  }
+  // Refuse JWTs of another cluster. A restored cluster has the same key but an older auth revision,
+  // so a token of the original cluster would survive a password change.
+  const bool for_this_cluster =
+      claims->cluster.empty() || claims->cluster == ClusterClaim(parts_.cluster_id);
+  if (for_this_cluster && parts_.jwt != nullptr && claims->revision != 0 &&
+      parts_.jwt->Verify(token)) {
+    return Known{{claims->username, claims->revision, /*ends_with_token=*/true}, claims->expires};
+  }
+  if (parts_.service_accounts == nullptr) return std::nullopt;
+  ASSIGN_OR_RETURN(const bool valid, parts_.service_accounts->Verify(token, *claims));
+  if (!valid) return std::nullopt;
+  return Known{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
+               std::min(claims->expires, now + kVerifyAgain)};
+}
+
+uint64_t Tokens::RevisionOf(const std::string& token) {
+  if (IsJwt(token)) return PeekClaims(token).value_or(Claims()).revision;
+  return Split(token).value_or(OwnToken()).principal.revision;
+}
+
+std::string Tokens::UserOf(const std::string& token) {
+  return Split(token).value_or(OwnToken()).principal.user;
+}
+
+std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
+  const std::shared_ptr<const TokenEnds> shared = parts_.machine->token_ends();
+  const int64_t milliseconds = absl::ToUnixMillis(now);
+  const MutexLock lock(mutex_);
+  std::erase_if(unshared_, [&](const auto& token) {
+    const auto recorded = shared->find(token.first);
+    return token.second < milliseconds ||
+           (recorded != shared->end() && recorded->second >= token.second);
+  });
+  if (unshared_.empty()) return std::nullopt;
+  return ExtendTokensCommand(unshared_, milliseconds);
+}
+
+}  // namespace kv::auth

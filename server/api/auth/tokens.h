@@ -1,0 +1,116 @@
+// Issues tokens, and finds the principal that a token proves. Thread-safe.
+//
+// kvd's own token is
+//
+//   base64url(signature, u64 revision, u64 first expiry in Unix milliseconds, nonce, user)
+//
+// A copy of the replicated state, such as a backup, must not be a lasting way to make tokens. So a
+// member accepts a token for one of two reasons:
+//
+// - The token is recorded: the member that issued it has written its hash into the state. A copy
+//   does not reveal these tokens, because the nonce is in no file. They outlive the signing key.
+// - The signature is right: an HMAC-SHA256, with the current signing key, of the user's password
+//   hash and the rest of the token. This serves logins without a quorum. A copy can make such
+//   tokens until the password or the key changes. So using one never records or extends it.
+//
+// The leader replaces the key every hour and after a member was removed. Disabling auth drops it. A
+// restored cluster has another id, and accepts neither the records nor the key of its backup.
+//
+// A recorded token expires 1 to 1.1 times its TTL after its last use on any member. A member that
+// sees a use records a later expiry, at most once in a twentieth of the TTL. Logins of one user at
+// one member within such a period get the same token, so no user can make many of them.
+//
+// All times are cluster time (server/replica/cluster_clock.h), so a token expires at the same
+// moment on all members, whatever their wall clocks show.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <unordered_map>
+
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "base/mutex.h"
+#include "base/principal.h"
+#include "server/api/auth/jwt.h"
+#include "server/api/auth/secrets.h"
+#include "server/api/auth/service_accounts.h"
+#include "server/api/auth/settings.h"
+#include "server/kv/users.h"
+
+namespace kv {
+class KvMachine;
+}
+
+namespace kv::auth {
+
+class Tokens {
+ public:
+  struct Parts {  // Dependencies. They must outlive this object.
+    const KvMachine* machine = nullptr;
+    uint64_t cluster_id = 0;
+    uint64_t member_id = 0;
+    const JwtKeys* jwt = nullptr;                 // Null unless the settings ask for JWTs.
+    ServiceAccounts* service_accounts = nullptr;  // May be null.
+    Sources sources = {};
+    std::function<std::optional<absl::Time>()> cluster_time = [] { return std::nullopt; };
+  };
+  Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
+
+  // The value for the parameter `now` below: the cluster time, or the wall clock until there is
+  // one.
+  absl::Time Now() const;
+
+  // Returns a token for `principal`. Signing a JWT may take milliseconds.
+  absl::StatusOr<std::string> Issue(const Principal& principal, absl::Time now);
+  // Whether a token from Issue is not replicated yet. If so, the next RecordCommand contains it.
+  bool NeedsRecord(const std::string& token) const;
+
+  // Returns the token's principal, or Principal::Invalid() if it is forged or expired. Extends a
+  // recorded token. The class Permissions checks later whether the password has changed. Fails
+  // with UNAVAILABLE if this member lacks the keys to tell. Never blocks.
+  absl::StatusOr<Principal> Use(const std::string& token, absl::Time now);
+  // Returns the auth revision in the token without verifying it, or 0 if the token has none.
+  static uint64_t RevisionOf(const std::string& token);
+  // Returns the user in one of kvd's own tokens without verifying it. Empty for anything else.
+  static std::string UserOf(const std::string& token);
+
+  // Call both functions several times a second, and propose any returned command to Raft. They keep
+  // returning a command until one has been applied.
+  std::optional<std::string> RecordCommand(absl::Time now);     // Records and extends tokens.
+  std::optional<std::string> KeyCommand(absl::Time now) const;  // Replaces the key at the leader.
+
+ private:
+  struct Known {
+    Principal principal;
+    absl::Time end;
+    std::optional<TokenId> id = {};  // Set only for a recorded token, which a use extends.
+  };
+  absl::Duration period() const { return settings_.token_ttl / 20; }
+  absl::Time EndAfterUse(absl::Time now) const;
+  Principal Extend(Known& known, absl::Time now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  TokenId IdOf(const std::string& token) const;
+  std::string IssueOwn(const Principal& principal, absl::Time now);
+  std::optional<Known> FindRecorded(const std::string& token);
+  Principal VerifySignature(const std::string& token, absl::Time now) const;
+  absl::StatusOr<std::optional<Known>> VerifyJwt(const std::string& token, absl::Time now) const;
+
+  const Settings settings_;
+  const Parts parts_;
+  const std::string nonce_key_ = parts_.sources.secret();
+
+  Mutex mutex_;
+  // A cache of verified tokens: recorded tokens and JWTs.
+  std::unordered_map<std::string, Known> known_ ABSL_GUARDED_BY(mutex_);
+  size_t known_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+  TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.
+  // The JWTs of the current second, by user and revision, so that each is signed once.
+  std::map<std::pair<std::string, uint64_t>, std::string> signed_ ABSL_GUARDED_BY(mutex_);
+  int64_t signed_second_ ABSL_GUARDED_BY(mutex_) = 0;
+};
+
+}  // namespace kv::auth

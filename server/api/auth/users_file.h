@@ -1,0 +1,26 @@
+// Reads the file of --auth-users-file and the password files that it names (docs/secure.md).
+#pragma once
+
+#include <map>
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "server/api/auth/passwords.h"
+#include "server/api/auth/secrets.h"
+#include "server/api/auth/settings.h"
+#include "server/kv/declared_users.h"
+
+namespace kv::auth {
+
+struct UsersFile {
+  UserDeclaration declared;                       // The users, without hashes.
+  std::map<std::string, PasswordFile> passwords;  // By user. It omits the unusable passwords.
+  absl::Status password_error;                    // Why the first of those is unusable.
+  // The checksum of `declared` and `passwords`. It allows guessing, so never show it to a client.
+  std::string digest;
+};
+
+// Fails with NOT_FOUND if the file does not exist. Errors may name users. Blocks on the disk.
+absl::StatusOr<UsersFile> ReadUsersFile(const Settings& settings, const Sources& sources);
+
+}  // namespace kv::auth

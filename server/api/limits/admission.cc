@@ -1,0 +1,228 @@
+#include "server/api/limits/admission.h"
+
+#include <algorithm>
+#include <functional>
+#include <type_traits>
+
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/kv/rate_limiter.h"
+
+namespace kv::api {
+namespace {
+
+// An estimate of the work to apply a command, and of the size of its response.
+struct Cost {
+  // If set, the estimate reads the disk to learn what it must otherwise assume.
+  const View* view = nullptr;
+  uint64_t bytes = 0;     // The cost for the Throttle.
+  int64_t deletions = 0;  // The number of deletions of single keys.
+  bool deletes_range = false;
+  uint64_t read_keys = 0;      // A lower bound of the keys in the ranges that the command reads.
+  uint64_t compared_keys = 0;  // The same for the ranges that it compares.
+  uint64_t returned = 0;       // An upper bound of the key-values in the response.
+};
+
+// The assumed size of a compared or rewritten value.
+constexpr uint64_t kValueCost = uint64_t{256} << 10;
+// Where applications share the cluster, one could enlarge the value later. So assume the largest.
+constexpr uint64_t kTenantValueCost = uint64_t{1536} << 10;
+// The assumed cost of a range, and the cost of each key in it. The assumed cost is high, because
+// CountAtLeast misses small ranges, and the recently deleted keys that a read must step over.
+struct RangeCost {
+  uint64_t range = 0;
+  uint64_t key = 0;
+};
+constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
+constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
+// The least cost of a range or a value that was measured. It may grow before the command is
+// applied, so the Throttle must not admit more than 128 of them at a time.
+constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
+constexpr uint64_t kMeasuredKeysMax = 2048;
+constexpr double kMicrosecondCost = 256;  // Only the time of a measurement shows deleted keys.
+// Once a transaction costs this much, its remaining ranges are not counted.
+constexpr uint64_t kCountedMax = uint64_t{100} << 20;
+
+// Adds the cost of a range. Returns the number of keys that it counted.
+uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
+                  const RangeCost& rate, Cost& cost) {
+  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
+  const KeyRange range = KeyRange::FromRequest(key, range_end);
+  auto keys = static_cast<uint64_t>(machine.CountAtLeast(range));
+  const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
+  if (measures) {
+    KeyIterator iterator = cost.view->NewIterator(range, Direction::kAscending);
+    for (keys = 0; keys < kMeasuredKeysMax && iterator.Next();) ++keys;
+  }
+  cost.bytes += (measures ? kMeasuredCost : rate.range) + keys * rate.key;
+  return keys;
+}
+
+// Adds the cost of rewriting or comparing the values of a range.
+void AddValue(const KvMachine& machine, const std::string& key, const std::string& range_end,
+              Cost& cost) {
+  if (machine.quotas() != nullptr) {
+    cost.bytes += kTenantValueCost;
+  } else if (cost.view == nullptr || cost.bytes >= kCountedMax || !range_end.empty()) {
+    cost.bytes += kValueCost;
+  } else {
+    KeyIterator at = cost.view->NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);
+    cost.bytes += kMeasuredCost + (at.Next() ? at.record().value_bytes() : 0);
+  }
+}
+
+// The most key-values that a range returns. No response has more than kReadRowsMax.
+uint64_t MostReturned(const std::string& range_end, int64_t limit) {
+  if (range_end.empty()) return 1;
+  return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;
+}
+
+void AddCost(const KvMachine& machine, const etcdserverpb::DeleteRangeRequest& request,
+             Cost& cost) {
+  if (request.range_end().empty()) {
+    ++cost.deletions;
+  } else {
+    cost.deletes_range = true;
+  }
+  if (request.prev_kv()) cost.returned += MostReturned(request.range_end(), /*limit=*/0);
+  AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
+}
+
+void AddCost(const KvMachine& machine, const etcdserverpb::PutRequest& request, Cost& cost) {
+  if (request.ignore_value()) AddValue(machine, request.key(), {}, cost);
+  if (request.prev_kv()) ++cost.returned;
+}
+
+void AddCost(const KvMachine& machine, const etcdserverpb::TxnRequest& request, Cost& cost) {
+  for (const etcdserverpb::Compare& compare : request.compare()) {
+    cost.compared_keys += AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
+    if (OrdersValues(compare)) AddValue(machine, compare.key(), compare.range_end(), cost);
+  }
+  const uint64_t before = cost.bytes;
+  uint64_t most = before;  // Only one of the branches runs.
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    cost.bytes = before;
+    for (const etcdserverpb::RequestOp& op : *ops) {
+      if (op.has_request_put()) AddCost(machine, op.request_put(), cost);
+      if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
+      if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
+      if (op.has_request_range()) {
+        const etcdserverpb::RangeRequest& range = op.request_range();
+        if (!range.count_only()) cost.returned += MostReturned(range.range_end(), range.limit());
+        cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
+      }
+    }
+    most = std::max(most, cost.bytes);
+  }
+  cost.bytes = most;
+}
+
+bool MayReturnTooMuch(const Cost& cost, uint64_t request_bytes_max, uint64_t reply_bytes_max) {
+  const uint64_t fitting = reply_bytes_max / (request_bytes_max + kKeyValueFrameBytes);
+  return cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
+}
+
+// Whether a put may not fit its quota, or a deletion concerns a quota and may find no key.
+bool QuotasNeedTrial(const Quotas& quotas, const Writes& writes, const QuotaDemands& demands) {
+  const auto is_affected = [&](const KeyRange& range) {
+    return !demands.empty() || quotas.FindOverlap(range).has_value();
+  };
+  return std::ranges::any_of(writes.deletions, is_affected) ||
+         !std::ranges::all_of(demands, std::bind_front(SurelyFits, std::cref(quotas)));
+}
+
+// The ranges of a transaction delay all other writes, so they count against the rate too.
+std::string RateChargesOf(const Cost& cost, const Quotas& quotas, QuotaDemands demands,
+                          OverRate then) {
+  constexpr uint64_t kKeysPerWrite = 20;
+  const auto writes = static_cast<int64_t>((cost.read_keys + cost.compared_keys) / kKeysPerWrite);
+  for (QuotaDemand& demand : demands) demand.puts += writes;
+  return EncodeRateCharges(quotas, demands, then);
+}
+
+}  // namespace
+
+template <typename Request>
+std::optional<AdmittedWrite> WriteAdmission<Request>::AtOnce(const Quotas* quotas,
+                                                             const Throttle& throttle) const {
+  Cost cost;
+  AddCost(machine, request, cost);
+  if (cost.deletes_range || cost.deletions > kPointOpsMax) return std::nullopt;
+  if (MayReturnTooMuch(cost, request_bytes_max, reply_bytes_max)) return std::nullopt;
+  // While the throttle has plenty, the assumed cost delays nobody, so it need not be measured.
+  if (cost.bytes > 0 && !throttle.HasPlenty(cost.bytes)) return std::nullopt;
+  AdmittedWrite admitted{.cost = cost.bytes};
+  if (cost.bytes > 0) admitted.limits = {.deletion_bytes = deletion_bytes_max};
+  if (quotas == nullptr) return admitted;
+  const Writes writes = WritesOf(request);
+  const QuotaDemands demands = DemandsOf(*quotas, writes);
+  if (QuotasNeedTrial(*quotas, writes, demands)) return std::nullopt;
+  admitted.rate_charges = RateChargesOf(cost, *quotas, demands, OverRate::kRefuse);
+  return admitted;
+}
+
+template <typename Request>
+absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view, bool is_root,
+                                                               Runtime& clock) const {
+  Cost assumed;
+  AddCost(machine, request, assumed);
+  const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest> &&
+                            machine.cluster_version() >= kWorkLimitsVersion;
+  const WorkLimits usual{.deletion_bytes = deletion_bytes_max};
+  const WorkLimits large{.keys = kLargeDeletionKeysMax, .deletion_bytes = UINT64_MAX};
+  std::optional<uint64_t> checked_reply;
+  if (MayReturnTooMuch(assumed, request_bytes_max, reply_bytes_max))
+    checked_reply = reply_bytes_max;
+
+  const absl::Duration began = clock.Uptime();
+  ASSIGN_OR_RETURN(const Trial trial,
+                   TryWrite(view, request, may_be_large ? large : usual, checked_reply));
+  Cost measured{.view = &view};
+  AddCost(machine, request, measured);
+  const auto time =
+      static_cast<uint64_t>(absl::ToDoubleMicroseconds(clock.Uptime() - began) * kMicrosecondCost);
+  AdmittedWrite admitted{.cost = std::max(measured.bytes, std::min(time, assumed.bytes)),
+                         .limits = usual};
+  if (admitted.cost > 0) admitted.cost = std::max(admitted.cost, trial.deletion_bytes);
+  if (trial.keys > usual.keys || trial.deletion_bytes > deletion_bytes_max) {
+    admitted.limits = large;
+    admitted.large_deletion_bytes = trial.deletion_bytes;
+  }
+
+  if (view.quotas() == nullptr) return admitted;
+  const Quotas& quotas = *view.quotas();
+  const Writes all = WritesOf(request);
+  const QuotaDemands demands = DemandsOf(quotas, all);
+  const bool only_deletes = trial.writes.puts.empty() && QuotasNeedTrial(quotas, all, demands);
+  // No rate limits a transaction without puts. So one that will fail must not enter the log.
+  if (only_deletes) RETURN_IF_ERROR(trial.refusal);
+  RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), trial.writes));
+  admitted.changes_nothing = only_deletes && trial.deletion_bytes == 0;
+  admitted.rate_charges =
+      RateChargesOf(assumed, quotas, demands, only_deletes ? OverRate::kMark : OverRate::kRefuse);
+  return admitted;
+}
+
+template struct WriteAdmission<etcdserverpb::PutRequest>;
+template struct WriteAdmission<etcdserverpb::DeleteRangeRequest>;
+template struct WriteAdmission<etcdserverpb::TxnRequest>;
+
+absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& cluster,
+                                          uint64_t bytes) {
+  uint64_t least = UINT64_MAX;
+  for (const kvd::v1::MemberStatus& member : cluster.members()) {
+    const uint64_t spare = member.spare_memory_bytes();
+    if (spare == 0 && member.standby()) continue;  // The voters do not wait for it.
+    least = std::min(least, spare);
+    if (spare >= bytes) continue;
+    return ResourceExhausted(
+        "to delete these keys takes {} MiB of memory on every member, but member {} {}; nothing "
+        "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+        bytes >> 20, member.name(),
+        spare == 0 ? "has not reported its memory"
+                   : fmt::format("can spare only {} MiB", spare >> 20));
+  }
+  return least;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,35 @@
+#include "server/api/limits/memory_guard.h"
+
+#include <spdlog/spdlog.h>
+
+#include <fstream>
+#include <string>
+
+#include "server/kv/kv_machine.h"
+
+namespace kv::api {
+
+void MemoryGuard::Measure() {
+  uint64_t total = 0;  // Both numbers are in KiB.
+  uint64_t available = 0;
+  std::ifstream file("/proc/meminfo");
+  for (std::string word; file >> word && word != "MemAvailable:";) {
+    if (word == "MemTotal:") file >> total;
+  }
+  if (!(file >> available)) return;
+  available_bytes_ = available << 10;
+  if (size_ == CacheSize::kFull && available < total / 20) {
+    spdlog::warn(
+        "the machine is short of memory: {} of {} MiB are available; the caches shrink to a "
+        "quarter, so reads may be slower",
+        available >> 10, total >> 10);
+    size_ = CacheSize::kQuarter;
+  } else if (size_ == CacheSize::kQuarter && available > total / 10) {
+    spdlog::info("the machine has {} MiB of memory available again; the caches may grow",
+                 available >> 10);
+    size_ = CacheSize::kFull;
+  }
+  machine_->SetCacheSize(size_);
+}
+
+}  // namespace kv::api

@@ -1,0 +1,37 @@
+#include "server/api/limits/quota_guard.h"
+
+#include "server/kv/errors.h"
+#include "server/kv/quota_commands.h"
+
+namespace kv::api {
+
+void QuotaGuard::CountIfRefusal(const absl::Status& error) {
+  const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
+  if (!prefix) return;
+  const MutexLock lock(mutex_);
+  if (refusals_.size() > 2 * kQuotasMax) refusals_.clear();  // Most belong to removed quotas.
+  ++refusals_[*prefix];
+}
+
+std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
+  const std::shared_ptr<const Quotas> quotas = machine_->quotas();
+  std::vector<kvd::v1::QuotaStatus> all(quotas == nullptr ? 0 : quotas->size());
+  for (size_t i = 0; i < all.size(); ++i) {
+    const Quotas::Entry& quota = (*quotas)[i];
+    const QuotaUse& use = quotas->use(i);
+    kvd::v1::QuotaStatus& status = all[i];
+    *status.mutable_quota() = QuotaMessage(quota);
+    status.set_declared(quota.declared);
+    status.set_keys(use.keys);
+    status.set_bytes(use.bytes());
+    status.set_history_bytes(quota.measured ? use.history_bytes : 0);
+    status.set_measuring(!quota.measured);
+    status.set_writes(use.writes);
+    const MutexLock lock(mutex_);
+    const auto refused = refusals_.find(quota.prefix);
+    if (refused != refusals_.end()) status.set_refusals(refused->second);
+  }
+  return all;
+}
+
+}  // namespace kv::api

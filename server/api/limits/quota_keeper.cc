@@ -1,0 +1,128 @@
+#include "server/api/limits/quota_keeper.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/status.h"
+#include "proto/internal/command.pb.h"
+#include "proto/kvd/v1/quota.pb.h"
+#include "server/kv/quota_commands.h"
+
+namespace kv::api {
+namespace {
+
+constexpr int kPausePerMeasurement = 4;  // So measuring takes at most a fifth of a thread.
+
+bool NeedsMeasurement(const View& view) {
+  for (size_t i = 0; view.quotas() != nullptr && i < view.quotas()->size(); ++i) {
+    if ((*view.quotas())[i].measured != view.applied_state().compacted) return true;
+  }
+  return false;
+}
+
+}  // namespace
+
+QuotaKeeper::QuotaKeeper(const Parts& parts, std::vector<Quota> declared) : parts_(parts) {
+  Declare(std::move(declared));
+}
+
+void QuotaKeeper::Declare(std::vector<Quota> declared) {
+  std::ranges::sort(declared, {}, &Quota::prefix);
+  const MutexLock lock(mutex_);
+  declared_.swap(declared);
+}
+
+QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
+  const std::shared_ptr<const Quotas> current = parts_.machine->quotas();
+  Quotas quotas = current != nullptr ? *current : Quotas();
+  Plan plan;
+  const MutexLock lock(mutex_);
+  for (size_t i = quotas.size(); i-- > 0;) {
+    const Quotas::Entry& entry = quotas[i];
+    if (!entry.declared || std::ranges::binary_search(declared_, entry.prefix, {}, &Quota::prefix))
+      continue;
+    plan.removed.push_back(entry.prefix);
+    quotas.Erase(i);
+  }
+  for (const Quota& wanted : declared_) {
+    const std::optional<size_t> index = quotas.FindPrefix(wanted.prefix);
+    if (index && quotas[*index].declared && quotas[*index] == wanted) continue;
+    const absl::Status room = CheckRoomForQuota(quotas, wanted.prefix);
+    plan.obstacle.Update(room);
+    if (room.ok()) plan.set.push_back(wanted);
+  }
+  if (plan.obstacle.ok() || plan.removed.empty()) return plan;
+  // Keep the old quotas, because the blocked one may be their replacement.
+  plan.removed.clear();
+  std::erase_if(plan.set, [&current](const Quota& quota) {
+    return !CheckRoomForQuota(*current, quota.prefix).ok();
+  });
+  return plan;
+}
+
+std::string QuotaKeeper::warning() const {
+  if (PlanDeclared().obstacle.ok()) return "";
+  return "a declared quota is not in force, because it conflicts with the quotas from "
+         "\"kvctl quota set\"; the leader's log names it";
+}
+
+void QuotaKeeper::Tick() {
+  if (!parts_.replica->leading() || parts_.machine->health() != raft::Health::kSound) return;
+  const Plan plan = PlanDeclared();
+  for (const std::string& prefix : plan.removed) {
+    spdlog::warn("removing the quota of {}, because this leader's settings do not declare it",
+                 QuoteForLog(prefix));
+    Propose(RemoveQuotaCommand(prefix));
+  }
+  if (!plan.set.empty()) spdlog::info("setting declared quotas: count={}", plan.set.size());
+  for (const Quota& quota : plan.set) Propose(SetQuotaCommand(QuotaMessage(quota)));
+  if (!plan.obstacle.ok() && warnings_.Allow(parts_.runtime->Uptime())) {
+    spdlog::warn("a declared quota is not in force: {}", Message(plan.obstacle));
+  }
+  if (!NeedsMeasurement(parts_.machine->Latest()) || measuring_.exchange(true)) return;
+  loop_->Post([this] {
+    const absl::Duration began = parts_.runtime->Uptime();
+    Measure();
+    loop_->PostAfter(kPausePerMeasurement * (parts_.runtime->Uptime() - began),
+                     [this] { measuring_ = false; });
+  });
+}
+
+void QuotaKeeper::Measure() {
+  const View view = parts_.machine->Latest().WithCancel(
+      [this] { return !stopped_ && parts_.replica->leading(); });
+  if (!NeedsMeasurement(view)) return;
+  const absl::StatusOr<Quotas> measured = view.MeasureQuotas();
+  if (absl::IsCancelled(measured.status())) return;
+  if (!measured.ok()) {
+    return spdlog::warn("cannot measure the use of quotas: {}", Message(measured.status()));
+  }
+  const Quotas& counted = *view.quotas();
+  kvd::internal::QuotaCorrection correction;
+  correction.set_compacted(view.applied_state().compacted);
+  for (size_t i = 0; i < counted.size(); ++i) {
+    if (counted[i].measured == correction.compacted()) continue;
+    auto& difference = *correction.add_differences();
+    difference.set_prefix(counted[i].prefix);
+    difference.set_stamp(counted[i].stamp);
+    difference.set_live_bytes(measured->use(i).live_bytes - counted.use(i).live_bytes);
+    difference.set_history_bytes(measured->use(i).history_bytes - counted.use(i).history_bytes);
+  }
+  Propose(EncodeCommand(kvd::internal::QUOTA_CORRECTION, correction.SerializeAsString(),
+                        kQuotaVersion));
+}
+
+void QuotaKeeper::Propose(std::string command) {
+  parts_.replica->Propose(
+      std::move(command), absl::Seconds(5), [](const ProposalResult&) {},
+      Replica::Route::kThisLeader);
+}
+
+void QuotaKeeper::Stop() {
+  stopped_ = true;
+  loop_->Stop();
+}
+
+}  // namespace kv::api

@@ -1,0 +1,235 @@
+#include "server/api/limits/read_scheduler.h"
+
+#include <condition_variable>
+
+#include "absl/time/time.h"
+#include "base/mark.h"
+#include "server/net/http/client_memory.h"
+
+namespace kv::api {
+namespace {
+
+// The most point reads posted to the pool at once. Bounds the wait of probes and watchers there.
+constexpr int kPointTasksMax = 16;
+
+constexpr absl::Duration kLongReadTime = absl::Milliseconds(2);
+constexpr size_t kSharedSlotsPerRunningRead = 4;
+constexpr absl::Duration kTimeSlice = absl::Milliseconds(10);
+constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
+
+}  // namespace
+
+// A read from its arrival to its response. While it runs, only its own thread changes it.
+struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
+  Read(Request from, Task run)
+      : request(std::move(from)),
+        task(std::move(run)),
+        is_known(request.known_bytes.has_value()),
+        bytes(request.known_bytes.value_or(0)) {}
+
+  // Whether memory is crowded once the read holds `bytes`.
+  bool Crowds() const {
+    return held.crowded(static_cast<int64_t>(bytes) - static_cast<int64_t>(held.bytes()));
+  }
+
+  const Request request;
+  Task task;
+  HeldMemory held{request.memory};
+  bool is_known;  // The read is known to be long or large. It does not go to the backlog again.
+  size_t bytes;   // The memory that the read holds, or waits for.
+  bool paused = false;
+  bool stopped = false;  // ShouldContinue has returned false, or must do so.
+  int checks = 0;        // The calls of ShouldContinue.
+  absl::Duration slice_began;
+  std::condition_variable wake;
+};
+
+void ReadScheduler::Post(Request request, Task task) {
+  Enqueue(std::make_shared<Read>(std::move(request), std::move(task)));
+}
+
+void ReadScheduler::Enqueue(ReadPtr read) {
+  const size_t bytes = WaitingBytes(read->request.memory);
+  const ConnectionId connection = read->request.connection;
+  const bool is_point = read->request.kind == Kind::kPoint && !read->is_known;
+  std::vector<ReadPtr> abandoned;  // Destroyed after the unlock, because that runs their callbacks.
+  const MutexLock lock(mutex_);
+  if (stopped_) return;
+  FairQueue<ReadPtr>& queue = is_point ? point_reads_ : read->is_known ? backlog_ : ready_;
+  abandoned = queue.Sweep(
+      [](const ReadPtr& each) { return !each->paused && !each->request.client_waits(); });
+  queue.Push({std::move(read), connection, /*cost=*/1, bytes});
+  if (!is_point) return Dispatch();
+  if (point_tasks_ == kPointTasksMax) return;
+  ++point_tasks_;
+  parts_.point_pool->Post([this] { RunPointRead(); });
+}
+
+void ReadScheduler::Stop() {
+  std::vector<FairQueue<ReadPtr>> queues;  // They are destroyed after the mutex is released.
+  const MutexLock lock(mutex_);
+  stopped_ = true;
+  for (auto* queue : {&point_reads_, &ready_, &backlog_})
+    queues.push_back(std::exchange(*queue, {}));
+  for (Read* read : slots_) read->wake.notify_one();
+}
+
+void ReadScheduler::RunPointRead() {
+  ReadPtr read;
+  {
+    const MutexLock lock(mutex_);
+    if (point_reads_.empty()) {
+      --point_tasks_;
+      return;
+    }
+    read = point_reads_.Pop();
+  }
+  if (!Execute(*read)) Enqueue(std::move(read));
+  parts_.point_pool->Post([this] { RunPointRead(); });
+}
+
+// Runs the read, and responds. Returns false if the read must go to the backlog instead.
+bool ReadScheduler::Execute(Read& read) {
+  const absl::Duration began = read.slice_began = parts_.runtime->Uptime();
+  const ShouldContinue should_continue{[this, &read](auto bytes) { return Continue(read, bytes); }};
+  bool answers = false;
+  read.task(read.request.client_waits() ? &should_continue : nullptr, [&](size_t response_bytes) {
+    if (Phases* phases = read.request.phases)
+      phases->read_ms += Millis(parts_.runtime->Uptime() - began);
+    read.held.Resize(0);  // The transport counts the response.
+    if (!read.stopped) read.bytes = response_bytes;
+    answers = read.is_known || (!read.stopped && read.held.MayRespond(read.bytes));
+    return answers;
+  });
+  if (answers) return true;
+  MARK("reads.backlog");
+  read.is_known = true;
+  read.stopped = false;
+  return false;
+}
+
+void ReadScheduler::RunLongRead(ReadPtr read) {
+  const bool answered = Execute(*read);
+  if (answered) read->task = nullptr;  // Frees what the read holds before the next one begins.
+  {
+    const MutexLock lock(mutex_);
+    --running_;
+    std::erase(slots_, read.get());
+    if (grower_ == read.get()) grower_ = nullptr;
+    ready_.Defer(read->request.connection);
+    Dispatch();
+  }
+  if (!answered) Enqueue(std::move(read));
+}
+
+bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
+  if (read.stopped || !read.request.client_waits()) return false;
+  if (read.request.kind == Kind::kPoint) return true;
+  read.bytes = bytes.value_or(read.bytes);
+  const bool is_first = ++read.checks == 1;
+  const bool grows = read.bytes >= kLongReadBytes && read.bytes > read.held.bytes();
+  const absl::Duration time = parts_.runtime->Uptime() - read.slice_began;
+  // Ignore the time at the first check, because a busy machine can delay even a short read.
+  if (!grows && (is_first || time < (read.is_known ? kTimeSlice : kLongReadTime))) {
+    read.held.Resize(read.bytes);
+    return true;
+  }
+  const MutexLock lock(mutex_);
+  if (!read.is_known) {
+    // A read that has only announced its length loses no work if it lets the others go first.
+    const bool others_wait = !ready_.empty() || !backlog_.empty();
+    read.stopped = (is_first && read.bytes == kLongReadBytes && others_wait) || !MayBegin(read);
+    if (!read.stopped) Admit(read);
+    return !read.stopped;
+  }
+  if (time < kTimeSlice && MayGrow(read)) {
+    Grow(read);
+    return true;
+  }
+  // The read waits as a connection of its own, so that it does not block the short reads behind it.
+  read.paused = true;
+  if (!stopped_) ready_.Push({read.shared_from_this(), {read.request.connection.client, &read}});
+  --running_;
+  Dispatch();
+  while (read.paused && !stopped_) mutex_.Await(read.wake);
+  if (std::exchange(read.paused, false)) ++running_;
+  read.slice_began = parts_.runtime->Uptime();
+  read.stopped = stopped_;
+  return !read.stopped && read.request.client_waits();
+}
+
+void ReadScheduler::Dispatch() {
+  while (running_ < parts_.running_max) {
+    std::optional<ReadPtr> next = TakeNext();
+    if (!next) break;
+    ++running_;
+    Read& read = **next;
+    if (std::exchange(read.paused, false)) {
+      Grow(read);
+      read.wake.notify_one();
+      continue;
+    }
+    if (read.is_known) Admit(read);
+    parts_.long_pool->Post(
+        [this, next = *std::move(next)]() mutable { RunLongRead(std::move(next)); });
+  }
+  // Nothing tells the scheduler when memory becomes free, so it asks again.
+  const bool waits = running_ < parts_.running_max && (!ready_.empty() || !backlog_.empty());
+  if (!waits || std::exchange(polls_, true)) return;
+  parts_.point_pool->PostAfter(kRoomPoll, [this] {
+    const MutexLock lock(mutex_);
+    polls_ = false;
+    Dispatch();
+  });
+}
+
+std::optional<ReadScheduler::ReadPtr> ReadScheduler::TakeNext() {
+  const auto may_run = [this](const ReadPtr& read) ABSL_NO_THREAD_SAFETY_ANALYSIS {
+    if (!read->is_known || !read->request.client_waits()) return true;
+    return read->paused ? MayGrow(*read) : MayBegin(*read);
+  };
+  for (int tries = 0; tries < 2; ++tries) {
+    FairQueue<ReadPtr>& queue = backlog_is_next_ ? backlog_ : ready_;
+    backlog_is_next_ = !backlog_is_next_;
+    if (std::optional<ReadPtr> next = queue.PopFirst(may_run)) return next;
+  }
+  return std::nullopt;
+}
+
+// Whether there is a slot for the read, and room for its response. A client without a slot gets one
+// beyond the shared slots, so that it need not wait for the end of another client's reads.
+bool ReadScheduler::MayBegin(const Read& read) const {
+  const ConnectionId own = read.request.connection;
+  size_t of_client = 0;
+  size_t of_connection = 0;
+  for (const Read* other : slots_) {
+    if (other->request.connection.client == own.client) ++of_client;
+    if (other->request.connection == own) ++of_connection;
+  }
+  const size_t slots = of_client == 0 ? kThreadsPerRunningRead - 1 : kSharedSlotsPerRunningRead;
+  const bool has_slot =
+      slots_.size() < slots * parts_.running_max && of_connection < parts_.running_max;
+  return (has_slot || read.request.kind == Kind::kPoint) && read.held.MayRespond(read.bytes) &&
+         MayGrow(read);
+}
+
+bool ReadScheduler::MayGrow(const Read& read) const {
+  if (read.bytes < kLongReadBytes || read.bytes <= read.held.bytes()) return true;
+  if (!read.held.HasRoom(read.bytes)) return false;
+  return grower_ == nullptr || grower_ == &read || !read.Crowds();
+}
+
+void ReadScheduler::Admit(Read& read) {
+  read.is_known = true;
+  if (read.request.kind == Kind::kLong) slots_.push_back(&read);
+  Grow(read);
+}
+
+// Charges the memory that the read has asked for.
+void ReadScheduler::Grow(Read& read) {
+  if (!read.request.client_waits()) return;
+  if (grower_ == nullptr && read.bytes >= kLongReadBytes && read.Crowds()) grower_ = &read;
+  read.held.Resize(read.bytes);
+}
+
+}  // namespace kv::api

@@ -1,0 +1,166 @@
+// Runs the reads of clients that may block on the disk. A read that cannot run yet waits in a
+// FairQueue, and holds only its request. Newer reads never end it.
+//
+// A point read reads a few keys. Point reads have their own threads, so they never wait behind long
+// reads, such as lists and hashes of all keys.
+//
+// Every other read is short until it turns out to be long: it runs for 2 ms, or needs 1 MiB. A long
+// read needs one of a few slots, because it keeps its thread and its partial result. It runs in
+// time slices of 10 ms, and pauses while the clients' memory has no room for more of its response.
+//
+//   new ──▶ short ──────── done ───────────────────────────────▶ response
+//             │ long, and a slot is free ──▶ runs, pauses ──▶ response
+//             │                                   ▲
+//             └ no slot, or no room ──▶ backlog ──┘
+//
+// A read that goes to the backlog drops what it has read, and later begins again. That happens at
+// most once. The backlog gets every second turn, so short reads do not wait for it. In the
+// simulation no time slice ends, because time does not pass during a task.
+#pragma once
+
+#include <google/protobuf/message.h>
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <type_traits>
+#include <utility>
+#include <vector>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/functional/any_invocable.h"
+#include "absl/functional/function_ref.h"
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/mutex.h"
+#include "base/runtime/completion.h"
+#include "base/runtime/fair_queue.h"
+#include "base/runtime/runtime.h"
+#include "server/api/rpc/call.h"
+#include "server/api/rpc/errors.h"
+#include "server/net/http/call_context.h"
+
+namespace kv::api {
+
+// A read calls this every few milliseconds, on its own thread. The call blocks while the read is
+// paused. If it returns false, the read must end.
+struct ShouldContinue {
+  bool operator()() const { return ask(std::nullopt); }
+  // Also charges the client `bytes` in total, for the response that the read builds. A read that
+  // expects to be long should first ask for ReadScheduler::kLongReadBytes.
+  bool Hold(size_t bytes) const { return ask(bytes); }
+  // Like Hold, for a read that reports each small part of its response.
+  bool Grow(size_t more) const {
+    constexpr size_t kStep = 256 << 10;
+    grown += more;
+    return grown / kStep == (grown - more) / kStep || Hold(grown);
+  }
+
+  std::function<bool(std::optional<size_t> bytes)> ask;
+  mutable size_t grown = 0;
+};
+
+// Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
+class ReadScheduler {
+ public:
+  // Four are the slots that all clients share. The others are for clients without a slot, and for a
+  // short read.
+  static constexpr int kThreadsPerRunningRead = 12;
+  static constexpr size_t kLongReadBytes = size_t{1} << 20;
+
+  struct Parts {
+    Runtime* runtime = nullptr;
+    Executor* point_pool = nullptr;  // The pool may be shared with other work.
+    Executor* long_pool = nullptr;   // It needs kThreadsPerRunningRead * running_max threads.
+    size_t running_max = 1;          // Reads that run on `long_pool` at the same time.
+  };
+  explicit ReadScheduler(Parts parts) : parts_(parts) {}
+
+  enum class Kind { kPoint, kLong };  // A read of the kind kLong may still turn out to be short.
+  struct Request {
+    Kind kind = Kind::kLong;
+    ConnectionId connection;
+    ClientWaits client_waits;
+    Phases* phases = nullptr;  // Gets the duration of the read, with its pauses. May be null.
+    std::weak_ptr<CallMemory> memory = {};
+    // If set, the read waits in the backlog for room for this many bytes, and runs only once.
+    std::optional<size_t> known_bytes = std::nullopt;
+  };
+  static Request Long(const Call& call) {
+    return {Kind::kLong, call.connection, call.client_waits, call.phases, call.memory};
+  }
+
+  // Calls `read(const ShouldContinue&)` on a reading thread, and passes its Status or StatusOr to
+  // `done`. It may call `read` twice, and then drops the first result. Passes an error instead if
+  // the client has left or the scheduler has stopped.
+  template <typename Function,
+            typename Result = std::invoke_result_t<Function&, const ShouldContinue&>>
+  void Run(Request request, Function read, typename Completion<Result>::Done done) {
+    Task task = [read = std::move(read),
+                 completion = Completion<Result>(std::move(done), stopped_error_)](
+                    const ShouldContinue* should_continue, MayAnswer may_answer) mutable {
+      Result result = should_continue != nullptr ? read(*should_continue) : Result(CanceledError());
+      if (may_answer(SizeOf(result))) completion.Answer(std::move(result));
+    };
+    Post(std::move(request), std::move(task));
+  }
+
+  // Refuses all reads that wait, and all later ones. Ends the paused ones.
+  void Stop();
+
+ private:
+  struct Read;
+  using ReadPtr = std::shared_ptr<Read>;
+  using MayAnswer = absl::FunctionRef<bool(size_t response_bytes)>;
+  // The first argument is null if the client has left.
+  using Task = absl::AnyInvocable<void(const ShouldContinue*, MayAnswer)>;
+
+  static size_t SizeOf(const absl::Status&) { return 0; }
+  template <typename Value>
+  static size_t SizeOf(const absl::StatusOr<Value>& result) {
+    if constexpr (std::is_base_of_v<google::protobuf::Message, Value>) {
+      return result.ok() ? result->ByteSizeLong() : 0;
+    } else if constexpr (requires { result->bytes.size(); }) {
+      return result.ok() ? result->bytes.size() : 0;
+    } else {
+      return 0;
+    }
+  }
+
+#define KV_LOCKED ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_)
+  void Post(Request request, Task task);
+  void Enqueue(ReadPtr read);
+  void RunPointRead();
+  bool Execute(Read& read);
+  void RunLongRead(ReadPtr read);
+  bool Continue(Read& read, std::optional<size_t> bytes);
+  void Dispatch() KV_LOCKED;
+  std::optional<ReadPtr> TakeNext() KV_LOCKED;
+  bool MayBegin(const Read& read) const KV_LOCKED;
+  bool MayGrow(const Read& read) const KV_LOCKED;
+  void Admit(Read& read) KV_LOCKED;
+  void Grow(Read& read) KV_LOCKED;
+#undef KV_LOCKED
+
+  const Parts parts_;
+  const absl::Status stopped_error_ = ToStatus(Error::kStopped);
+
+  // The clients' memory budget bounds the queues.
+  Mutex mutex_;
+  bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
+  FairQueue<ReadPtr> point_reads_ ABSL_GUARDED_BY(mutex_);
+  int point_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunPointRead that are posted or run.
+  FairQueue<ReadPtr> ready_ ABSL_GUARDED_BY(mutex_);  // New reads, and paused ones.
+  FairQueue<ReadPtr> backlog_ ABSL_GUARDED_BY(mutex_);
+  bool backlog_is_next_ ABSL_GUARDED_BY(mutex_) = false;
+  bool polls_ ABSL_GUARDED_BY(mutex_) = false;  // A timer will call Dispatch.
+  size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that run or pause.
+  // While memory is crowded, only this read may grow. Several could fill the budget together before
+  // any has a response that its client can take.
+  const Read* grower_ ABSL_GUARDED_BY(mutex_) = nullptr;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,293 @@
+#include "server/api/limits/space_guard.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <limits>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/mark.h"
+#include "base/runtime/runtime.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/rpc/errors.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/forward.h"
+#include "server/replica/replica.h"
+
+namespace kv::api {
+namespace {
+
+constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
+constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
+// The cluster version of 0.3.0, the last release that raised the alarm for full disks too.
+constexpr uint32_t kDiskAlarmVersion = 3;
+// How long a 0.3.0 member may still raise that alarm after this member has seen room on the disks.
+constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
+// The minimum QuotaCost of a put. With less room than this, the store counts as full.
+constexpr int64_t kLeastCost = 256;
+// Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
+constexpr uint64_t kCarefulShare = 3;
+// Each value is written three times: to the log, to the log's files, and to the state's files.
+constexpr int64_t kCopies = 3;
+// A disk that stands in for an absent voter keeps at least this much free, however short it is.
+constexpr uint64_t kLeastReserve = uint64_t{8} << 20;
+// The assumed disk of a voter that has not reported one since this member started.
+constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
+
+// Whether `data` takes 90% of `limit`, so that a large write may have exceeded the limit.
+bool IsNear(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
+
+// Returns the highest value that `count` of the disks reach. If there are fewer disks, all count.
+int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
+  count = std::min(count, std::ssize(disks));
+  if (count <= 0) return kUnlimited;
+  std::ranges::sort(disks, std::greater<>(), value);
+  return static_cast<int64_t>(std::invoke(value, disks.begin()[count - 1]));
+}
+
+// The most data that rule 2 allows on `count` of the disks, for a member with one of `shares`.
+int64_t LimitOf(ptrdiff_t count, const std::vector<DiskSpace>& disks, int64_t data,
+                int64_t shares) {
+  return std::min(ReachedBy(count, disks, &DiskSpace::data_limit),
+                  data + ReachedBy(count, disks, &DiskSpace::spare) / shares);
+}
+
+}  // namespace
+
+SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
+    : parts_(std::move(parts)),
+      quota_bytes_(quota_bytes),
+      last_index_at_start_(parts_.replica->Status().last.index),
+      may_have_disk_alarms_(std::make_shared<std::atomic<bool>>(
+          parts_.machine->cluster_version_at_open() <= kDiskAlarmVersion)) {
+  Measure();
+}
+
+int64_t SpaceGuard::DataBytes() const { return static_cast<int64_t>(parts_.machine->data_bytes()); }
+
+int64_t SpaceGuard::QuotaBytes() const {
+  const int64_t setting = quota_bytes_;
+  return setting > 0 ? setting : kUnlimited;
+}
+
+// The size of the data plus the writes in flight.
+uint64_t SpaceGuard::Written() const {
+  return parts_.machine->data_bytes() + parts_.replica->inflight_bytes();
+}
+
+bool SpaceGuard::HasRoom(int64_t bytes) const {
+  if (bytes == 0) return true;
+  const int64_t written = static_cast<int64_t>(Written()) + bytes;
+  const int64_t limit = this->limit();
+  return (limit == 0 || written < limit) && written < disk_limit_.load(std::memory_order_relaxed);
+}
+
+bool SpaceGuard::IsAtDiskLimit() const {
+  return DataBytes() + std::max(kLeastCost, rejected_bytes_.load()) >= disk_limit_;
+}
+
+bool SpaceGuard::IsFullStandby() const {
+  return DataBytes() + kLeastCost >= QuotaBytes() &&
+         IsStandby(parts_.machine->members(), parts_.replica->id()) &&
+         !parts_.machine->maintenance().Raised(etcdserverpb::NOSPACE);
+}
+
+std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
+  auto space = Mvcc::Space::kEnough;
+  std::optional<DiskSpace> disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt;
+  if (disk) {
+    disk_used_ = disk->used;
+    disk_free_ = disk->free;
+    // Count log entries kept for lagging members as free: the replica deletes them when space is
+    // short. Otherwise a member that is down could make the leader refuse writes.
+    const uint64_t backlog = std::min(parts_.replica->backlog_bytes(), disk->used);
+    disk->used -= backlog;
+    disk->free += backlog;
+    parts_.replica->SetDiskSpace(*disk);
+    const bool is_short = disk->IsShortFor(parts_.machine->data_bytes());
+    if (is_short && !was_short_) {
+      spdlog::warn(
+          "the disk is short of space: kvd uses {} bytes, and {} are free; writes that add data "
+          "need a quorum of voters with room; enlarge the disk, or delete other files on it",
+          disk->used, disk->free);
+    }
+    was_short_ = is_short;
+    if (disk->used > disk->total() / kCarefulShare) space = Mvcc::Space::kShort;
+  }
+  parts_.machine->Reclaim(space);
+  return disk;
+}
+
+void SpaceGuard::Measure() {
+  const MemberId self = parts_.replica->id();
+  const raft::Members members = parts_.machine->members();
+  const auto known = parts_.replica->Status().vitals;
+  VitalsByMember vitals = known ? known->members : VitalsByMember();
+  vitals[self].disk = MeasureOwnDisk();
+  parts_.replica->SetFullStandby(IsFullStandby());
+  std::erase_if(voter_disks_, [&](const auto& disk) { return !members.IsVoter(disk.first); });
+  std::vector<DiskSpace> disks;
+  std::vector<MemberId> present;
+  std::vector<MemberId> absent;
+  ptrdiff_t needed = std::ssize(members.voters) / 2 + 1;
+  for (const MemberId id : members.voters) {
+    const auto reaches = [id](const auto& other) { return other.second.round_trips.contains(id); };
+    if (const std::optional<DiskSpace>& disk = vitals[id].disk) {
+      disks.push_back(*disk);
+      present.push_back(id);
+      voter_disks_[id].space = *disk;
+    } else if (needed > 1 && std::ranges::any_of(vitals, reaches)) {
+      --needed;  // The voter is behind a cut link. Assume that it has room.
+    } else {
+      absent.push_back(id);
+      voter_disks_.try_emplace(id, VoterDisk{.space = kUnknownDisk});
+    }
+  }
+  const int64_t capacity = ReachedBy(needed, disks, &DiskSpace::data_limit);
+  disk_capacity_ = capacity;
+  // All members admit writes at the same time, so each gets a share of the spare space.
+  const int64_t shares = kCopies * std::max<int64_t>(std::ssize(members.All()), 1);
+  disk_limit_ = std::max(LimitOf(needed, disks, DataBytes(), shares),
+                         LimitWithStandIn(needed, present, absent, shares));
+  const int64_t limit = std::min(QuotaBytes(), std::max(capacity, disk_limit_.load()));
+  limit_ = limit == kUnlimited ? 0 : limit;
+  if (!IsAtDiskLimit() && rejected_bytes_.exchange(0) != 0 && MayLog(recovery_log_limit_))
+    spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
+}
+
+// The most data that rule 3 allows if `needed` voters must have room, or 0 if none is absent.
+int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
+                                     const std::vector<MemberId>& absent, int64_t shares) {
+  std::vector<DiskSpace> all;
+  std::vector<DiskSpace> usable;  // The space above the reserve on each reachable disk.
+  for (const MemberId id : absent) all.push_back(voter_disks_.at(id).space);
+  for (const MemberId id : present) {
+    VoterDisk& disk = voter_disks_.at(id);
+    all.push_back(disk.space);
+    // The reserve must not shrink along with the free space, or a long outage would fill the disk.
+    const uint64_t free = disk.space.free;
+    disk.reserve = absent.empty() ? 0 : std::max({disk.reserve, free - free / 4, kLeastReserve});
+    usable.push_back({.free = free - std::min(free, disk.reserve)});
+  }
+  const int64_t room = ReachedBy(needed, usable, &DiskSpace::free);
+  if (absent.empty() || room == 0) return 0;
+  return std::min(LimitOf(needed, all, DataBytes(), shares), DataBytes() + room / shares);
+}
+
+// Writes in flight do not count here, because they may fail.
+bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
+  return DataBytes() + bytes >= QuotaBytes() &&
+         parts_.machine->members().IsVoter(parts_.replica->id());
+}
+
+bool SpaceGuard::MayLog(LogLimit& limit) {
+  const absl::Duration now = parts_.runtime->Uptime();
+  const MutexLock lock(mutex_);
+  return limit.Allow(now);
+}
+
+void SpaceGuard::LogAlarm() {
+  if (!MayLog(alarm_log_limit_)) return;
+  spdlog::warn(
+      "database space exceeded: raising the NOSPACE alarm, because the quota leaves too little "
+      "room (data={} bytes, --quota-backend-bytes={}). All members reject writes that add data; "
+      "delete keys and compact, or raise the quota, and then run \"kvctl alarm disarm\"",
+      DataBytes(), QuotaBytes());
+}
+
+void SpaceGuard::LogRejection(int64_t bytes) {
+  if (!MayLog(rejection_log_limit_)) return;
+  const int64_t quota = QuotaBytes();
+  if (quota <= disk_limit_) {
+    spdlog::warn(
+        "database space exceeded: rejected a write of {} bytes that doesn't fit the quota (data={} "
+        "bytes, --quota-backend-bytes={}); delete keys and compact, or raise the quota",
+        bytes, DataBytes(), quota);
+    return;
+  }
+  spdlog::warn(
+      "database space exceeded: rejected a write of {} bytes, because too few voters have the disk "
+      "space for it (data={} bytes, current limit={}). The data may take 40% of a disk, and as "
+      "much must be free as kvd uses. Writes resume automatically once there is room; \"kvctl "
+      "status\" shows how to make some",
+      bytes, DataBytes(), disk_limit_.load());
+}
+
+void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done) {
+  auto refuse = [done = std::move(done)](const ProposalResult&) mutable {
+    std::move(done)(ToStatus(Error::kNoSpace));
+  };
+  if (DataBytes() + bytes >= disk_limit_) rejected_bytes_ = bytes;
+  const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
+  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) {
+    LogRejection(bytes);
+    return refuse({});
+  }
+  MARK("quota.member_without_space");
+  LogAlarm();
+  parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(refuse));
+}
+
+void SpaceGuard::KeepAlarm() {
+  KvMachine& machine = *parts_.machine;
+  if (*proposing_) return;
+  const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
+  const Maintenance state = machine.maintenance();
+  if (!state.Raised(mine) && NeedsAlarm(kLeastCost)) {
+    LogAlarm();
+    return Propose(RaiseAlarmCommand(mine));
+  }
+  if (state.Raised(mine) && QuotaBytes() == kUnlimited && parts_.replica->leader() != 0) {
+    spdlog::info("clearing this member's NOSPACE alarm, because --quota-backend-bytes is not set");
+    return Propose(EndAlarmCommand(mine));
+  }
+  ClearDiskAlarms();
+  if (state.alarms.empty() || !parts_.replica->leading()) return;
+  const raft::Members members = machine.members();
+  for (const RaisedAlarm& alarm : state.alarms) {
+    if (members.IsRemoved(alarm.member)) return Propose(EndAlarmCommand(alarm));
+  }
+}
+
+// An alarm doesn't record its cause, and 0.3.0 never clears one while it has a quota. So, while
+// 0.3.0 may have been involved, a voter that is well below its quota clears the members' alarms at
+// startup and after the disks were full. A voter that is over its own quota raises its alarm again.
+void SpaceGuard::ClearDiskAlarms() {
+  KvMachine& machine = *parts_.machine;
+  const absl::Duration now = parts_.runtime->Uptime();
+  // A lower version doesn't count: a new cluster has it until its first entries are applied.
+  const bool may_have_old_members = machine.cluster_version() == kDiskAlarmVersion;
+  if (may_have_old_members && IsNear(DataBytes(), disk_capacity_)) {
+    disks_full_at_ = now;
+    return;  // A 0.3.0 member would raise its alarm again at once.
+  }
+  if (parts_.replica->leader() == 0 || machine.applied().index < last_index_at_start_) return;
+  const bool just_started =
+      may_have_disk_alarms_->exchange(false) &&
+      (may_have_old_members || machine.cluster_version_at_open() == kDiskAlarmVersion);
+  // The disks may have been full until just now, and 0.3.0 members may not have noticed the change.
+  if (just_started && may_have_old_members) disks_full_at_ = now;
+  if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
+  const raft::Members members = machine.members();
+  if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
+  const Maintenance state = machine.maintenance();
+  for (const RaisedAlarm& alarm : state.alarms) {
+    if (alarm.type != etcdserverpb::NOSPACE || !members.IsMember(alarm.member)) continue;
+    spdlog::info("clearing the NOSPACE alarm of member {:x}, because the data is within the quota",
+                 alarm.member);
+    parts_.replica->Propose(EndAlarmCommand(alarm), kProposalTimeout,
+                            [retry = may_have_disk_alarms_](const ProposalResult& result) {
+                              if (result.error != ReplicaError::kNone) *retry = true;
+                            });
+  }
+}
+
+void SpaceGuard::Propose(std::string command) {
+  *proposing_ = true;
+  parts_.replica->Propose(std::move(command), kProposalTimeout,
+                          [proposing = proposing_](const ProposalResult&) { *proposing = false; });
+}
+
+}  // namespace kv::api

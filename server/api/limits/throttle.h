@@ -1,0 +1,57 @@
+// Limits how much expensive work of clients is under way at a time. Work needs a ticket to begin,
+// and waits for it in a FairQueue. The throttle refuses nothing: the clients' memory budget bounds
+// the queue.
+//
+// Its main use is for commands that are short but slow to apply. All members apply the log in
+// order, and one client can send thousands of such commands at once. With tickets, the commands of
+// other clients wait for only a few of them.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/functional/any_invocable.h"
+#include "base/mutex.h"
+#include "base/runtime/fair_queue.h"
+#include "server/net/http/call_context.h"
+
+namespace kv::api {
+
+// Thread-safe. Must outlive all tickets.
+class Throttle {
+ public:
+  // The limit for the total cost of all outstanding tickets.
+  static constexpr uint64_t kCostMax = uint64_t{4} << 20;
+
+  // Destroying the last copy of a ticket releases its cost, so that waiting work can begin.
+  using Ticket = std::shared_ptr<void>;
+  // Called once, from any thread. A null ticket means that the client no longer waits.
+  using Begin = absl::AnyInvocable<void(Ticket) &&>;
+
+  // Calls `begin` when the work may begin, possibly at once. The `cost` of a command is the bytes
+  // that each member is expected to write. Work that costs kCostMax or more runs alone.
+  void Acquire(const Call& call, uint64_t cost, Begin begin);
+
+  // Whether work of this cost could begin now, and would leave half of kCostMax for others.
+  bool HasPlenty(uint64_t cost) const;
+
+ private:
+  struct Waiting {
+    ClientWaits client_waits;
+    Begin begin;
+  };
+
+  void BeginWaiting();
+  void Release(uint64_t cost);
+
+  mutable Mutex mutex_;
+  FairQueue<Waiting> queue_ ABSL_GUARDED_BY(mutex_);
+  uint64_t running_cost_ ABSL_GUARDED_BY(mutex_) = 0;  // The total cost of the existing tickets.
+  // True while a thread loops in BeginWaiting. Other calls of BeginWaiting then return at once.
+  // This prevents unbounded recursion when `begin` releases its ticket.
+  bool beginning_ ABSL_GUARDED_BY(mutex_) = false;
+};
+
+}  // namespace kv::api

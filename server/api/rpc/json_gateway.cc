@@ -1,0 +1,321 @@
+#include "server/api/rpc/json_gateway.h"
+
+#include <fmt/format.h>
+#include <google/protobuf/descriptor.h>
+#include <google/protobuf/message.h>
+#include <google/protobuf/util/json_util.h>
+
+#include <algorithm>
+#include <atomic>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/str_replace.h"
+#include "base/mutex.h"
+#include "base/runtime/fair_queue.h"
+#include "base/status.h"
+#include "server/api/rpc/json_paths.h"
+
+namespace kv::api {
+namespace {
+
+namespace pb = google::protobuf;
+using Converted = absl::StatusOr<std::string>;
+
+constexpr size_t kSmallJsonBytes = 4 << 10;
+constexpr size_t kMediumJsonBytes = 256 << 10;
+// The memory of a conversion, as a multiple of its input: parsed message, copies and result.
+constexpr size_t kConversionFactor = 6;
+// The limit on fields and list elements. Parsing them is costly, and precedes authentication.
+constexpr ptrdiff_t kJsonElementsMax = 50'000;
+
+std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
+  return std::unique_ptr<pb::Message>(
+      pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
+}
+
+// Builds the parse error. It copies only the field name from `error`, which may quote a password.
+absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
+  const size_t end = error.find(": invalid value ");
+  const std::string_view field = error.substr(0, end);
+  const bool names_field = end != std::string_view::npos && std::ranges::all_of(field, [](char c) {
+                             return absl::ascii_isalnum(static_cast<unsigned char>(c)) ||
+                                    std::string_view("_.[]()").find(c) != std::string_view::npos;
+                           });
+  if (!names_field) {
+    return InvalidArgument("the request is not a valid JSON object of type {}", type.name());
+  }
+  return InvalidArgument(
+      "a field of the request has an invalid value {}; keys and values must be base64", field);
+}
+
+Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
+  if (!json.starts_with('{')) return InvalidJson(*method.input_type(), "");
+  // Estimate the number of elements from the punctuation. Keys and values (base64) contain none.
+  const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
+  if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
+    return InvalidArgument("the request has more than {} fields and list elements; split it",
+                           kJsonElementsMax);
+  }
+  const auto message = NewMessage(method.input_type());
+  pb::util::JsonParseOptions options;
+  options.ignore_unknown_fields = true;
+  const auto status = pb::util::JsonStringToMessage(json, message.get(), options);
+  if (status.ok()) return message->SerializeAsString();
+  // base64(1) wraps its output, and etcd accepts that. So try again without line breaks. They are
+  // not removed at once, because a password may contain them.
+  const size_t size = json.size();
+  absl::StrReplaceAll({{R"(\\)", R"(\\)"}, {R"(\n)", ""}, {R"(\r)", ""}}, &json);
+  if (json.size() < size) return RequestFromJson(method, std::move(json));
+  return InvalidJson(*method.input_type(), std::string(status.message()));
+}
+
+// Parses `bytes` before printing, because services concatenate encoded fragments that need merging.
+Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) {
+  const auto message = NewMessage(method.output_type());
+  pb::util::JsonPrintOptions options;
+  options.preserve_proto_field_names = true;
+  std::string json;
+  json.reserve(bytes.size() * 3 / 2);
+  const bool parsed = message->ParseFromString(std::exchange(bytes, {}));
+  if (!parsed || !pb::util::MessageToJsonString(*message, &json, options).ok()) {
+    return absl::InternalError(
+        "the request was executed, but its response cannot be converted to JSON");
+  }
+  if (method.server_streaming()) json.insert(0, R"({"result":)").append("}\n");
+  json.shrink_to_fit();  // MemoryBudget counts the size, not the capacity.
+  return json;
+}
+
+// Whether the method modifies keys. No other write can have a large response.
+bool WritesKeys(const pb::MethodDescriptor& method) {
+  return method.name() == "Put" || method.name() == "DeleteRange" || method.name() == "Txn";
+}
+
+}  // namespace
+
+// A thread pool behind a FairQueue, so that a client with many tasks does not delay others.
+class JsonGateway::FairPool {
+ public:
+  // The pool scans its queue for tasks whose client is gone, to free their memory early.
+  // `checks_max` is the amortized number of tasks scanned per task run; 0 disables the scan.
+  FairPool(Runtime* runtime, std::string_view name, int threads, size_t checks_max)
+      : checks_max_(checks_max), threads_(runtime->NewWorkQueue(name, threads)) {}
+
+  void Post(ConnectionId connection, ClientWaits client_waits, Loop::Task task) {
+    {
+      const MutexLock lock(mutex_);
+      waiting_.Push({{std::move(client_waits), std::move(task)}, connection});
+    }
+    threads_->Post([this] { RunNext(); });
+  }
+
+ private:
+  struct Waiting {
+    ClientWaits client_waits;
+    Loop::Task task;
+  };
+
+  void RunNext() {
+    for (Waiting& next : TakeNext()) std::move(next.task)();
+  }
+
+  // Returns the next task to run, preceded by any abandoned tasks that a scan has found.
+  std::vector<Waiting> TakeNext() {
+    const MutexLock lock(mutex_);
+    std::vector<Waiting> tasks;
+    checks_saved_ += checks_max_;
+    if (checks_saved_ >= waiting_.size()) {
+      checks_saved_ = 0;
+      tasks = waiting_.RemoveIf([](const Waiting& task) { return !task.client_waits(); });
+    }
+    if (!waiting_.empty()) tasks.push_back(waiting_.Pop());
+    return tasks;
+  }
+
+  const size_t checks_max_;
+  Mutex mutex_;
+  FairQueue<Waiting> waiting_ ABSL_GUARDED_BY(mutex_);
+  size_t checks_saved_ ABSL_GUARDED_BY(mutex_) = 0;
+  const std::unique_ptr<Executor> threads_;
+};
+
+// Wraps a client's JSON call for a gRPC method, converting messages to and from protobuf.
+class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_from_this<JsonCall> {
+ public:
+  JsonCall(const JsonGateway* gateway, const pb::MethodDescriptor* method,
+           std::shared_ptr<RpcCall> client)
+      : gateway_(gateway), method_(method), client_(std::move(client)) {
+    call_ = client_->call();
+    call_.response_bytes_max = gateway_->response_bytes_max_;
+  }
+
+  void Start(const RpcMethod* rpc, std::string json) {
+    if (method_->client_streaming()) return rpc->start(shared_from_this(), {});
+    Convert(RequestFromJson, std::move(json), [this, rpc](Converted request) {
+      if (!request.ok()) return client_->Send(OnlyStatus(request.status()));
+      rpc->start(shared_from_this(), *std::move(request));
+    });
+  }
+
+  void Send(Outgoing outgoing) override {
+    if (outgoing.status) finished_ = true;
+    if (const auto tail = std::move(outgoing.tail)) *outgoing.message += tail->bytes();
+    auto held = std::make_unique<HeldMemory>(
+        call_.memory, outgoing.message ? outgoing.message->size() : 0, HeldMemory::Use::kResponses);
+    Post([self = shared_from_this(), outgoing = std::move(outgoing),
+          held = std::move(held)]() mutable {
+      held.reset();
+      self->Forward(std::move(outgoing));
+    });
+  }
+
+  void Read(Next next) override {
+    Post([self = shared_from_this(), next = std::move(next)]() mutable {
+      if (self->finished_) return;
+      self->next_ = std::move(next);
+      self->client_->Read(
+          [self](std::optional<std::string> json) { self->OnRequest(std::move(json)); });
+    });
+  }
+
+  void OnGone(Task task) override {
+    client_->OnGone([self = shared_from_this(), task = std::move(task)]() mutable {
+      if (!self->finished_) std::move(task)();
+    });
+  }
+
+  void Fail(absl::Status status) override { client_->Fail(std::move(status)); }
+  void Post(Task task) override { client_->Post(std::move(task)); }
+
+ private:
+  // Runs `convert` on a thread of the gateway, then `done` on the connection's loop. Keeps this
+  // call alive until then.
+  void Convert(Converted (*convert)(const pb::MethodDescriptor&, std::string), std::string input,
+               absl::AnyInvocable<void(Converted) &&> done) {
+    FairPool& pool = gateway_->PoolFor(input.size());
+    const auto use =
+        convert == ResponseToJson ? HeldMemory::Use::kResponses : HeldMemory::Use::kWork;
+    auto held = std::make_unique<HeldMemory>(call_.memory, input.capacity(), use);
+    pool.Post(call_.connection, call_.client_waits,
+              [self = shared_from_this(), convert, input = std::move(input), held = std::move(held),
+               done = std::move(done)]() mutable {
+                Converted output = absl::CancelledError("the client no longer waits");
+                if (self->client_->call().client_waits()) {
+                  held->Resize(kConversionFactor * input.size());
+                  output = convert(*self->method_, std::move(input));
+                }
+                held->Resize(output.ok() ? output->size() : 0);
+                self->Post([self, output = std::move(output), held = std::move(held),
+                            done = std::move(done)]() mutable {
+                  held.reset();
+                  std::move(done)(std::move(output));
+                });
+              });
+  }
+
+  void OnRequest(std::optional<std::string> json) {
+    if (!json) return PassRequest(std::nullopt);
+    Convert(RequestFromJson, *std::move(json), [this](Converted request) {
+      if (request.ok()) return PassRequest(*std::move(request));
+      Fail(request.status());
+      PassRequest(std::nullopt);
+    });
+  }
+
+  void PassRequest(std::optional<std::string> request) {
+    if (!finished_) std::exchange(next_, nullptr)(std::move(request));
+  }
+
+  void Forward(Outgoing outgoing) {
+    if (outgoing.status) next_ = nullptr;
+    if (!outgoing.message && converting_) {
+      late_status_ = std::move(outgoing.status);
+      return;
+    }
+    if (outgoing.message && outgoing.message->size() > gateway_->response_bytes_max_) {
+      // A write gets UNKNOWN, because RESOURCE_EXHAUSTED would mean that nothing was changed.
+      Fail(MakeStatus(
+          WritesKeys(*method_) ? absl::StatusCode::kUnknown : absl::StatusCode::kResourceExhausted,
+          "the request was executed, but its response has {} bytes, and the limit for "
+          "JSON is {}; ask for less at a time, or use gRPC",
+          outgoing.message->size(), gateway_->response_bytes_max_));
+    }
+    // Skip the conversion if there is no message, or if the call has failed and would drop it.
+    if (!outgoing.message || !client_->call().client_waits())
+      return client_->Send(std::move(outgoing));
+    converting_ = true;
+    std::string bytes = std::exchange(*outgoing.message, {});
+    Convert(ResponseToJson, std::move(bytes),
+            [this, outgoing = std::move(outgoing)](Converted json) mutable {
+              converting_ = false;
+              if (json.ok()) {
+                outgoing.message = *std::move(json);
+              } else {
+                Fail(json.status());
+              }
+              if (late_status_) outgoing.status = std::exchange(late_status_, std::nullopt);
+              client_->Send(std::move(outgoing));
+            });
+  }
+
+  const JsonGateway* const gateway_;
+  const pb::MethodDescriptor* const method_;
+  const std::shared_ptr<RpcCall> client_;
+  std::atomic<bool> finished_ = false;  // The service has sent its status.
+
+  // Only the connection's loop uses the fields below.
+  Next next_;
+  bool converting_ = false;                  // A response is on a thread of the gateway.
+  std::optional<absl::Status> late_status_;  // A status that waits for the conversion to finish.
+};
+
+JsonGateway::JsonGateway(Runtime* runtime, const HttpOptions& options)
+    : response_bytes_max_(options.memory_bytes_max / 8),
+      pools_{std::make_unique<FairPool>(runtime, "json", options.loops, /*checks_max=*/0),
+             std::make_unique<FairPool>(runtime, "json-medium", 1, /*checks_max=*/64),
+             std::make_unique<FairPool>(runtime, "json-large", 1, /*checks_max=*/2048)} {}
+
+JsonGateway::~JsonGateway() = default;
+
+JsonGateway::FairPool& JsonGateway::PoolFor(size_t message_bytes) const {
+  return *pools_[message_bytes <= kSmallJsonBytes ? 0 : message_bytes <= kMediumJsonBytes ? 1 : 2];
+}
+
+void JsonGateway::AddTo(RpcMethods& methods) {
+  using enum RpcMethod::Format;
+  const auto add = [&methods](std::string_view path, const RpcMethod& method) {
+    methods.emplace(fmt::format("/v3/{}", path), method);
+    methods.emplace(fmt::format("/v3beta/{}", path), method);
+  };
+  for (const JsonPath& row : kJsonPaths) {
+    const pb::MethodDescriptor* method =
+        pb::DescriptorPool::generated_pool()->FindMethodByName(std::string(row.method));
+    if (method == nullptr) continue;
+    const auto found =
+        methods.find(fmt::format("/{}/{}", method->service()->full_name(), method->name()));
+    if (found == methods.end()) continue;
+    const auto start = [this, method, rpc = found->second](std::shared_ptr<RpcCall> call,
+                                                           std::string json) {
+      std::make_shared<JsonCall>(this, method, std::move(call))->Start(&rpc, std::move(json));
+    };
+    add(row.path, {.takes_stream = method->client_streaming(),
+                   .start = start,
+                   .format = method->server_streaming() ? kJsonLines : kJson,
+                   .authenticate = found->second.authenticate,
+                   .timeout = found->second.timeout});
+  }
+  const auto not_found = [](const std::shared_ptr<RpcCall>& call, const std::string&) {
+    call->Send(OnlyStatus(absl::NotFoundError("Not Found")));
+  };
+  const auto not_found_at_once = [](const std::shared_ptr<RpcCall>&, RpcMethod::Checked done) {
+    std::move(done)(absl::NotFoundError("Not Found"));
+  };
+  add("", {.start = not_found, .format = kJson, .authenticate = not_found_at_once});
+}
+
+}  // namespace kv::api

@@ -1,0 +1,35 @@
+// etcd's JSON API. Each JSON method converts its messages and calls a gRPC method, so the services
+// and their checks are the same for both. The conversion runs on the gateway's own threads.
+#pragma once
+
+#include <array>
+#include <cstddef>
+#include <memory>
+
+#include "base/runtime/runtime.h"
+#include "server/net/http/call.h"
+#include "server/net/http/server.h"
+
+namespace kv::api {
+
+// The gateway must live until the server has stopped.
+class JsonGateway {
+ public:
+  JsonGateway(Runtime* runtime, const HttpOptions& options);
+  ~JsonGateway();
+
+  // Adds the JSON methods (json_paths.h) for the gRPC methods that `methods` has now.
+  void AddTo(RpcMethods& methods);
+
+ private:
+  class FairPool;
+  class JsonCall;
+
+  FairPool& PoolFor(size_t message_bytes) const;
+
+  const size_t response_bytes_max_;  // The limit applies to the protobuf encoding.
+  // Small, medium and large messages have separate pools, so none waits for much larger ones.
+  const std::array<std::unique_ptr<FairPool>, 3> pools_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,38 @@
+// The interface between the services and distributed tracing (server/ops/tracing).
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/runtime/phases.h"
+#include "server/net/http/trace_parent.h"
+
+namespace kv::api {
+
+// The facts about a finished request that its spans show. It never has a value or a password.
+struct SampledRequest {
+  TraceParent parent;
+  std::string method;   // For example etcdserverpb.KV/Put.
+  std::string key;      // The beginning of one key, or empty.
+  std::string address;  // The client's address and port.
+  uint16_t port = 0;
+  size_t request_bytes = 0;
+  size_t response_bytes = 0;
+  absl::Status status;
+  Phases phases;
+  absl::Duration took;
+  absl::Time end = {};  // The sink sets it.
+};
+
+// Thread-safe. Neither function waits for the network.
+class SpanSink {
+ public:
+  virtual ~SpanSink() = default;
+  virtual bool Sample(const TraceParent& parent) = 0;  // Decides whether a request gets spans.
+  virtual void Add(SampledRequest request) = 0;        // Call it when such a request ends.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,102 @@
+// The service etcdserverpb.Auth: logins, users and roles. Thread-safe.
+//
+// A password is hashed before its command is proposed, so it never reaches the log. A login waits
+// until its token is recorded in the log. Without a quorum it skips that wait, so that an operator
+// can still log in.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/runtime/loop_handle.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/api/auth/passwords.h"
+#include "server/api/auth/tokens.h"
+#include "server/api/limits/throttle.h"
+#include "server/api/rpc/call.h"
+#include "server/api/services/auth/user_keeper.h"
+#include "server/api/services/common/context.h"
+
+namespace kv::api {
+
+class AuditLog;
+class RpcService;
+
+class AuthService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    const auth::Sources& sources;
+    auth::Tokens& tokens;
+    AuditLog& audit;
+    Network* network;
+  };
+  explicit AuthService(const Parts& parts);
+  ~AuthService() { Stop(); }
+
+  // Registers the methods, and starts to follow --auth-root-password-file and --auth-users-file.
+  void Start(RpcService& rpcs);
+  // Starts periodic work that runs until authentication is disabled: it records the use of tokens,
+  // and the leader rotates the signing key.
+  void StartKeepingTokens();
+  void Stop();  // Must be called after the last request has ended.
+  // Returns an error if --auth-root-password-file does not contain root's current password.
+  absl::Status CheckRootPasswordFile() const;
+  const UserKeeper& user_keeper() const { return user_keeper_; }
+
+ private:
+  // The responses to all changes have only a header, so one type serves for all.
+  using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
+  using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
+
+  void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
+  void AwaitCurrentUsers(const Call& call, etcdserverpb::AuthenticateRequest request,
+                         LoggedIn done);
+  void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,
+                      LoggedIn done);
+  void IssueToken(const Principal& principal, bool has_quorum, LoggedIn done);
+
+  template <kvd::internal::Kind kKind, typename Request>
+  void Pass(const Call& call, Request request, Changed done);
+  void UserAdd(const Call& call, etcdserverpb::AuthUserAddRequest request, Changed done);
+  void ChangePassword(const Call& call, etcdserverpb::AuthUserChangePasswordRequest request,
+                      Changed done);
+  template <typename Request>
+  void ChangeWithHash(const Call& call, kvd::internal::Kind kind, Request request, Changed done);
+  void Change(const Call& call, kvd::internal::Kind kind, std::string body, Changed done);
+  template <typename Request, typename Response>
+  void Describe(const Call& call, Request request, Done<Response> done);
+
+  void KeepTokens();
+  void RecordTokens();
+  void KeepRootPassword();
+  void SetRootPassword(auth::PasswordFile password, std::string replaced_hash);
+  void After(absl::Duration delay, void (AuthService::*step)());
+
+  const Parts parts_;
+  Throttle throttle_;
+
+  // Only `loop_` uses these five fields.
+  bool keeping_tokens_ = false;  // KeepTokens will run again.
+  bool recording_ = false;       // RecordTokens is waiting for its command, or pausing after it.
+  std::vector<Loop::Task> unrecorded_;  // The responses to logins that wait for RecordTokens.
+  absl::Status root_file_error_;        // KeepRootPassword's last read error, to log it once.
+  std::string last_compared_;  // The hash and the password that `root_file_differs_` describes.
+
+  std::atomic<bool> root_file_differs_ = false;
+
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+  auth::Passwords passwords_;
+  UserKeeper user_keeper_{{parts_.options, parts_.runtime, parts_.replica, parts_.machine,
+                           parts_.network, parts_.sources, passwords_, parts_.audit}};
+};
+
+}  // namespace kv::api

@@ -1,0 +1,260 @@
+#include "server/api/services/auth/user_keeper.h"
+
+#include <fmt/ranges.h>
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <functional>
+#include <set>
+
+#include "proto/internal/report.pb.h"
+#include "server/api/rpc/errors.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/forward.h"
+#include "server/replica/serve_on_loop.h"
+
+namespace kv::api {
+namespace {
+
+using kvd::internal::UsersCheckRequest;
+using kvd::internal::UsersCheckResponse;
+
+constexpr char kUsersCheckCall[] = "users-check";
+constexpr absl::Duration kUsersFilePoll = absl::Seconds(1);
+// The longest that a member is unready for its users. A wrong file must not stop a rollout.
+constexpr absl::Duration kUsersWaitMax = absl::Seconds(15);
+
+LocalIdentity IdentityOf(const Replica& replica) {
+  return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
+}
+
+void WarnIfNew(absl::Status& last, const absl::Status& error) {
+  if (std::exchange(last, error) == error || error.ok()) return;
+  spdlog::warn("--auth-users-file: {}", Message(error));
+}
+
+std::string DescribeDeclaration(const Users& before, const UserDeclaration::User& user) {
+  const auto list = [](const auto& texts) {
+    std::vector<std::string> quoted;
+    for (const std::string& text : texts) quoted.push_back(QuoteForLog(text));
+    return fmt::format("[{}]", fmt::join(quoted, ", "));
+  };
+  const User* old = before.Find(user.name());
+  const bool kept = old != nullptr && (user.hash().empty() || user.hash() == old->password_hash);
+  const char* password = kept ? "unchanged" : "new";
+  return fmt::format("declare user {} with password={} roles={} readwrite={} read={}",
+                     QuoteForLog(user.name()), user.no_password() ? "none" : password,
+                     list(user.roles()), list(user.readwrite()), list(user.read()));
+}
+
+}  // namespace
+
+void UserKeeper::Start() {
+  if (parts_.options.auth.users_file.empty()) return;
+  const absl::Duration now = parts_.runtime.Uptime();
+  {
+    const MutexLock lock(mutex_);
+    ready_at_ = now + kUsersWaitMax;
+  }
+  loop_ = parts_.runtime.NewSequence("users");
+  handle_->Open(loop_.get());
+  loop_->Post([this] { Poll(); });
+  parts_.network->Handle(kUsersCheckCall,
+                         ServeOnLoop(handle_, std::bind_front(&UserKeeper::Serve, this)));
+}
+
+void UserKeeper::Stop() {
+  handle_->Close();
+  if (loop_ != nullptr) loop_->Stop();
+}
+
+std::shared_ptr<const UserKeeper::File> UserKeeper::file() const {
+  const MutexLock lock(mutex_);
+  return file_;
+}
+
+absl::Status UserKeeper::CheckChange(std::string_view user, std::string_view role) const {
+  const bool declared =
+      role.starts_with(kDeclaredRolePrefix) || IsDeclared(*parts_.machine.users(), user);
+  if (!declared || !file()->ok()) return absl::OkStatus();
+  return FailedPrecondition(
+      "this member runs with --auth-users-file: change declared users and the roles {}* in that "
+      "file, or in the chart's auth.users; nothing was changed",
+      kDeclaredRolePrefix);
+}
+
+absl::Status UserKeeper::CheckReady() const {
+  const absl::Duration now = parts_.runtime.Uptime();
+  const MutexLock lock(mutex_);
+  if (now >= ready_at_) return absl::OkStatus();
+  return absl::UnavailableError("the users of --auth-users-file do not exist yet");
+}
+
+std::vector<std::string> UserKeeper::Warnings() const {
+  const std::shared_ptr<const Users> state = parts_.machine.users();
+  const std::shared_ptr<const File> file = this->file();
+  const bool any_declared = std::ranges::any_of(
+      state->users, [&state](const auto& user) { return IsDeclared(*state, user.first); });
+  std::vector<std::string> warnings;
+  const auto warn = [&warnings](std::string text) { warnings.push_back(std::move(text)); };
+  if (any_declared && !state->enabled) {
+    warn("users are declared, but authentication is disabled, so every client has all rights");
+  }
+  if (absl::IsNotFound(file->status())) {
+    if (any_declared) warn("declared users exist, but this member has no --auth-users-file");
+  } else if (!file->ok()) {
+    warn("--auth-users-file is invalid, and changes nothing; this member's log says why");
+  } else if (!(*file)->password_error.ok()) {
+    warn("a password file of --auth-users-file is missing or invalid; this member's log names it");
+  } else if (!IsEmpty(ChangesFor(*state, (*file)->declared))) {
+    warn("--auth-users-file is not in force yet; the leader and a quorum need the same file");
+  }
+  const MutexLock lock(mutex_);
+  if (!differing_.empty()) {
+    warn(fmt::format("--auth-users-file or its passwords differ from the leader's on: {}",
+                     fmt::join(differing_, ", ")));
+  }
+  return warnings;
+}
+
+void UserKeeper::Poll() {
+  loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
+  // Read the state first, because the file is this member's vote.
+  const std::shared_ptr<const Users> state = parts_.machine.users();
+  const auto file =
+      std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
+  const absl::Status error = file->ok() ? (*file)->password_error : file->status();
+  WarnIfNew(file_error_, absl::IsNotFound(file->status()) ? absl::OkStatus() : error);
+
+  const auto exists = [&state](const auto& user) { return IsDeclared(*state, user.name()); };
+  const bool ready = !file->ok() || std::ranges::all_of((*file)->declared.users(), exists);
+  const bool has_work = file->ok() && parts_.replica.leading() &&
+                        !(IsEmpty((*file)->declared) && IsEmpty(ChangesFor(*state, {})));
+  {
+    const MutexLock lock(mutex_);
+    file_ = file;
+    if (ready) ready_at_ = absl::ZeroDuration();
+    if (!has_work) differing_.clear();
+  }
+  if (!has_work || std::exchange(reconciling_, true)) return;
+  Reconcile(state, file).Start([this](const absl::Status& status) {
+    reconciling_ = false;
+    if (!absl::IsAborted(status)) WarnIfNew(reconcile_error_, status);  // The next poll retries.
+  });
+}
+
+// The response has no digest, so that a stranger on an open peer port cannot guess offline.
+void UserKeeper::Serve(const std::string& request, absl::Duration, PeerCompletion caller) const {
+  const auto check = ParseForward<UsersCheckRequest>(request, IdentityOf(parts_.replica));
+  if (!check) return caller.Answer(NotServed());
+  const std::shared_ptr<const File> file = this->file();
+  UsersCheckResponse response;
+  response.set_same(file->ok() && auth::SameSecret((*file)->digest, check->digest()));
+  caller.Answer(response.SerializeAsString());
+}
+
+Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr<const File> file) {
+  const auth::UsersFile& own = **file;
+  CO_ASSIGN_OR_RETURN(const bool agreed, co_await QuorumHas(own.digest));
+  if (!agreed) co_return absl::AbortedError("no quorum");
+  std::erase_if(verified_, [&own](const auto& old) { return !own.passwords.contains(old.first); });
+  UserDeclaration wanted;
+  for (UserDeclaration::User user : own.declared.users()) {
+    const User* existing = state->Find(user.name());
+    const auto password = own.passwords.find(user.name());
+    if (password != own.passwords.end() && password->second.is_hash) {
+      user.set_hash(password->second.text);
+    } else if (password != own.passwords.end()) {
+      const std::string stored = existing == nullptr ? "" : existing->password_hash;
+      CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
+                          co_await HashFor(user.name(), password->second.text, stored));
+    } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
+      continue;  // A new declaration waits for its password. A declared user keeps its old one.
+    }
+    *wanted.add_users() = std::move(user);
+  }
+  const UserDeclaration changes = ChangesFor(*state, wanted);
+  if (IsEmpty(changes)) co_return absl::OkStatus();
+  co_return co_await Propose(*state, changes);
+}
+
+// Also updates `differing_`. A member that does not answer neither agrees nor differs.
+Task<bool> UserKeeper::QuorumHas(const std::string& digest) {
+  const raft::Members members = parts_.replica.Status().core.members;
+  std::set<MemberId> same;
+  same.insert(parts_.replica.id());
+  std::vector<std::string> differing;
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (id == parts_.replica.id() || !members.IsVoter(id) || !record) continue;
+    auto request = NewForward<UsersCheckRequest>(IdentityOf(parts_.replica), id);
+    request.set_digest(digest);
+    for (const std::string& url : record->peer_urls) {
+      const auto answer = co_await Await<absl::StatusOr<std::string>>([&](auto done) {
+        parts_.network->Call(url, kUsersCheckCall, request.SerializeAsString(),
+                             parts_.options.election_timeout, OnLoop(handle_, std::move(done)));
+      });
+      const auto response = ParseAnswer<UsersCheckResponse>(answer);
+      if (!response) continue;
+      if (response->same()) same.insert(id);
+      if (!response->same()) differing.push_back(record->name);
+      break;
+    }
+  }
+  std::ranges::sort(differing);
+  const MutexLock lock(mutex_);
+  differing_ = std::move(differing);
+  co_return raft::IsQuorum(members, [&same](MemberId id) { return same.contains(id); });
+}
+
+// Returns `stored` if it matches the password, because a new hash would end the user's tokens and
+// watches. The keeper has one job at a time in the bcrypt queue, so logins do not wait for long.
+Task<std::string> UserKeeper::HashFor(const std::string& user, const std::string& password,
+                                      const std::string& stored) {
+  Verified& known = verified_[user];
+  if (known.password == password && (known.stored == stored || known.hash == stored)) {
+    co_return known.hash;
+  }
+  absl::StatusOr<std::string> hash = absl::UnauthenticatedError("no stored hash");
+  if (!stored.empty()) {
+    const auto verified = co_await Await<absl::StatusOr<std::string>>([&](auto done) {
+      parts_.passwords.Verify({}, user, password, stored, OnLoop(handle_, std::move(done)));
+    });
+    hash = verified;
+  }
+  if (absl::IsUnauthenticated(hash.status())) {
+    const auto computed = co_await Await<absl::StatusOr<std::string>>(
+        [&](auto done) { parts_.passwords.Hash({}, password, OnLoop(handle_, std::move(done))); });
+    hash = computed;
+  }
+  if (hash.ok()) known = {password, stored, *hash};
+  co_return hash;
+}
+
+Task<> UserKeeper::Propose(const Users& state, const UserDeclaration& changes) {
+  // Check the size here, because the state machine limits only the commands of clients.
+  Users after = state;
+  CO_RETURN_IF_ERROR(DeclareUsers(after, changes));
+  if (kv::Encode(after).size() > std::max(kUsersBytesMax, kv::Encode(state).size())) {
+    co_return FailedPrecondition("users and roles may take {} bytes together; delete some of them",
+                                 kUsersBytesMax);
+  }
+  const ProposalResult result = co_await Await<ProposalResult>([&](auto done) {
+    parts_.replica.Propose(EncodeCommand(kvd::internal::DECLARE_USERS, changes.SerializeAsString(),
+                                         kDeclaredUsersVersion),
+                           RequestTimeout(parts_.options), OnLoop(handle_, std::move(done)),
+                           Replica::Route::kThisLeader);
+  });
+  const absl::Status status =
+      result.error == ReplicaError::kNone ? result.reply.status : ToStatus(result.error);
+  if (!status.ok() && result.error != ReplicaError::kUnknown) co_return status;
+  for (const UserDeclaration::User& user : changes.users()) {
+    parts_.audit.Declared(DescribeDeclaration(state, user), status);
+  }
+  for (const std::string& name : changes.removed()) {
+    parts_.audit.Declared("remove declared user " + QuoteForLog(name), status);
+  }
+  co_return status;
+}
+
+}  // namespace kv::api

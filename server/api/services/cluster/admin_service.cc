@@ -1,0 +1,101 @@
+#include "server/api/services/cluster/admin_service.h"
+
+#include "server/api/services/common/answers.h"
+#include "server/api/services/middleware/rpc_service.h"
+#include "server/ops/monitor/heavy_hitters.h"
+#include "server/ops/monitor/monitor.h"
+
+namespace kv::api {
+namespace {
+
+template <typename Response>
+Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
+  return Mapped<std::string>(std::move(done),
+                             [](std::string bytes) { return Encoded<Response>{std::move(bytes)}; });
+}
+
+std::string WithoutLeaseIds(const std::string& encoded) {
+  kvd::v1::ActivityResponse response;
+  if (!response.ParseFromString(encoded)) return {};
+  HideLeaseIds(response);
+  return response.SerializeAsString();
+}
+
+}  // namespace
+
+void AdminService::AddTo(RpcService& rpcs) {
+  rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
+  rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
+  rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
+  if (handlers_.debug_info) rpcs.AddUnary("Admin/DebugInfo", this, &AdminService::DebugInfo);
+  if (handlers_.monitor == nullptr) return;
+  rpcs.AddUnary("Admin/ClusterStatus", this, &AdminService::ClusterStatus);
+  rpcs.AddUnary("Admin/Activity", this, &AdminService::ClusterActivity);
+}
+
+void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
+                              Done<kvd::v1::NodeStatusResponse> done) {
+  if (!handlers_.memory) return handlers_.node_status(std::move(done));
+  handlers_.node_status([memory = handlers_.memory(), done = std::move(done)](
+                            absl::StatusOr<kvd::v1::NodeStatusResponse> response) mutable {
+    if (response.ok()) *response->mutable_memory() = std::move(memory);
+    std::move(done)(std::move(response));
+  });
+}
+
+void AdminService::RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
+                               Done<kvd::v1::RecoverPlanResponse> done) {
+  // Limit the request's size, because planning is O(rows^2) and blocks other clients' requests.
+  constexpr int kRowsMax = 512;
+  constexpr size_t kRowBytesMax = size_t{1} << 20;
+  if (request.processes_size() + request.backups_size() > kRowsMax ||
+      request.ByteSizeLong() > kRowBytesMax) {
+    return std::move(done)(InvalidArgument(
+        "a plan takes at most {} rows and {} bytes; name fewer endpoints", kRowsMax, kRowBytesMax));
+  }
+  handlers_.plan(call, std::move(request), std::move(done));
+}
+
+void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
+                                 Done<kvd::v1::ForgetClusterResponse> done) {
+  if (!call.local) {
+    return std::move(done)(
+        PermissionDenied("permission denied: this command only works on the machine where kvd "
+                         "runs, with an endpoint on 127.0.0.1"));
+  }
+  if (request.cluster_id() == 0) {
+    return std::move(done)(InvalidArgument("cluster_id is not provided"));
+  }
+  handlers_.forget(request.cluster_id(), std::move(done));
+}
+
+void AdminService::DebugInfo(const Call&, const kvd::v1::DebugInfoRequest&,
+                             Done<kvd::v1::DebugInfoResponse> done) {
+  handlers_.debug_info(std::move(done));
+}
+
+void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest&,
+                                 Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
+  auto survey = [this, done = std::move(done)](const absl::Status& may_observe) mutable {
+    using enum Monitor::Encoding;
+    handlers_.monitor->ClusterStatus(may_observe.ok() ? kWithClients : kProtobuf,
+                                     AsEncoded(std::move(done)));
+  };
+  handlers_.check_observer(call.principal, std::move(survey));
+}
+
+void AdminService::ClusterActivity(const Call& call, const kvd::v1::ActivityRequest&,
+                                   Done<Encoded<kvd::v1::ActivityResponse>> done) {
+  auto survey = [this, principal = call.principal,
+                 done = std::move(done)](const absl::Status& may_observe) mutable {
+    if (!may_observe.ok()) return std::move(done)(may_observe);
+    Done<std::string> respond = AsEncoded(std::move(done));
+    if (!handlers_.is_root(principal)) {
+      respond = Mapped<std::string>(std::move(respond), WithoutLeaseIds);
+    }
+    handlers_.monitor->ClusterActivity(std::move(respond));
+  };
+  handlers_.check_observer(call.principal, std::move(survey));
+}
+
+}  // namespace kv::api

@@ -1,0 +1,58 @@
+// The service kvd.v1.Admin: checks requests and passes them to the handlers of this process.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <utility>
+
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/api/rpc/call.h"
+
+namespace kv::api {
+
+class Monitor;
+class RpcService;
+
+// Each handler may be called from any thread, does not block, and calls its `Done` once.
+struct AdminHandlers {
+  std::function<void(Done<kvd::v1::NodeStatusResponse>)> node_status;
+  std::function<kvd::v1::Memory()> memory = {};  // Optional. Reports the memory usage.
+  std::function<void(const Call&, kvd::v1::RecoverPlanRequest, Done<kvd::v1::RecoverPlanResponse>)>
+      plan;
+  std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
+  // Adds the backup, the certificates and the warnings of a member. Optional.
+  std::function<void(kvd::v1::MemberStatus&)> describe = {};
+  std::function<kvd::v1::DiskHealth()> disk_health = {};                  // Optional.
+  std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
+  // These two are required with `monitor`. See ServiceContext::CheckObserver.
+  std::function<void(const Principal&, absl::AnyInvocable<void(absl::Status) &&>)> check_observer =
+      {};
+  std::function<bool(const Principal&)> is_root = {};
+  Monitor* monitor = nullptr;  // If null, the methods about the whole cluster are not served.
+};
+
+class AdminService {
+ public:
+  explicit AdminService(AdminHandlers handlers) : handlers_(std::move(handlers)) {}
+
+  // Registers the methods. The service must outlive them.
+  void AddTo(RpcService& rpcs);
+
+  void NodeStatus(const Call& call, kvd::v1::NodeStatusRequest request,
+                  Done<kvd::v1::NodeStatusResponse> done);
+  void RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
+                   Done<kvd::v1::RecoverPlanResponse> done);
+  void ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
+                     Done<kvd::v1::ForgetClusterResponse> done);
+  void DebugInfo(const Call& call, const kvd::v1::DebugInfoRequest& request,
+                 Done<kvd::v1::DebugInfoResponse> done);
+  void ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest& request,
+                     Done<Encoded<kvd::v1::ClusterStatusResponse>> done);
+  void ClusterActivity(const Call& call, const kvd::v1::ActivityRequest& request,
+                       Done<Encoded<kvd::v1::ActivityResponse>> done);
+
+ private:
+  const AdminHandlers handlers_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,40 @@
+// The service etcdserverpb.Cluster: lists and changes the members.
+#pragma once
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/services/common/context.h"
+
+namespace kv::api {
+
+// Any member accepts a membership change and forwards it to the leader, which uses joint consensus.
+// The client gets its response when the change is complete.
+class ClusterService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+  };
+  explicit ClusterService(const Parts& parts) : parts_(parts) {}
+
+  Task<etcdserverpb::MemberListResponse> MemberList(const Call& call,
+                                                    etcdserverpb::MemberListRequest request);
+  Task<etcdserverpb::MemberAddResponse> MemberAdd(const Call& call,
+                                                  etcdserverpb::MemberAddRequest request);
+  Task<etcdserverpb::MemberRemoveResponse> MemberRemove(const Call& call,
+                                                        etcdserverpb::MemberRemoveRequest request);
+  Task<etcdserverpb::MemberUpdateResponse> MemberUpdate(const Call& call,
+                                                        etcdserverpb::MemberUpdateRequest request);
+  Task<etcdserverpb::MemberPromoteResponse> MemberPromote(
+      const Call& call, etcdserverpb::MemberPromoteRequest request);
+
+ private:
+  using Plan = std::function<absl::StatusOr<raft::MemberChange>(const raft::Members&)>;
+  Task<raft::Members> Change(Call call, Plan plan);
+
+  const Parts parts_;
+};
+
+}  // namespace kv::api

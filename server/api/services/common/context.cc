@@ -1,0 +1,216 @@
+#include "server/api/services/common/context.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/forward.h"
+
+namespace kv::api {
+namespace {
+
+constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many election timeouts.
+
+// When a write needs a ticket of `writes_`, and what the ticket costs.
+struct WriteShare {
+  uint64_t
+      light_bytes;  // No ticket if the unanswered writes, with this one, have at most this size.
+  uint64_t write_cost;
+  uint64_t bytes_at_a_time;
+};
+// A member has about 8 MiB of writes under way. So the leader has room for those of all members.
+constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 20};
+// In a cluster with quotas, users other than root get 128 small writes at a time, or 512 KiB.
+constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
+
+bool RefusesAsLearner(const raft::Members& members, MemberId id) {
+  return members.IsLearner(id) && !IsStandby(members, id);
+}
+
+}  // namespace
+
+absl::Duration RequestTimeout(const Options& options) {
+  return absl::Seconds(5) + 2 * options.election_timeout;
+}
+
+ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica& replica,
+                               KvMachine& machine, Executor& pool)
+    : options_(options), runtime_(runtime), replica_(replica), machine_(machine), pool_(pool) {
+  Refresh();
+}
+
+absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool for_stream) const {
+  if (served_by == ServedBy::kProcess) return absl::OkStatus();
+  if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
+  if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
+  // Refuse a stream only after LeaderLost(), not during a normal election. Watchers of a crashed
+  // leader reconnect during the election, and etcd's client does not retry after kNoLeader.
+  if (call.require_leader && (for_stream ? LeaderLost() : replica_.leader() == 0)) {
+    return ToStatus(Error::kNoLeader);
+  }
+  return absl::OkStatus();
+}
+
+bool ServiceContext::HasEnded(int64_t lease) const {
+  return machine_.FindLease(lease).value_or(Lease()).ended();
+}
+
+Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
+  return {machine_.users(), principal};
+}
+
+absl::Status ServiceContext::CheckUsersReady() const {
+  if (!users_required() || machine_.users()->enabled) return absl::OkStatus();
+  return absl::UnavailableError(
+      "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
+      "leader for that; try again");
+}
+
+void ServiceContext::CatchUp(Then then) const {
+  if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
+  Call call;
+  call.timeout = options_.election_timeout;
+  Read(call, std::move(then));
+}
+
+// While there is a leader, the cluster may have changed the user or extended its token. It cannot
+// delete root, and root must log in at a member that is stuck, to get its status and to plan a
+// recovery.
+bool ServiceContext::MustCatchUp(std::string_view user) const {
+  return user != kRoot && replica_.leader() != 0 && machine_.users()->enabled;
+}
+
+void ServiceContext::CheckObserver(const Principal& principal, Then then) const {
+  const absl::Status allowed = PermissionsOf(principal).CheckObserver();
+  if (!allowed.ok() || principal.user == kRoot || !machine_.users()->enabled) {
+    return std::move(then)(allowed);
+  }
+  CatchUp([this, principal, then = std::move(then)](const absl::Status& caught_up) mutable {
+    std::move(then)(caught_up.ok() ? PermissionsOf(principal).CheckObserver() : caught_up);
+  });
+}
+
+absl::Duration ServiceContext::TimeFor(const Call& call) const {
+  return std::min(call.timeout,
+                  RequestTimeout(options_) + absl::Minutes(call.long_running ? 1 : 0));
+}
+
+void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
+  header->set_cluster_id(replica_.cluster_id());
+  header->set_member_id(replica_.id());
+  header->set_raft_term(replica_.term());
+}
+
+void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) const {
+  FillHeader(header);
+  header->set_revision(machine_.applied_state().revision);
+}
+
+std::string ServiceContext::WithHeader(std::string response) const {
+  // The header is field 1. Its length fits into one byte, because it contains only a revision.
+  constexpr char kHeaderTag = 0x0a;
+  etcdserverpb::ResponseHeader header;
+  size_t header_bytes = 0;
+  if (response.size() >= 2 && response[0] == kHeaderTag) {
+    header_bytes = 2 + static_cast<unsigned char>(response[1]);
+    KV_CHECK(header_bytes < 2 + 128 && header_bytes <= response.size(),
+             "a reply of the machine has an invalid header");
+    KV_CHECK(header.ParseFromArray(response.data() + 2, static_cast<int>(header_bytes - 2)));
+  }
+  FillHeader(&header);
+  std::string filled{kHeaderTag, static_cast<char>(header.ByteSizeLong())};
+  KV_CHECK(header.AppendToString(&filled));
+  response.replace(0, header_bytes, filled);
+  return response;
+}
+
+void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
+  const size_t bytes = command.size();
+  const uint64_t load = replica_.inflight_bytes() + bytes;
+  const bool is_tenant = load > kTenantShare.light_bytes && !call.principal.user.empty() &&
+                         had_quotas_.load(std::memory_order_relaxed) &&
+                         !PermissionsOf(call.principal).CheckRoot().ok();
+  const WriteShare& share = is_tenant ? kTenantShare : kUsualShare;
+  if (load <= share.light_bytes) {
+    return replica_.Propose(std::move(command), TimeFor(call), std::move(done));
+  }
+  const uint64_t cost = share.write_cost + bytes * Throttle::kCostMax / share.bytes_at_a_time;
+  WithTicket(
+      writes_, call, cost, std::move(done),
+      [this, command = std::move(command)](const Call& later, Replica::ProposalDone then) mutable {
+        replica_.Propose(std::move(command), TimeFor(later), std::move(then));
+      });
+}
+
+void ServiceContext::WithTicket(
+    Throttle& throttle, const Call& call, uint64_t cost, Replica::ProposalDone done,
+    absl::AnyInvocable<void(const Call&, Replica::ProposalDone) &&> propose) {
+  auto begin = [this, call = call, began = runtime_.Uptime(), done = std::move(done),
+                propose = std::move(propose)](Throttle::Ticket ticket) mutable {
+    const absl::Duration waited = runtime_.Uptime() - began;
+    call.timeout -= waited;
+    absl::Status status;
+    // Without a leader, each round of tickets would take a full timeout. So fail the whole queue.
+    if (waited >= RequestTimeout(options_) && LeaderLost()) status = ToStatus(Error::kNoLeader);
+    if (call.timeout <= absl::ZeroDuration()) status = ToStatus(Error::kTimeout);
+    if (ticket == nullptr) status = CanceledError();
+    if (!status.ok()) {
+      ticket.reset();
+      return std::move(done)({.error = ReplicaError::kNone, .reply = std::move(status)});
+    }
+    std::move(propose)(
+        call, [ticket = std::move(ticket), done = std::move(done)](ProposalResult result) mutable {
+          ticket.reset();
+          std::move(done)(std::move(result));
+        });
+  };
+  throttle.Acquire(call, cost, std::move(begin));
+}
+
+void ServiceContext::Read(const Call& call, Then then) const {
+  if (absl::Status applies = replica_.CheckApplies(); !applies.ok())
+    return std::move(then)(applies);
+  replica_.Read(TimeFor(call),
+                [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
+                  if (phases != nullptr) phases->Add(result.phases);
+                  std::move(then)(ToStatus(result.error));
+                });
+}
+
+Task<> ServiceContext::ReadIndex(const Call& call, Need need) const {
+  CO_RETURN_IF_ERROR(co_await Await<absl::Status>([&](Then then) { Read(call, std::move(then)); }));
+  const Permissions permissions = PermissionsOf(call.principal);
+  co_return need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin();
+}
+
+bool ServiceContext::learner() const {
+  return was_learner_.load(std::memory_order_relaxed) &&
+         RefusesAsLearner(machine_.members(), replica_.id());
+}
+
+bool ServiceContext::added_as_voter() const {
+  const std::optional<MemberRecord> record = RecordOf(machine_.members(), replica_.id());
+  return record && (record->joins_as_voter || record->managed);
+}
+
+bool ServiceContext::LeaderLost() const {
+  if (machine_.health() == raft::Health::kStalled) return true;
+  return replica_.leaderless() > kLeaderlessElections * options_.election_timeout;
+}
+
+absl::Status ServiceContext::CheckNotSteppedAside() const {
+  const bool aside =
+      replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
+  return aside || !machine_.IsTrusted()
+             ? absl::UnavailableError("the disk of this member is damaged")
+             : absl::OkStatus();
+}
+
+void ServiceContext::Refresh() {
+  was_learner_ = RefusesAsLearner(machine_.members(), replica_.id());
+  had_quotas_ = machine_.quotas() != nullptr;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,152 @@
+// The steps that the requests of all services share: admission, permissions, timeouts, linearizable
+// reads, proposals and headers. A service gets everything else through its own constructor.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <utility>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/runtime/runtime.h"
+#include "base/runtime/task.h"
+#include "server/api/limits/throttle.h"
+#include "server/api/rpc/call.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/services/middleware/access.h"
+#include "server/api/services/services.h"
+#include "server/kv/command.h"
+#include "server/kv/permissions.h"
+#include "server/replica/replica.h"
+
+namespace etcdserverpb {
+class ResponseHeader;
+}  // namespace etcdserverpb
+
+namespace kv::api {
+
+// Thread-safe. The context outlives every call.
+class ServiceContext {
+ public:
+  // `pool` runs short tasks that may block on the disk. All arguments must outlive the context.
+  ServiceContext(const Options& options, Runtime& runtime, Replica& replica, KvMachine& machine,
+                 Executor& pool);
+
+  // Refuses a call, as etcd does, if this member is a learner that may not serve it, the client's
+  // API version is invalid, or a required leader is missing. A call `for_stream` opens a stream of
+  // requests, or prepares that. It is admitted during an election.
+  absl::Status Admit(const Call& call, ServedBy served_by, bool for_stream) const;
+
+  // Returns the principal's permissions in the applied state. They skip the keys of leases.
+  Permissions PermissionsOf(const Principal& principal) const;
+  bool HasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
+  bool users_required() const { return !options_.auth.root_password_file.empty(); }
+  // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
+  absl::Status CheckUsersReady() const;
+
+  // Returns the client's timeout or the server's request timeout, whichever is shorter.
+  absl::Duration TimeFor(const Call& call) const;
+
+  // Sets cluster_id, member_id and raft_term, and keeps the revision.
+  void FillHeader(etcdserverpb::ResponseHeader* header) const;
+  // Like FillHeader, but also sets the current revision.
+  void FillCurrentHeader(etcdserverpb::ResponseHeader* header) const;
+  // Applies FillHeader to an encoded reply of the machine, whose first field must be the header.
+  std::string WithHeader(std::string response) const;
+
+  // The size limit of an unpaged response. Halved, because message and encoding are both in memory.
+  size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
+
+  // Proposes the command as the client's user. The machine's reply becomes the response. If many
+  // writes are under way, the command first waits for its turn, at most until the client's
+  // deadline.
+  template <typename Response>
+  void Propose(const Call& call, std::string command, Done<Encoded<Response>> done) {
+    Submit(call, WithPrincipal(command, call.principal), Respond(call, std::move(done)));
+  }
+
+  template <typename Response>
+  Task<Encoded<Response>> Propose(const Call& call, std::string command) {
+    co_return co_await Await<absl::StatusOr<Encoded<Response>>>(
+        [&](auto done) { Propose<Response>(call, std::move(command), std::move(done)); });
+  }
+
+  // Proposes the command once `throttle` has given it a ticket. A command of cost 0 needs none.
+  template <typename Response>
+  void ProposeThrottled(Throttle& throttle, const Call& call, uint64_t cost, std::string command,
+                        Done<Encoded<Response>> done) {
+    if (cost == 0) return Propose(call, std::move(command), std::move(done));
+    WithTicket(throttle, call, cost, Respond(call, std::move(done)),
+               [this, command = WithPrincipal(command, call.principal)](
+                   const Call& later, Replica::ProposalDone respond) mutable {
+                 Submit(later, std::move(command), std::move(respond));
+               });
+  }
+
+  // Prepares a linearizable read. `then` runs on any thread: with OK when this member has applied
+  // everything that the read must see, or with etcd's error.
+  using Then = absl::AnyInvocable<void(absl::Status) &&>;
+  void Read(const Call& call, Then then) const;
+  // The form of Read for coroutines. It also checks the caller's login again, because the call may
+  // have been admitted with outdated users. A method that needs the root role passes Need::kRoot.
+  Task<> ReadIndex(const Call& call, Need need = Need::kLogin) const;
+  // Like Read, but fails soon without a quorum. Call it before you refuse a request for lack of a
+  // permission, because the permission may just have been granted.
+  void CatchUp(Then then) const;
+  // Whether this member must not judge the password or token of `user` after CatchUp has failed.
+  bool MustCatchUp(std::string_view user) const;
+  // Checks that the principal may observe the load. This member fetches it from the others even
+  // while its own users are outdated, so it catches up first. The user root is exempt, because it
+  // can't lose its role and must be able to diagnose a cluster that is stuck.
+  void CheckObserver(const Principal& principal, Then then) const;
+  // Runs `task` on the thread pool after `delay`. The task may block on the disk only briefly.
+  void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
+
+  // Marks the start of the shutdown. Work without a timeout polls stopping() and ends early.
+  void BeginStop() { stopping_ = true; }
+  bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
+
+  // Whether this member is a learner in its applied state, and no standby. It then refuses most
+  // requests. On other members, this only reads an atomic.
+  bool learner() const;
+  bool added_as_voter() const;  // True if it joined as a voter, even while still a learner.
+  // True after three election timeouts without a leader, or if disk damage keeps this member from
+  // applying entries. Streams with etcd's `hasleader` metadata must then end.
+  bool LeaderLost() const;
+  // Returns Unavailable if this member's state is untrusted, or is damaged while others can serve.
+  absl::Status CheckNotSteppedAside() const;
+  // Updates the caches behind learner() and Propose. Call it about once a second.
+  void Refresh();
+
+ private:
+  template <typename Response>
+  Replica::ProposalDone Respond(const Call& call, Done<Encoded<Response>> done) {
+    return [this, phases = call.phases, done = std::move(done)](ProposalResult result) mutable {
+      if (phases != nullptr) phases->Add(result.phases);
+      if (result.error != ReplicaError::kNone) return std::move(done)(ToStatus(result.error));
+      if (!result.reply.status.ok()) return std::move(done)(std::move(result.reply.status));
+      std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
+    };
+  }
+  // Passes the command to the replica. Under load, clients take turns, because the log is first
+  // come, first served.
+  void Submit(const Call& call, std::string command, Replica::ProposalDone done);
+  // Calls `propose` once `throttle` has given a ticket, which lasts until the result.
+  void WithTicket(Throttle& throttle, const Call& call, uint64_t cost, Replica::ProposalDone done,
+                  absl::AnyInvocable<void(const Call&, Replica::ProposalDone) &&> propose);
+
+  const Options& options_;
+  Runtime& runtime_;
+  Replica& replica_;
+  KvMachine& machine_;
+  Executor& pool_;
+  Throttle writes_;
+  std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.
+  std::atomic<bool> stopping_ = false;
+  std::atomic<bool> was_learner_ = false;  // The result of learner() at Refresh.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,50 @@
+// Requests that the lock and election services make to the KV and lease services of this member.
+// Clients could send the same requests.
+//
+// A failed request returns its original error message with the code Unknown, as in etcd.
+// Thread-safe; never blocks.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "absl/status/status.h"
+#include "base/text.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/rpc/call.h"
+#include "server/api/services/kv/kv_service.h"
+#include "server/api/services/lease/lease_service.h"
+
+namespace kv::api {
+
+class InnerCalls {
+ public:
+  InnerCalls(KvService* kv, LeaseService* lease) : kv_(kv), lease_(lease) {}
+
+  Task<etcdserverpb::RangeResponse> Range(const Call& call, etcdserverpb::RangeRequest request);
+  Task<etcdserverpb::TxnResponse> Txn(const Call& call, etcdserverpb::TxnRequest request);
+  Task<etcdserverpb::DeleteRangeResponse> Delete(const Call& call,
+                                                 etcdserverpb::DeleteRangeRequest request);
+  // Yields `lease`. If it is 0, grants a new lease of 60 seconds, which is never renewed.
+  Task<int64_t> EnsureLease(const Call& call, int64_t lease);
+
+ private:
+  KvService* const kv_;
+  LeaseService* const lease_;
+};
+
+// Returns an error with the code Unknown and the text that a client would get for `status`.
+absl::Status AsUnknown(const absl::Status& status);
+
+// The keys of a lock or an election have the prefix NAME/.
+std::string PrefixOf(const std::string& name);
+// Returns a request for the oldest key under the prefix.
+etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);
+// Returns a request for the newest key under the prefix that is older than `revision`.
+etcdserverpb::RangeRequest NewestBefore(const std::string& prefix, Revision revision);
+// Returns a transaction that tests create_revision == `revision`. 0 matches a missing key.
+etcdserverpb::TxnRequest IfCreatedAt(const std::string& key, Revision revision);
+// Like IfCreatedAt, but compares mod_revision.
+etcdserverpb::TxnRequest IfPutAt(const std::string& key, Revision revision);
+
+}  // namespace kv::api

@@ -1,0 +1,400 @@
+#include "server/api/services/kv/browse_service.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "proto/value_text.h"
+#include "server/api/services/common/answers.h"
+#include "server/api/services/common/inner_calls.h"
+#include "server/api/services/kv/name_search.h"
+#include "server/api/services/middleware/rpc_service.h"
+#include "server/kv/range.h"
+#include "server/net/http/client_memory.h"
+#include "storage/disk/disk_error.h"
+#include "storage/mvcc/key_search.h"
+#include "storage/mvcc/quotas.h"
+
+namespace kv::api {
+namespace {
+
+using namespace kvd::v1;  // NOLINT(google-build-using-namespace): most of its names are used.
+
+// The limits of a response; see browse.proto.
+constexpr int kChildrenMax = 100;
+constexpr size_t kChildrenBytesMax = size_t{256} << 10;
+constexpr int kLeasesOrLocksMax = 50;
+constexpr int kShownKeysMax = 10;
+constexpr size_t kShownBytesMax = 1024;
+constexpr size_t kSalvagedBytesMax = size_t{1} << 20;
+// The limits of the work for one request.
+constexpr size_t kScannedLeasesMax = 10'000;
+constexpr int64_t kScannedKeysMax = 100'000;
+constexpr int64_t kKeysOfLeaseMax = 1000;
+constexpr int64_t kCandidatesMax = 10'000;
+constexpr absl::Duration kTimeLeftTimeout = absl::Seconds(1);
+
+KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
+  return {std::max(a.first, b.first),
+          a.unbounded() || b.unbounded() ? std::max(a.end, b.end) : std::min(a.end, b.end)};
+}
+
+// Serves one request on a reading thread.
+class Browser {
+ public:
+  Browser(const KvMachine& machine, const Principal& principal, const ShouldContinue& wanted)
+      : machine_(machine),
+        principal_(principal),
+        wanted_(wanted),
+        view_(machine_.Latest().WithCancel(wanted)),
+        permissions_(machine_.PermissionsWithLeases(principal)) {}
+
+  absl::StatusOr<ChildrenResponse> Read(const ChildrenRequest& request) const {
+    RETURN_IF_ERROR(permissions_.CheckLogin());
+    ChildrenResponse response;
+    response.set_revision(view_.revision());
+    const std::vector<KeyRange> readable = permissions_.Readable(RangeOfPrefix(request.prefix()));
+    for (const KeyRange& range : readable) {
+      if (!response.next().empty()) break;
+      RETURN_IF_ERROR(AddChildren(request.prefix().size(),
+                                  Intersection(range, {request.from(), ""}), response));
+    }
+    // Check the permissions again, because Measure has read data that is newer than the view.
+    const Permissions permissions(machine_.users(), principal_);
+    const std::string least(1, '\0');
+    for (const KeyRange& range : readable) {
+      RETURN_IF_ERROR(permissions.CheckRead(range));
+      if (response.readable_size() == kChildrenMax) continue;
+      ChildrenResponse::Range& wire = *response.add_readable();
+      wire.set_key(std::max(range.first, least));
+      wire.set_range_end(std::max(range.end, least));
+    }
+    return response;
+  }
+
+  absl::StatusOr<SearchResponse> Read(const SearchRequest& request) const {
+    RETURN_IF_ERROR(permissions_.CheckLogin());
+    return SearchNames(view_, permissions_.Readable(RangeOfPrefix(request.prefix())), request);
+  }
+
+  absl::StatusOr<ValueResponse> Read(const ValueRequest& request) const {
+    RETURN_IF_ERROR(permissions_.CheckKeys(Permissions::Access::kRead, request.key(), {}));
+    ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
+    ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(request.key()));
+    ValueResponse response;
+    const auto read_deleted = [&](const MilestoneId& deletion) -> absl::StatusOr<bool> {
+      if (deletion.revision <= view.applied_state().compacted) return false;
+      response.set_delete_revision(deletion.revision);
+      ASSIGN_OR_RETURN(record, view.AtRevision(deletion.revision - 1).Get(request.key()));
+      return false;
+    };
+    if (record == nullptr && request.or_deleted())
+      RETURN_IF_ERROR(view.VisitMilestones(KeyRange::FromRequest(request.key(), {}), read_deleted));
+    if (record == nullptr) return NotFound("key not found at revision {}", view.revision());
+    DecodedValue decoded = DecodeValue(record->value);
+    response.set_value(record->value);
+    response.set_create_revision(record->create);
+    response.set_mod_revision(record->mod);
+    response.set_version(record->version);
+    response.set_lease(record->lease);
+    // The lease of an old version may have ended, and another user may have its ID now.
+    if (view.revision() == view_.revision() && response.delete_revision() == 0)
+      response.set_lease_owner(Describe(record->lease).owner());
+    response.set_format(decoded.format);
+    response.set_decoded(std::move(decoded.text));
+    return response;
+  }
+
+  // A page ends only at a lease that the user may see, however many others the read must pass. Any
+  // other cursor would tell a hidden ID, at least to a user who searches with many requests.
+  absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
+    constexpr size_t kCopiedLeases = 1000;  // Writes wait while the store copies them.
+    RETURN_IF_ERROR(permissions_.CheckLogin());
+    LeasesResponse response;
+    for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
+      const std::vector<Lease> leases = machine_.Leases(from, kCopiedLeases);
+      for (const Lease& lease : leases) {
+        if (!wanted_()) return CanceledError();
+        RETURN_IF_ERROR(AddIfVisible(lease, response));
+        if (response.leases_size() <= kLeasesOrLocksMax) continue;
+        response.mutable_leases()->RemoveLast();
+        response.set_next(lease.id);
+        return response;
+      }
+      if (leases.size() < kCopiedLeases || leases.back().id == INT64_MAX) return response;
+      from = leases.back().id + 1;
+    }
+  }
+
+  absl::StatusOr<LeaseOwnersResponse> Read(const LeaseOwnersRequest& request) const {
+    RETURN_IF_ERROR(permissions_.CheckRoot());
+    LeaseOwnersResponse response;
+    for (const auto& [name, leases] : machine_.LeaseOwners()) {
+      if (!request.owner().empty() && name != request.owner()) continue;
+      LeaseOwnersResponse::Owner& owner = *response.add_owners();
+      owner.set_name(name);
+      owner.set_leases(leases);
+    }
+    if (request.owner().empty() || response.owners().empty()) return response;
+    std::vector<Lease> page =
+        machine_.Leases(request.has_from() ? request.from() : INT64_MIN, kScannedLeasesMax + 1);
+    if (page.size() > kScannedLeasesMax) {
+      response.set_next(page.back().id);
+      page.pop_back();
+    }
+    for (const Lease& lease : page) {
+      if (lease.owner == request.owner() && !lease.ended()) response.add_ids(lease.id);
+    }
+    return response;
+  }
+
+  // Returns pairs of Lease::granted and ID. If the IDs decided which leases are left out, a user
+  // could search for a hidden ID with leases of its own.
+  std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
+    std::vector<std::pair<uint64_t, int64_t>> oldest;
+    for (int64_t from = INT64_MIN;;) {
+      const std::vector<Lease> page = machine_.Leases(from, kScannedLeasesMax);
+      for (const Lease& lease : page) oldest.emplace_back(lease.granted, lease.id);
+      std::ranges::sort(oldest);
+      oldest.resize(std::min(oldest.size(), kScannedLeasesMax));
+      if (page.size() < kScannedLeasesMax || page.back().id == INT64_MAX) return oldest;
+      from = page.back().id + 1;
+    }
+  }
+
+  absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
+    RETURN_IF_ERROR(permissions_.CheckLogin());
+    LocksResponse response;
+    response.set_incomplete(machine_.lease_count() > kScannedLeasesMax);
+    std::set<std::string> names;
+    int64_t scanned = 0;
+    for (const auto& [granted, id] : OldestLeases()) {
+      const std::string suffix = fmt::format("/{:x}", id);
+      ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(id, [&](std::string_view key) {
+                         if (!key.ends_with(suffix)) return;
+                         if (key.size() > kShownBytesMax) return response.set_incomplete(true);
+                         std::string name(key.substr(0, key.size() - suffix.size()));
+                         if (permissions_.CheckRead(RangeOfPrefix(PrefixOf(name))).ok())
+                           names.insert(std::move(name));
+                         if (names.size() <= kLeasesOrLocksMax) return;
+                         names.erase(std::prev(names.end()));
+                         response.set_incomplete(true);
+                       }));
+      scanned += keys;
+      if (keys == kKeysOfLeaseMax || scanned >= kScannedKeysMax) response.set_incomplete(true);
+      if (scanned >= kScannedKeysMax) break;
+    }
+    for (const std::string& name : names) RETURN_IF_ERROR(AddLock(name, response));
+    return response;
+  }
+
+  absl::StatusOr<SalvageResponse> Read(const SalvageRequest& request) const {
+    RETURN_IF_ERROR(
+        permissions_.CheckKeys(Permissions::Access::kRead, request.key(), request.range_end()));
+    ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
+    const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
+    ASSIGN_OR_RETURN(KeySearch found, view.SearchKeys(range));
+    SalvageResponse response;
+    response.set_revision(view.revision());
+    size_t bytes = 0;
+    for (const std::string& key : found.keys) {
+      if (bytes >= kSalvagedBytesMax) found.range = Intersection(found.range, {"", key});
+      if (!found.range.Contains(key)) break;
+      const absl::StatusOr<KeyRecordPtr> record = view.Get(key);
+      if (!record.ok()) {
+        if (!IsDiskError(record.status())) return record.status();
+        response.add_unreadable_keys(key);
+        bytes += kSalvagedBytesMax / 100;  // At most 100 failed reads per page: they are slow.
+      } else if (*record != nullptr) {
+        FillKeyValue(key, ViewOf(**record), *response.add_kvs());
+        bytes += (*record)->value.size();
+      }
+    }
+    std::ranges::sort(found.gaps, {}, &KeyRange::first);
+    for (const KeyRange& gap : found.gaps) {
+      if (!found.range.Contains(gap.first)) break;
+      SalvageResponse::Gap& wire = *response.add_gaps();
+      wire.set_first(gap.first);
+      wire.set_end(Intersection(gap, found.range).end);
+    }
+    if (found.range != range) response.set_next(found.range.end);
+    return response;
+  }
+
+ private:
+  absl::StatusOr<View> ViewAt(Revision revision) const {
+    if (revision <= 0) return view_;
+    if (revision > view_.revision()) return FutureRevisionError();
+    if (revision < view_.applied_state().compacted) return CompactedError();
+    return view_.AtRevision(revision);
+  }
+
+  // Adds the direct children in `range`. Seeks past each subdirectory instead of scanning it.
+  absl::Status AddChildren(size_t prefix_bytes, KeyRange range, ChildrenResponse& response) const {
+    auto& children = *response.mutable_children();
+    while (!range.empty()) {
+      if (!wanted_()) return CanceledError();
+      KeyIterator iterator = view_.NewIterator(range, Direction::kAscending);
+      if (!iterator.Next()) return iterator.status();
+      const size_t slash = iterator.key().find('/', prefix_bytes);
+      const bool directory = slash != std::string_view::npos;
+      const std::string key(directory ? iterator.key().substr(0, slash + 1) : iterator.key());
+      // Add the child only once, although several readable ranges may lie in its directory.
+      if (children.empty() || children.rbegin()->key() != key) {
+        if (children.size() == kChildrenMax || response.ByteSizeLong() > kChildrenBytesMax) {
+          response.set_next(key);
+          break;
+        }
+        children.Add()->set_key(key);
+      }
+      Footprint size{.keys = 1, .bytes = key.size() + iterator.record().value_bytes()};
+      if (directory) {
+        ASSIGN_OR_RETURN(size, machine_.Measure(Intersection(range, RangeOfPrefix(key))));
+      }
+      ChildrenResponse::Child& child = *children.rbegin();
+      child.set_directory(directory);
+      child.set_keys(child.keys() + size.keys);
+      child.set_bytes(child.bytes() + size.bytes);
+      child.set_estimated(child.estimated() || size.estimated);
+      range.first = directory ? EndOfPrefix(key) : key + '\0';
+    }
+    return absl::OkStatus();
+  }
+
+  // Visits the readable keys among the lease's first kKeysOfLeaseMax. Returns how many it scanned.
+  template <typename Visit>
+  absl::StatusOr<int64_t> VisitKeys(int64_t lease, Visit visit) const {
+    int64_t keys = 0;
+    const absl::Status status = view_.VisitAttached(lease, [&](std::string_view key) {
+      if (permissions_.CheckKeys(Permissions::Access::kRead, key, {}).ok()) visit(key);
+      return ++keys < kKeysOfLeaseMax ? absl::OkStatus() : absl::AbortedError("enough");
+    });
+    if (keys < kKeysOfLeaseMax) RETURN_IF_ERROR(status);
+    return keys;
+  }
+
+  absl::Status AddIfVisible(const Lease& lease, LeasesResponse& response) const {
+    if (lease.ended()) return absl::OkStatus();
+    const bool own = permissions_.unlimited() || lease.owner == principal_.user;
+    if (!own && !permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok())
+      return absl::OkStatus();
+    LeaseInfo info = Describe(lease.id);
+    const auto add = [&info](std::string_view key) {
+      info.set_key_count(info.key_count() + 1);
+      if (info.keys_size() < kShownKeysMax)
+        info.add_keys(std::string(key.substr(0, kShownBytesMax)));
+    };
+    RETURN_IF_ERROR(VisitKeys(lease.id, add).status());
+    // Hide others' leases without keys, because any user who knows the ID can revoke them.
+    if (info.key_count() > 0 || own) *response.add_leases() = std::move(info);
+    return absl::OkStatus();
+  }
+
+  // Adds the lock `name` with its candidates, oldest first. The first one holds the lock.
+  absl::Status AddLock(const std::string& name, LocksResponse& response) const {
+    const KeyRange range = RangeOfPrefix(PrefixOf(name));
+    if (machine_.CountAtLeast(range) > kCandidatesMax) {
+      response.set_incomplete(true);
+      return absl::OkStatus();
+    }
+    LocksResponse::Lock& lock = *response.add_locks();
+    lock.set_name(name);
+    std::multimap<Revision, std::string> oldest;
+    KeyIterator iterator = view_.NewIterator(range, Direction::kAscending);
+    while (iterator.Next()) {
+      lock.set_candidate_count(lock.candidate_count() + 1);
+      oldest.emplace(iterator.record().create, iterator.key());
+      if (oldest.size() > kShownKeysMax) oldest.erase(std::prev(oldest.end()));
+    }
+    for (const auto& [created, key] : oldest) {
+      ASSIGN_OR_RETURN(const KeyRecordPtr record, view_.Get(key));
+      LocksResponse::Candidate& candidate = *lock.add_candidates();
+      candidate.set_key(key.substr(0, kShownBytesMax));
+      candidate.set_value(record->value.substr(0, kShownBytesMax));
+      candidate.set_create_revision(created);
+      *candidate.mutable_lease() = Describe(record->lease);
+    }
+    return iterator.status();
+  }
+
+  LeaseInfo Describe(int64_t lease) const {
+    LeaseInfo info;
+    info.set_id(lease);
+    const Lease found = machine_.FindLease(lease).value_or(Lease());
+    info.set_ttl_seconds(found.ttl);
+    info.set_owner(found.owner);
+    return info;
+  }
+
+  const KvMachine& machine_;
+  const Principal& principal_;
+  const ShouldContinue& wanted_;
+  const View view_;
+  const Permissions permissions_;  // Read after `view_`, so that no revocation is missed.
+};
+
+std::vector<LeaseInfo*> LeasesIn(LeasesResponse& response) {
+  return {response.mutable_leases()->pointer_begin(), response.mutable_leases()->pointer_end()};
+}
+
+std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
+  std::vector<LeaseInfo*> leases;
+  for (LocksResponse::Lock& lock : *response.mutable_locks()) {
+    for (auto& candidate : *lock.mutable_candidates()) leases.push_back(candidate.mutable_lease());
+  }
+  return leases;
+}
+
+}  // namespace
+
+template <typename Request, typename Response>
+Task<Response> BrowseService::Read(const Call& call, Request request) {
+  const auto read = [&](const ShouldContinue& wanted) -> absl::StatusOr<Response> {
+    return Browser(parts_.machine, call.principal, wanted).Read(request);
+  };
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), read);
+}
+
+// Like Read, but then asks the leader for each lease's remaining TTL, in several calls if needed.
+template <typename Request, typename Response>
+Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
+  absl::StatusOr<Response> response = co_await Read<Request, Response>(call, std::move(request));
+  if (!response.ok()) co_return response;
+  const HeldMemory held(call.memory, response->SpaceUsedLong());
+  const std::vector<LeaseInfo*> leases = LeasesIn(*response);
+  const absl::Duration deadline = parts_.runtime.Uptime() + kTimeLeftTimeout;
+  for (size_t known = 0; known < leases.size();) {
+    const absl::Duration timeout = deadline - parts_.runtime.Uptime();
+    if (timeout <= absl::ZeroDuration()) break;
+    std::vector<int64_t> ids;
+    for (size_t i = known; i < leases.size(); ++i) ids.push_back(leases[i]->id());
+    const LeaseAnswer left = co_await Await<LeaseAnswer>(
+        [&](auto done) { parts_.leases.TimeLeft(std::move(ids), timeout, std::move(done)); });
+    for (const auto& seconds : left.seconds) {
+      LeaseInfo* lease = leases[known++];
+      if (seconds) lease->set_seconds_left(*seconds);
+    }
+    if (left.error != ReplicaError::kNone) break;
+  }
+  co_return response;
+}
+
+void BrowseService::AddTo(RpcService& rpcs) {
+  rpcs.AddUnary("Browse/Children", this, &BrowseService::Read<ChildrenRequest, ChildrenResponse>);
+  rpcs.AddUnary("Browse/Search", this, &BrowseService::Read<SearchRequest, SearchResponse>);
+  rpcs.AddUnary("Browse/Value", this, &BrowseService::Read<ValueRequest, ValueResponse>);
+  rpcs.AddUnary("Browse/Leases", this, &BrowseService::ReadWithTtls<LeasesRequest, LeasesResponse>);
+  rpcs.AddUnary("Browse/LeaseOwners", this,
+                &BrowseService::Read<LeaseOwnersRequest, LeaseOwnersResponse>);
+  rpcs.AddUnary("Browse/Locks", this, &BrowseService::ReadWithTtls<LocksRequest, LocksResponse>);
+  rpcs.AddUnary("Browse/Salvage", this, &BrowseService::Read<SalvageRequest, SalvageResponse>);
+}
+
+}  // namespace kv::api

@@ -1,0 +1,35 @@
+// The service kvd.v1.Browse: views of keys, leases and locks for the console. browse.proto has its
+// guarantees. Thread-safe. All its methods are long reads (limits/read_scheduler.h).
+#pragma once
+
+#include "base/runtime/task.h"
+#include "proto/kvd/v1/browse.pb.h"
+#include "server/api/limits/read_scheduler.h"
+#include "server/api/services/services.h"
+
+namespace kv::api {
+
+class RpcService;
+
+class BrowseService {
+ public:
+  struct Parts {
+    Runtime& runtime;
+    KvMachine& machine;
+    LeaseManager& leases;
+    ReadScheduler& reads;
+  };
+  explicit BrowseService(const Parts& parts) : parts_(parts) {}
+
+  void AddTo(RpcService& rpcs);  // Registers the methods. The service must outlive them.
+
+ private:
+  template <typename Request, typename Response>
+  Task<Response> Read(const Call& call, Request request);
+  template <typename Request, typename Response>
+  Task<Response> ReadWithTtls(const Call& call, Request request);
+
+  const Parts parts_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,438 @@
+#include "server/api/services/kv/kv_service.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <type_traits>
+#include <utility>
+#include <variant>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "server/api/limits/admission.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/services/common/answers.h"
+#include "server/api/services/common/validate.h"
+#include "server/api/services/kv/page_stream.h"
+#include "server/kv/errors.h"
+#include "server/kv/kv_machine.h"
+#include "server/kv/range.h"
+#include "server/kv/txn.h"
+#include "server/net/http/client_memory.h"
+#include "server/ops/monitor/monitor.h"
+
+namespace kv::api {
+namespace {
+
+using etcdserverpb::CompactionRequest;
+using etcdserverpb::CompactionResponse;
+using etcdserverpb::DeleteRangeRequest;
+using etcdserverpb::DeleteRangeResponse;
+using etcdserverpb::PutRequest;
+using etcdserverpb::PutResponse;
+using etcdserverpb::RangeRequest;
+using etcdserverpb::RangeResponse;
+using etcdserverpb::RangeStreamResponse;
+using etcdserverpb::RequestOp;
+using etcdserverpb::TxnRequest;
+using etcdserverpb::TxnResponse;
+
+constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
+constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // kAtOnceBytesMax under load.
+constexpr size_t kParsedOpBytes = 200;
+constexpr uint64_t kPageBytes = uint64_t{1} << 20;
+
+bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
+bool IsPointRead(const PutRequest&) { return true; }
+bool IsPointRead(const DeleteRangeRequest& deletion) { return deletion.range_end().empty(); }
+
+bool IsPointRead(const TxnRequest& txn) {
+  auto one_key = [](const RequestOp& op) {
+    return !op.has_request_txn() && IsPointRead(op.request_range()) &&
+           IsPointRead(op.request_delete_range());
+  };
+  return txn.compare_size() + txn.success_size() + txn.failure_size() <= kPointOpsMax &&
+         std::all_of(txn.compare().begin(), txn.compare().end(),
+                     [](const auto& compare) { return compare.range_end().empty(); }) &&
+         std::all_of(txn.success().begin(), txn.success().end(), one_key) &&
+         std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
+}
+
+// Whether the read is long. Knowing that at its start spares the short reads its first time slice.
+bool SurelyReadsMany(const KvMachine& machine, const RangeRequest& request) {
+  constexpr int64_t kManyKeys = 2000;
+  const bool is_limited = request.limit() > 0 && request.limit() < kManyKeys;
+  return !request.range_end().empty() && !request.count_only() && !is_limited &&
+         machine.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end())) >=
+             kManyKeys;
+}
+
+View::Meter MeterOf(const ShouldContinue& wanted) {
+  return [&wanted](uint64_t more) { return wanted.Grow(more); };
+}
+
+// Reads a range page by page into the encoded response, to avoid a second copy in memory.
+absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
+                                                 const RangeRequest& request,
+                                                 const ShouldContinue& wanted) {
+  const size_t bytes_max = parts.options.range_bytes_max;
+  ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
+                   parts.machine.OpenRange(request, kPageBytes, wanted));
+  Encoded<RangeResponse> response;
+  for (bool last = false; !last;) {
+    RangeResponse page;
+    ASSIGN_OR_RETURN(last, pages->Next(page, &response.bytes));
+    if (last) parts.context.FillHeader(page.mutable_header());
+    KV_CHECK(page.AppendToString(&response.bytes));
+    if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
+    if (!last && !wanted.Hold(response.bytes.size())) return CanceledError();
+  }
+  return response;
+}
+
+absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& parts,
+                                                    const RangeRequest& request,
+                                                    size_t /*response_bytes_max*/,
+                                                    const ShouldContinue& wanted) {
+  if (SurelyReadsMany(parts.machine, request) && !wanted.Hold(ReadScheduler::kLongReadBytes)) {
+    return CanceledError();
+  }
+  // Only a range that is sorted by key and has no filters can be read in pages.
+  const bool in_pages = !request.range_end().empty() && !request.count_only() &&
+                        request.sort_target() == RangeRequest::KEY &&
+                        CheckRangeStream(request).ok();
+  if (in_pages) return ReadPages(parts, request, wanted);
+  return EncodeAnswer(parts.context, parts.machine.Range(request, parts.context.UnpagedBytesMax(),
+                                                         wanted, MeterOf(wanted)));
+}
+
+// Answers a transaction that changes nothing in `view`.
+absl::StatusOr<Encoded<TxnResponse>> ReadTxn(const KvService::Parts& parts, const View& view,
+                                             const TxnRequest& request, size_t response_bytes_max,
+                                             const ShouldContinue& wanted) {
+  const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), response_bytes_max);
+  TxnResponse response;
+  RETURN_IF_ERROR(AnswerTxn(view.WithMeter(MeterOf(wanted)), request, bytes_max, response));
+  return EncodeAnswer<TxnResponse>(parts.context, std::move(response));
+}
+
+absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
+                                                  const TxnRequest& request,
+                                                  size_t response_bytes_max,
+                                                  const ShouldContinue& wanted) {
+  return ReadTxn(parts, parts.machine.Latest().ForManyRanges().WithCancel(wanted), request,
+                 response_bytes_max, wanted);
+}
+
+// Whether the clients' memory has room for a response to the read of one key.
+bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& response) {
+  const size_t bytes = response.kvs().empty() ? 0 : response.kvs(0).value().size();
+  return bytes <= kBurstAtOnceBytesMax || HeldMemory(memory).MayRespond(bytes);
+}
+
+// Answers a read, after a read index unless it is serializable. `answer` may run on the raft loop,
+// so it serves only small cached results and passes other reads to the ReadScheduler. Permissions
+// are checked before a disk read, and again after it to catch a revocation.
+//
+// When one read index releases many reads (a burst), it serves only very small results. This
+// protects the raft loop.
+template <typename Request, typename Response>
+void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
+            Done<Encoded<Response>> done) {
+  auto answer = [=, &parts, from = ReadScheduler::Long(call), principal = call.principal,
+                 bytes_max = call.response_bytes_max, request = std::move(request),
+                 done = std::move(done)](absl::Status status) mutable {
+    if (!status.ok()) return std::move(done)(std::move(status));
+    std::optional<absl::StatusOr<Response>> known;
+    if constexpr (std::is_same_v<Request, RangeRequest>) {
+      // It is a burst if earlier linearizable reads are still queued on the raft loop.
+      const bool burst = !serializable && parts.replica.answers_delayed();
+      known = parts.machine.RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+      if (known && known->ok() && !HasRoomFor(from.memory, **known)) known.reset();
+    }
+    status = parts.context.PermissionsOf(principal).Check(request);
+    if (!status.ok()) return std::move(done)(std::move(status));
+    if (known && known->ok())
+      return std::move(done)(EncodeAnswer(parts.context, *std::move(known)));
+    if (IsPointRead(request)) from.kind = ReadScheduler::Kind::kPoint;
+    auto read = [&parts, bytes_max, principal = std::move(principal), request = std::move(request)](
+                    const ShouldContinue& wanted) -> absl::StatusOr<Encoded<Response>> {
+      auto response = ReadFromDisk(parts, request, bytes_max, wanted);
+      RETURN_IF_ERROR(parts.context.PermissionsOf(principal).Check(request));
+      return response;
+    };
+    parts.reads.Run(std::move(from), std::move(read), std::move(done));
+  };
+  serializable ? answer(absl::OkStatus()) : parts.context.Read(call, std::move(answer));
+}
+
+Task<uint64_t> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
+  const absl::StatusOr<std::string> answer = co_await Await<absl::StatusOr<std::string>>(
+      [&](auto done) { monitor.ClusterStatus(Monitor::Encoding::kProtobuf, std::move(done)); });
+  CO_RETURN_IF_ERROR(answer.status());
+  kvd::v1::ClusterStatusResponse cluster;
+  if (!cluster.ParseFromString(*answer))
+    co_return absl::InternalError("the members' status is malformed; nothing was changed");
+  co_return CheckSpareMemory(cluster, bytes);
+}
+
+template <typename Request>
+WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& call,
+                                    const Request& request) {
+  return {.machine = parts.machine,
+          .request = request,
+          .request_bytes_max = parts.options.request_bytes_max,
+          .reply_bytes_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max),
+          .deletion_bytes_max = parts.options.deletion_bytes_max};
+}
+
+template <typename Request, typename Response>
+void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Call& call,
+                     Received<Request> request, const AdmittedWrite& admitted,
+                     Done<Encoded<Response>> done) {
+  constexpr auto kKind = std::is_same_v<Request, PutRequest>   ? kvd::internal::PUT
+                         : std::is_same_v<Request, TxnRequest> ? kvd::internal::TXN
+                                                               : kvd::internal::DELETE_RANGE;
+  std::string command = EncodeCommand(kKind, std::move(request.bytes));
+  command += admitted.rate_charges;
+  if (admitted.limits) command += EncodeLimits(*admitted.limits, parts.machine.cluster_version());
+  parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
+                                 std::move(done));
+}
+
+// Tries a write on a reading thread. Returns its response if it needs no entry of the log.
+template <typename Response, typename Request>
+absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
+    const KvService::Parts& parts, const Call& call, const Request& request,
+    const ShouldContinue& wanted) {
+  const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
+  const Permissions permissions = parts.context.PermissionsOf(call.principal);
+  RETURN_IF_ERROR(permissions.Check(request));
+  const bool is_root = parts.monitor != nullptr && permissions.unlimited();
+  ASSIGN_OR_RETURN(AdmittedWrite admitted,
+                   AdmissionOf(parts, call, request).ByTrial(view, is_root, parts.runtime));
+  if (!admitted.changes_nothing) return admitted;
+  if constexpr (std::is_same_v<Request, TxnRequest>) {
+    return ReadTxn(parts, view, request, call.response_bytes_max, wanted);
+  } else {
+    return Encoded<Response>{parts.context.WithHeader(RepliedAt(view.revision(), Response()).body)};
+  }
+}
+
+template <typename Response, typename Request>
+Task<Encoded<Response>> TryThenPropose(const KvService::Parts& parts, Throttle& throttle, Call call,
+                                       Received<Request> request) {
+  const absl::Duration began = parts.runtime.Uptime();
+  CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
+  ReadScheduler::Request from = ReadScheduler::Long(call);
+  if (IsPointRead(request.message)) from.kind = ReadScheduler::Kind::kPoint;
+  auto read = [&](const ShouldContinue& wanted) {
+    return RunTrial<Response>(parts, call, request.message, wanted);
+  };
+  CO_ASSIGN_OR_RETURN(auto tried, co_await RunRead(parts.reads, from, std::move(read)));
+  if (auto* response = std::get_if<Encoded<Response>>(&tried)) co_return std::move(*response);
+  AdmittedWrite& admitted = std::get<AdmittedWrite>(tried);
+  if (admitted.large_deletion_bytes > 0) {
+    CO_ASSIGN_OR_RETURN(const uint64_t spare,
+                        co_await AskForSpareMemory(*parts.monitor, admitted.large_deletion_bytes));
+    admitted.limits->deletion_bytes = spare;
+    call.long_running = true;
+  }
+  call.timeout -= parts.runtime.Uptime() - began;
+  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
+  co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
+    ProposeAdmitted(parts, throttle, call, std::move(request), admitted, std::move(done));
+  });
+}
+
+template <typename Request, typename Response>
+void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
+                  Received<Request> request, Done<Encoded<Response>> done) {
+  const std::shared_ptr<const Quotas> quotas = parts.machine.quotas();
+  if (quotas != nullptr) {
+    done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
+      if (!response.ok()) parts.quotas.CountIfRefusal(response.status());
+      std::move(done)(std::move(response));
+    };
+  }
+  if (const auto admitted =
+          AdmissionOf(parts, call, request.message).AtOnce(quotas.get(), throttle)) {
+    return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, std::move(done));
+  }
+  TryThenPropose<Response>(parts, throttle, call, std::move(request)).Start(std::move(done));
+}
+
+// Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a
+// valid request also raises the NOSPACE alarm, because the alarm stops all clients' writes.
+template <typename Response>
+void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
+                    const absl::Status& valid, Done<Encoded<Response>> done) {
+  if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
+  parts.space.RefuseWrite(bytes, parts.context.TimeFor(call), std::move(done));
+}
+
+// Counts the operations in the metrics. Returns their number, with that of the comparisons.
+size_t CountOps(Metrics& metrics, const TxnRequest& request) {
+  auto count = static_cast<size_t>(request.compare_size());
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) {
+      const PutRequest& put = op.request_put();
+      if (op.has_request_range()) metrics.CountRange();
+      if (op.has_request_delete_range()) metrics.CountDelete();
+      if (op.has_request_put()) metrics.CountPut(put.key().size() + put.value().size());
+      count += 1 + (op.has_request_txn() ? CountOps(metrics, op.request_txn()) : 0);
+    }
+  }
+  return count;
+}
+
+// Responds to a physical compaction once the compacted revisions are deleted. That can take long,
+// so a shutdown ends the wait.
+class CompactionWait final : public WaitingCall,
+                             public std::enable_shared_from_this<CompactionWait> {
+ public:
+  CompactionWait(WaitingCalls* waiting, Encoded<CompactionResponse> response,
+                 Done<Encoded<CompactionResponse>> done)
+      : WaitingCall(/*needs_leader=*/false),
+        waiting_(waiting),
+        response_(std::move(response)),
+        done_(std::move(done)) {}
+
+  void End(absl::Status status) override {
+    if (answered_.exchange(true)) return;
+    waiting_->Remove(shared_from_this());
+    if (status.ok()) return std::move(done_)(std::move(response_));
+    std::move(done_)(AppliedWithoutResponse(fmt::format(
+        "this member has not deleted the compacted revisions yet: {}", Message(status))));
+  }
+
+ private:
+  WaitingCalls* const waiting_;
+  std::atomic<bool> answered_ = false;
+  Encoded<CompactionResponse> response_;
+  Done<Encoded<CompactionResponse>> done_;
+};
+
+}  // namespace
+
+void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
+  const bool refused = !request.serializable() && parts_.context.learner();
+  absl::Status status = refused ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  parts_.metrics.CountRange();
+  const bool serializable = request.serializable();
+  Answer(parts_, call, serializable, std::move(request), std::move(done));
+}
+
+template <typename Request, typename Response>
+void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
+                                                         Done<Response>),
+                               const Call& call, Received<Request> request, Done<Response> done) {
+  parts_.context.CatchUp(
+      [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
+        // Move from the raft loop to the pool, because checking a large request is slow.
+        parts_.context.After(absl::ZeroDuration(), [=, this, request = std::move(request),
+                                                    done = std::move(done)]() mutable {
+          absl::Status status = parts_.context.PermissionsOf(call.principal).Check(request.message);
+          if (!status.ok()) return std::move(done)(std::move(status));
+          (this->*method)(call, std::move(request), std::move(done));
+        });
+      });
+}
+
+void KvService::Put(const Call& call, Received<PutRequest> request,
+                    Done<Encoded<PutResponse>> done) {
+  absl::Status status = CheckPut(request.message);
+  if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
+    return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
+  }
+  status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
+  status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
+  if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
+    return RefuseForSpace(parts_, call, bytes, status, std::move(done));
+  }
+  if (!status.ok()) return std::move(done)(std::move(status));
+  parts_.metrics.CountPut(request.message.key().size() + request.message.value().size());
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
+}
+
+void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
+                            Done<Encoded<DeleteRangeResponse>> done) {
+  absl::Status status = CheckDeleteRange(request.message);
+  if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
+    return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
+  }
+  status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
+  if (!status.ok()) return std::move(done)(std::move(status));
+  parts_.metrics.CountDelete();
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
+}
+
+void KvService::Txn(const Call& call, Received<TxnRequest> request,
+                    Done<Encoded<TxnResponse>> done) {
+  absl::Status status = CheckTxn(request.message, parts_.options.txn_ops_max);
+  if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
+    return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
+  }
+  const bool only_reads = OnlyReads(request.message);
+  if (!only_reads) {
+    status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
+    status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
+  }
+  if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
+    return RefuseForSpace(parts_, call, bytes, status, std::move(done));
+  }
+  if (!status.ok()) return std::move(done)(std::move(status));
+  parts_.metrics.CountTxn();
+  if (const size_t ops = CountOps(parts_.metrics, request.message); ops > kPointOpsMax) {
+    // The transaction may wait in its parsed form, which is much larger than its encoding.
+    done = [held = std::make_unique<HeldMemory>(call.memory, ops * kParsedOpBytes),
+            done = std::move(done)](absl::StatusOr<Encoded<TxnResponse>> response) mutable {
+      held.reset();
+      std::move(done)(std::move(response));
+    };
+  }
+  if (only_reads) {
+    const bool serializable = OnlySerializable(request.message);
+    return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
+  }
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
+}
+
+void KvService::Compact(const Call& call, Received<CompactionRequest> request,
+                        Done<Encoded<CompactionResponse>> done) {
+  if (request.message.physical()) {
+    done = [this, revision = request.message.revision(),
+            done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
+      if (!response.ok()) return std::move(done)(std::move(response));
+      KvMachine& machine = parts_.machine;  // At shutdown, `this` may be freed after Add.
+      const auto wait =
+          std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
+      parts_.waiting.Add(wait);
+      machine.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
+    };
+  }
+  parts_.context.Propose(call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
+                         std::move(done));
+}
+
+void KvService::RangeStream(const Call& call, RangeRequest request,
+                            Writer<RangeStreamResponse>* writer) {
+  absl::Status status = CheckRangeStream(request);
+  if (!status.ok()) return writer->Finish(std::move(status));
+  const auto shape = [this](RangeResponse page, Revision, bool last) {
+    if (last) parts_.context.FillHeader(page.mutable_header());
+    RangeStreamResponse response;
+    *response.mutable_range_response() = std::move(page);
+    return response;
+  };
+  SendPages(call, std::move(request), shape, writer)
+      .Start(std::bind_front(&Writer<RangeStreamResponse>::Finish, writer));
+}
+
+}  // namespace kv::api

@@ -1,0 +1,64 @@
+// The service etcdserverpb.KV: reads and writes keys.
+//
+// A write is validated, and its encoded request is proposed unchanged. The machine's reply is the
+// response. A linearizable read first waits for a read index. If the result is cached, the current
+// thread responds; otherwise a thread of the ReadScheduler does.
+#pragma once
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/limits/quota_guard.h"
+#include "server/api/limits/read_scheduler.h"
+#include "server/api/limits/space_guard.h"
+#include "server/api/limits/throttle.h"
+#include "server/api/rpc/call.h"
+#include "server/api/services/common/context.h"
+#include "server/api/services/common/waiting_calls.h"
+
+namespace kv::api {
+
+class KvService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    Metrics& metrics;
+    ReadScheduler& reads;
+    SpaceGuard& space;
+    QuotaGuard& quotas;
+    WaitingCalls& waiting;
+    Monitor* monitor;  // If null, large deletions are refused.
+  };
+  explicit KvService(const Parts& parts) : parts_(parts) {}
+
+  void Range(const Call& call, etcdserverpb::RangeRequest request,
+             Done<Encoded<etcdserverpb::RangeResponse>> done);
+  void Put(const Call& call, Received<etcdserverpb::PutRequest> request,
+           Done<Encoded<etcdserverpb::PutResponse>> done);
+  void DeleteRange(const Call& call, Received<etcdserverpb::DeleteRangeRequest> request,
+                   Done<Encoded<etcdserverpb::DeleteRangeResponse>> done);
+  void Txn(const Call& call, Received<etcdserverpb::TxnRequest> request,
+           Done<Encoded<etcdserverpb::TxnResponse>> done);
+  void Compact(const Call& call, Received<etcdserverpb::CompactionRequest> request,
+               Done<Encoded<etcdserverpb::CompactionResponse>> done);
+  void RangeStream(const Call& call, etcdserverpb::RangeRequest request,
+                   Writer<etcdserverpb::RangeStreamResponse>* writer);
+  // Streams the result of a validated request in pages. Defined in page_stream.h.
+  template <typename Response, typename Shape>
+  Task<> SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
+                   Writer<Response>* writer);
+
+ private:
+  // Handles a write that failed the permission check, perhaps on a stale state. Catches up with the
+  // leader and checks again. Then refuses the write without proposing it, or calls `method`.
+  template <typename Request, typename Response>
+  void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
+                      const Call& call, Received<Request> request, Done<Response> done);
+
+  const Parts parts_;
+  Throttle throttle_;
+};
+
+}  // namespace kv::api

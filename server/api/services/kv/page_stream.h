@@ -1,0 +1,60 @@
+// Streams the result of a range in pages. A reading thread reads the next page when the client has
+// taken the previous one. So a client that stops reading only holds one page in memory, and the
+// files that its view needs. A sorted result is kept whole, and counts as the client's memory.
+#pragma once
+
+#include <memory>
+#include <utility>
+
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/services/common/answers.h"
+#include "server/api/services/kv/kv_service.h"
+#include "server/kv/kv_machine.h"
+#include "server/net/http/client_memory.h"
+
+namespace kv::api {
+
+// `shape(page, revision, last)` makes the message of a page. All pages are read at one revision.
+// Only the last page has a header. The caller finishes the stream with the result.
+template <typename Response, typename Shape>
+Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
+                            Writer<Response>* writer) {
+  parts_.metrics.CountRange();
+  if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  HeldMemory held(call.memory);
+  const ShouldContinue* wanted = nullptr;  // `read` below sets it anew for each page.
+  std::unique_ptr<RangePages> pages;
+  ReadScheduler::Request from = ReadScheduler::Long(call);
+  const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
+    wanted = &current;
+    if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
+    if (!from.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
+    absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
+    if (*opened == nullptr) {
+      opened = parts_.machine.OpenRange(
+          request, parts_.options.request_bytes_max, [&] { return (*wanted)(); },
+          parts_.context.UnpagedBytesMax(), [&](uint64_t more) { return wanted->Grow(more); });
+    }
+    // Check permissions after OpenRange, so that data written after a revocation is never sent.
+    RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(request));
+    ASSIGN_OR_RETURN(pages, std::move(opened));
+    etcdserverpb::RangeResponse page;
+    ASSIGN_OR_RETURN(const bool last, pages->Next(page));
+    held.Resize(last ? 0 : pages->sorted_bytes());
+    Response response = shape(std::move(page), pages->revision(), last);
+    // Release the files of the view before the client takes the last page.
+    if (last) pages = nullptr;
+    return response;
+  };
+  while (true) {
+    CO_ASSIGN_OR_RETURN(Response page, co_await RunRead(parts_.reads, from, read));
+    from.known_bytes = parts_.options.request_bytes_max;
+    const bool taken =
+        co_await Await<bool>([&](auto ready) { writer->Write(std::move(page), std::move(ready)); });
+    if (!taken || pages == nullptr) co_return absl::OkStatus();
+  }
+}
+
+}  // namespace kv::api

@@ -1,0 +1,52 @@
+#include "server/api/services/kv/quota_service.h"
+
+#include <utility>
+
+#include "base/text.h"
+#include "server/api/services/common/answers.h"
+#include "server/kv/quota_commands.h"
+
+namespace kv::api {
+
+Task<QuotaService::Changed> QuotaService::Set(const Call& call, kvd::v1::Quota request) {
+  request.DiscardUnknownFields();
+  return Change(call, QuotaOf(request), SetQuotaCommand(request));
+}
+
+Task<QuotaService::Changed> QuotaService::Remove(const Call& call,
+                                                 kvd::v1::QuotaRemoveRequest request) {
+  return Change(call, {.prefix = request.prefix()}, RemoveQuotaCommand(request.prefix()));
+}
+
+Task<QuotaService::Changed> QuotaService::Change(Call call, Quota checked, std::string command) {
+  CO_RETURN_IF_ERROR(CheckQuota(checked));
+  co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(call, std::move(command));
+}
+
+Task<kvd::v1::QuotaListResponse> QuotaService::List(const Call& call, kvd::v1::QuotaListRequest) {
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  const auto list = [&](const ShouldContinue&) -> absl::StatusOr<kvd::v1::QuotaListResponse> {
+    return VisibleTo(call.principal);
+  };
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
+}
+
+kvd::v1::QuotaListResponse QuotaService::VisibleTo(const Principal& principal) const {
+  using enum Permissions::Access;
+  const Permissions permissions = parts_.context.PermissionsOf(principal);
+  kvd::v1::QuotaListResponse response;
+  parts_.context.FillCurrentHeader(response.mutable_header());
+  for (kvd::v1::QuotaStatus& status : parts_.guard.Describe()) {
+    const std::string& prefix = status.quota().prefix();
+    const std::string end = EndOfPrefix(prefix);
+    if (permissions.MayObserve() || permissions.CheckKeys(kRead, prefix, end).ok() ||
+        permissions.CheckKeys(kWrite, prefix, end).ok()) {
+      *response.add_quotas() = std::move(status);
+    }
+  }
+  const AutoCompaction& policy = parts_.options.auto_compaction;
+  response.set_compacts_automatically(policy.period > absl::ZeroDuration() || policy.revisions > 0);
+  return response;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,34 @@
+// The service kvd.v1.Quotas: sets, removes and lists the quotas of prefixes.
+#pragma once
+
+#include "proto/kvd/v1/quota.pb.h"
+#include "server/api/limits/quota_guard.h"
+#include "server/api/limits/read_scheduler.h"
+#include "server/api/services/common/context.h"
+
+namespace kv::api {
+
+class QuotaService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    KvMachine& machine;
+    ReadScheduler& reads;
+    QuotaGuard& guard;
+  };
+  explicit QuotaService(const Parts& parts) : parts_(parts) {}
+
+  using Changed = Encoded<kvd::v1::QuotaChangeResponse>;
+  Task<Changed> Set(const Call& call, kvd::v1::Quota request);
+  Task<Changed> Remove(const Call& call, kvd::v1::QuotaRemoveRequest request);
+  Task<kvd::v1::QuotaListResponse> List(const Call& call, kvd::v1::QuotaListRequest request);
+
+ private:
+  Task<Changed> Change(Call call, Quota checked, std::string command);
+  kvd::v1::QuotaListResponse VisibleTo(const Principal& principal) const;
+
+  const Parts parts_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,449 @@
+#include "server/api/services/lease/lease_service.h"
+
+#include <algorithm>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/services/common/answers.h"
+#include "server/api/services/middleware/authenticator.h"
+#include "server/kv/kv_machine.h"
+#include "server/kv/lease_manager.h"
+#include "server/net/http/client_memory.h"
+
+namespace kv::api {
+namespace {
+
+// The most leases of a user without any write permission. Every user may grant leases, as in etcd,
+// but read-only users must not exhaust leases or the quota.
+constexpr int64_t kLeasesForReadersMax = 10'000;
+// The bytes that a lease counts against the quota, as in etcd.
+constexpr int64_t kLeaseCost = 64;
+// A keep-alive stream reads no further request while this many have no response.
+constexpr size_t kPendingRenewalsMax = 4096;
+// The memory of a pending renewal, in its stream and in the LeaseManager.
+constexpr size_t kPendingRenewalBytes = 128;
+// One call of Authorize stops after this many leases, or after kPermissionCheckSlice.
+constexpr size_t kPermissionChecksMax = 256;
+constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
+
+// One LeaseKeepAlive stream. Responses and errors have the order of the requests. The client, an
+// error, the loss of the leader, or a shutdown ends it.
+//
+// A client may renew thousands of leases on one stream, and a renewal takes a round trip between
+// members. So requests that arrive during one round trip are batched into the next.
+class KeepAliveStream final : public WaitingCall,
+                              public std::enable_shared_from_this<KeepAliveStream> {
+ public:
+  KeepAliveStream(const LeaseService::Parts& parts, const Call& call,
+                  Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
+                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer)
+      : WaitingCall(call.require_leader),
+        parts_(parts),
+        principal_(call.principal),
+        address_(call.address),
+        port_(call.port),
+        token_ended_(parts.authenticator.TokenEnded(call)),
+        memory_(call.memory),
+        reader_(reader),
+        writer_(writer) {}
+
+  void Begin() {
+    parts_.waiting.Add(shared_from_this());
+    Advance();
+  }
+
+  void End(absl::Status status) override {
+    {
+      const MutexLock lock(mutex_);
+      if (std::exchange(ended_, true)) return;
+      writer_->Finish(std::move(status));
+    }
+    parts_.waiting.Remove(shared_from_this());
+  }
+
+ private:
+  struct Renewal {
+    int64_t id = 0;
+    // The header's revision. Read before renewing, as in etcd, so it precedes the lease's expiry.
+    Revision revision = 0;
+    uint64_t users_revision = 0;  // See LeaseClient. Read before the permission check.
+    int64_t ttl = 0;
+  };
+
+  // Starts each step that is idle and has work: reading, authorizing, renewing and writing.
+  void Advance() {
+    std::vector<int64_t> batch;
+    uint64_t users_revision = 0;
+    std::optional<absl::Status> end;
+    {
+      const MutexLock lock(mutex_);
+      if (ended_) return;
+      if (!writing_ && renewed_ > 0) WriteNext();
+      if (!reading_ && !last_status_ && pending_.size() < kPendingRenewalsMax) ReadNext();
+      if (!authorizing_ && authorized_ < pending_.size()) AuthorizeNext();
+      if (renewing_ == 0) {
+        renewing_ = std::min(authorized_ - renewed_, batch_max_);
+        for (size_t i = 0; i < renewing_; ++i) batch.push_back(pending_[renewed_ + i].id);
+        if (renewing_ > 0) users_revision = pending_[renewed_].users_revision;  // The oldest.
+      }
+      memory_.Resize(pending_.size() * kPendingRenewalBytes);
+      if (pending_.empty() && !writing_) end = last_status_;
+    }
+    if (end) return End(*std::move(end));
+    if (batch.empty()) return;
+    if (batch.size() > 1) MARK("lease.renewals_share_a_round");
+    parts_.leases.Renew(std::move(batch), RequestTimeout(parts_.options),
+                        std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()),
+                        LeaseClient{principal_, users_revision});
+  }
+
+  void ReadNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    reading_ = true;
+    reader_->Read(
+        [self = shared_from_this()](std::optional<etcdserverpb::LeaseKeepAliveRequest> request) {
+          request ? self->OnRequest(request->id()) : self->EndAfterResponses(absl::OkStatus());
+        });
+  }
+
+  void OnRequest(int64_t id) {
+    parts_.activity.Count(Activity::Kind::kRead, {address_, port_, principal_.user},
+                          /*key=*/{},
+                          /*count=*/1, /*bytes=*/0);
+    if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));
+    const uint64_t users_revision = RevisionEnforcedBy(*parts_.machine.users());
+    const bool unlimited = parts_.context.PermissionsOf(principal_).unlimited();
+    const Revision revision = parts_.machine.applied_state().revision;
+    {
+      const MutexLock lock(mutex_);
+      reading_ = false;
+      if (last_status_) return;
+      if (unlimited && authorized_ == pending_.size()) ++authorized_;
+      pending_.push_back({.id = id, .revision = revision, .users_revision = users_revision});
+    }
+    Advance();
+  }
+
+  void AuthorizeNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    authorizing_ = true;
+    std::vector<int64_t> ids(std::min(pending_.size() - authorized_, kPermissionChecksMax));
+    for (size_t i = 0; i < ids.size(); ++i) ids[i] = pending_[authorized_ + i].id;
+    parts_.context.After(absl::ZeroDuration(), [self = shared_from_this(), ids = std::move(ids)] {
+      self->Authorize(ids);
+    });
+  }
+
+  // Checks that the user may write the keys of each lease. Runs on the pool, as it reads the disk.
+  void Authorize(const std::vector<int64_t>& ids) {
+    const Permissions permissions = parts_.machine.PermissionsWithLeases(principal_);
+    const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
+    size_t allowed = 0;
+    absl::Status status = permissions.CheckUser();
+    for (const int64_t id : ids) {
+      status.Update(permissions.CheckLease(Permissions::Access::kWrite, id));
+      if (status.ok()) ++allowed;
+      if (!status.ok() || parts_.runtime.Uptime() > until) break;
+    }
+    {
+      const MutexLock lock(mutex_);
+      authorizing_ = false;
+      if (authorized_ == pending_.size()) return;  // FailAt has dropped these requests.
+      authorized_ += allowed;
+      if (!status.ok()) FailAt(authorized_, std::move(status));
+    }
+    Advance();
+  }
+
+  // Drops the requests from `index` on. The stream ends with `error` in place of their responses.
+  void FailAt(size_t index, absl::Status error) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    pending_.resize(index);
+    authorized_ = index;
+    last_status_ = std::move(error);
+  }
+
+  void EndAfterResponses(absl::Status status) {
+    {
+      const MutexLock lock(mutex_);
+      if (!last_status_) last_status_ = std::move(status);
+    }
+    Advance();
+  }
+
+  void OnRenewed(const LeaseAnswer& answer) {
+    {
+      const MutexLock lock(mutex_);
+      for (const auto& seconds : answer.seconds) pending_[renewed_++].ttl = seconds.value_or(0);
+      // If the leader renewed only N leases of the batch, limit the next batch to 2 * N.
+      const bool partial = answer.seconds.size() < std::exchange(renewing_, 0);
+      batch_max_ = partial ? 2 * answer.seconds.size() : kPendingRenewalsMax;
+      if (answer.error != ReplicaError::kNone) FailAt(renewed_, ToStatus(answer.error));
+    }
+    Advance();
+  }
+
+  void WriteNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    etcdserverpb::LeaseKeepAliveResponse response;
+    parts_.context.FillHeader(response.mutable_header());
+    response.mutable_header()->set_revision(pending_.front().revision);
+    response.set_id(pending_.front().id);
+    response.set_ttl(pending_.front().ttl);
+    pending_.pop_front();
+    --authorized_;
+    --renewed_;
+    writing_ = true;
+    writer_->Write(std::move(response),
+                   std::bind_front(&KeepAliveStream::OnWritten, shared_from_this()));
+  }
+
+  void OnWritten(bool taken) {
+    if (!taken) return End(absl::CancelledError());
+    {
+      const MutexLock lock(mutex_);
+      writing_ = false;
+    }
+    Advance();
+  }
+
+  const LeaseService::Parts& parts_;
+  const Principal principal_;
+  const std::string address_;
+  const uint16_t port_;
+  const std::function<bool()> token_ended_;
+
+  Mutex mutex_;
+  // Unanswered requests, oldest first. The first `authorized_` passed the permission check. The
+  // first `renewed_` have their TTL, and the next `renewing_` wait for LeaseManager::Renew.
+  std::deque<Renewal> pending_ ABSL_GUARDED_BY(mutex_);
+  size_t authorized_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t renewed_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t renewing_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t batch_max_ ABSL_GUARDED_BY(mutex_) = kPendingRenewalsMax;
+  bool reading_ ABSL_GUARDED_BY(mutex_) = false;
+  bool authorizing_ ABSL_GUARDED_BY(mutex_) = false;
+  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
+  // If this is set, the stream takes no more requests, and ends after the last response.
+  std::optional<absl::Status> last_status_ ABSL_GUARDED_BY(mutex_);
+  HeldMemory memory_ ABSL_GUARDED_BY(mutex_);
+  // The reader and the writer are valid until Finish.
+  Reader<etcdserverpb::LeaseKeepAliveRequest>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
+  Writer<etcdserverpb::LeaseKeepAliveResponse>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
+  bool ended_ ABSL_GUARDED_BY(mutex_) = false;
+};
+
+// Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. This is a long read.
+absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, int64_t lease,
+                               const ShouldContinue& wanted, std::string& response) {
+  constexpr size_t kStepBytes = size_t{64} << 10;
+  const size_t bytes_max = parts.options.range_bytes_max;
+  const View view = parts.machine.Latest();
+  // Get the permissions after the view, so that keys written after a revocation stay hidden.
+  const Permissions permissions = parts.context.PermissionsOf(call.principal);
+  size_t counted = 0;
+  etcdserverpb::LeaseTimeToLiveResponse one;
+  one.add_keys();
+  return view.VisitAttached(lease, [&](std::string_view key) -> absl::Status {
+    RETURN_IF_ERROR(permissions.CheckKeys(Permissions::Access::kRead, key, {}));
+    one.mutable_keys(0)->assign(key);
+    KV_CHECK(one.AppendToString(&response));
+    if (response.size() > bytes_max) return TooLargeError(bytes_max);
+    if (response.size() < counted + kStepBytes) return absl::OkStatus();
+    counted = response.size();
+    return wanted.Hold(counted) ? absl::OkStatus() : CanceledError();
+  });
+}
+
+std::string RevokeCommand(const etcdserverpb::LeaseRevokeRequest& request, bool continues) {
+  constexpr auto kKind = kvd::internal::LEASE_REVOKE;
+  if (!continues) return EncodeCommand(kKind, request.SerializeAsString()) + EncodeAuthorized();
+  return EncodeCommand(kKind, request.SerializeAsString(), kEndedLeaseVersion) +
+         EncodeContinuesRevoke();
+}
+
+// Fails if the user may get no further lease.
+absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal& principal) {
+  const Permissions permissions = parts.context.PermissionsOf(principal);
+  if (permissions.unlimited()) return absl::OkStatus();
+  RETURN_IF_ERROR(permissions.CheckUser());  // Locks and elections grant leases too.
+  const int64_t owned = parts.machine.CountLeasesOf(principal.user);
+  // Leases without an owner count too, because this user may have got them before auth was enabled.
+  if (!permissions.MayWriteAnyKey() &&
+      owned + parts.machine.CountLeasesOf("") >= kLeasesForReadersMax) {
+    return ToStatus(Error::kTooManyRequests);
+  }
+  // The machine checks the share too. This check keeps a flood out of the log.
+  return CheckLeaseShare(principal.user, owned, parts.machine.lease_count());
+}
+
+// Lists the leases of a user without the role root, ordered by id. A lease without an owner is
+// listed if it has keys and the user may read them all. This is a long read.
+absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
+    const LeaseService::Parts& parts, const Principal& principal, const ShouldContinue& wanted) {
+  constexpr size_t kPageLeases = 1000;  // Writes wait while the store copies a page.
+  const View view = parts.machine.Latest();
+  const Permissions permissions(parts.machine.users(), principal,
+                                std::bind_front(&View::FindAttached, &view));
+  RETURN_IF_ERROR(permissions.CheckLogin());
+  etcdserverpb::LeaseLeasesResponse response;
+  response.mutable_header()->set_revision(view.revision());
+  for (int64_t from = INT64_MIN;;) {
+    const std::vector<Lease> page = parts.machine.Leases(from, kPageLeases);
+    for (const Lease& lease : page) {
+      if (!wanted()) return CanceledError();
+      if (lease.ended()) continue;
+      if (lease.owner == principal.user) response.add_leases()->set_id(lease.id);
+      if (!lease.owner.empty()) continue;
+      const absl::Status readable = permissions.CheckLease(Permissions::Access::kRead, lease.id);
+      if (absl::IsPermissionDenied(readable)) continue;
+      RETURN_IF_ERROR(readable);
+      ASSIGN_OR_RETURN(const std::optional<std::string> key, view.FindAttached(lease.id, {}));
+      if (key) response.add_leases()->set_id(lease.id);
+    }
+    if (page.size() < kPageLeases || page.back().id == INT64_MAX) break;
+    from = page.back().id + 1;
+  }
+  return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts.context, std::move(response));
+}
+
+}  // namespace
+
+Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
+    const Call& call, etcdserverpb::LeaseGrantRequest request) {
+  CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
+  if (!parts_.space.HasRoom(kLeaseCost)) {
+    co_return co_await Await<absl::Status>([&](auto done) {
+      parts_.space.RefuseWrite(kLeaseCost, parts_.context.TimeFor(call), std::move(done));
+    });
+  }
+  if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
+  if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
+    // A user who may write no key gets only requests into the log that will probably succeed.
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckUser());
+    if (parts_.machine.FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
+  }
+  request.set_ttl(std::max(request.ttl(), LeaseTtlMin(parts_.options.election_timeout)));
+  const bool any_id = request.id() == 0;
+  while (true) {
+    // As in etcd, an id that the server chooses is positive. It must not be predictable, because
+    // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
+    if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
+    auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
+        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
+    const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
+                               response.status() == ToStatus(Error::kLeaseNotFound);
+    if (!any_id || !taken_or_zero) co_return response;
+  }
+}
+
+Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
+    const Call& call, etcdserverpb::LeaseRevokeRequest request) {
+  // Keep a failing request out of the log, because the leader refuses renewals from its commit on.
+  if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+    const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
+      const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
+      RETURN_IF_ERROR(permissions.CheckUser());
+      RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kWrite, request.id()));
+      return parts_.machine.FindLease(request.id()).has_value();
+    };
+    CO_ASSIGN_OR_RETURN(const bool exists,
+                        co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
+    if (!exists) co_return ToStatus(Error::kLeaseNotFound);
+  }
+  const bool is_final = parts_.machine.cluster_version() >= kEndedLeaseVersion;
+  for (bool first = true;; first = false) {
+    // The leader deletes the remaining keys too, so the ID may be reused before the next iteration.
+    const std::string command = RevokeCommand(request, /*continues=*/!first && is_final);
+    auto response =
+        co_await parts_.context.Propose<etcdserverpb::LeaseRevokeResponse>(call, command);
+    if (response.status() == LeaseHasMoreError()) continue;
+    if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
+    if (response.status() == ToStatus(Error::kLeaseNotFound)) {  // The leader has deleted the rest.
+      const Reply revoked =
+          RepliedAt(parts_.machine.applied_state().revision, etcdserverpb::LeaseRevokeResponse());
+      co_return Encoded<etcdserverpb::LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
+    }
+    // Return Unknown, because an earlier iteration has already deleted some keys.
+    co_return UnknownError(
+        "the revoke deleted a part of the lease's keys, and then failed: {}; revoke the lease "
+        "again",
+        Message(response.status()));
+  }
+}
+
+void LeaseService::KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
+                             Writer<etcdserverpb::LeaseKeepAliveResponse>* writer) {
+  std::make_shared<KeepAliveStream>(parts_, call, reader, writer)->Begin();
+}
+
+Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
+    const Call& call, etcdserverpb::LeaseTimeToLiveRequest request) {
+  const int64_t id = request.id();
+  const absl::Duration timeout = parts_.context.TimeFor(call);
+  const ReadResult read =
+      co_await Await<ReadResult>([&](auto done) { parts_.replica.Read(timeout, std::move(done)); });
+  if (call.phases != nullptr) call.phases->Add(read.phases);
+  CO_RETURN_IF_ERROR(ToStatus(read.error));
+  CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckLogin());
+  const LeaseAnswer left = co_await Await<LeaseAnswer>(
+      [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
+  CO_RETURN_IF_ERROR(ToStatus(left.error));
+  const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.
+  ReadScheduler::Request from = ReadScheduler::Long(call);
+  if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
+  const auto describe = [&](const ShouldContinue& wanted)
+      -> absl::StatusOr<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> {
+    etcdserverpb::LeaseTimeToLiveResponse response;
+    response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
+    response.set_id(id);
+    const std::optional<Lease> lease = seconds ? parts_.machine.FindLease(id) : std::nullopt;
+    response.set_ttl(lease ? *seconds : -1);
+    if (lease) response.set_grantedttl(lease->ttl);
+    auto encoded =
+        EncodeAnswer<etcdserverpb::LeaseTimeToLiveResponse>(parts_.context, std::move(response));
+    if (!lease || !request.keys()) return encoded;
+    RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, wanted, encoded->bytes));
+    return encoded;
+  };
+  co_return co_await RunRead(parts_.reads, from, describe);
+}
+
+Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
+    const Call& call, etcdserverpb::LeaseLeasesRequest) {
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
+    const auto own = [&](const ShouldContinue& wanted) {
+      return ListOwnLeases(parts_, call.principal, wanted);
+    };
+    co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), own);
+  }
+  // Only one call sorts at a time, because renewals wait while the lease loop sorts all leases.
+  Throttle::Ticket ticket = co_await Await<Throttle::Ticket>(
+      [&](auto done) { sorts_.Acquire(call, Throttle::kCostMax, std::move(done)); });
+  if (ticket == nullptr) co_return CanceledError();
+  const auto ids = co_await Await<std::vector<int64_t>>(
+      [&](auto done) { parts_.leases.InOrder(std::move(done)); });
+  const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
+  // The ticket lasts until the response, so that a crowd does not wait with a copy of the ids each.
+  const auto list =
+      [&](const ShouldContinue&) -> absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> {
+    // The user may have lost the role root while the call waited.
+    RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
+    etcdserverpb::LeaseLeasesResponse response;
+    response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
+    for (const int64_t id : ids) response.add_leases()->set_id(id);
+    return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts_.context, std::move(response));
+  };
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
+}
+
+}  // namespace kv::api

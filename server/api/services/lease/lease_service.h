@@ -1,0 +1,58 @@
+// The service etcdserverpb.Lease.
+//
+// Grant and revoke are commands of the log. Only the leader knows the remaining TTL of a lease;
+// LeaseManager asks it.
+#pragma once
+
+#include <cstdint>
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/limits/read_scheduler.h"
+#include "server/api/limits/space_guard.h"
+#include "server/api/limits/throttle.h"
+#include "server/api/rpc/call.h"
+#include "server/api/services/common/context.h"
+#include "server/api/services/common/waiting_calls.h"
+#include "server/ops/monitor/activity.h"
+
+namespace kv::api {
+
+class Authenticator;
+
+class LeaseService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    LeaseManager& leases;
+    ReadScheduler& reads;
+    SpaceGuard& space;
+    Activity& activity;
+    WaitingCalls& waiting;
+    const Authenticator& authenticator;
+  };
+  explicit LeaseService(const Parts& parts) : parts_(parts) {}
+
+  Task<Encoded<etcdserverpb::LeaseGrantResponse>> Grant(const Call& call,
+                                                        etcdserverpb::LeaseGrantRequest request);
+  // Proposes LEASE_REVOKE repeatedly until all keys of the lease are deleted.
+  Task<Encoded<etcdserverpb::LeaseRevokeResponse>> Revoke(const Call& call,
+                                                          etcdserverpb::LeaseRevokeRequest request);
+  // Renews leases in batches, until the client closes its side.
+  void KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
+                 Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
+  Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> TimeToLive(
+      const Call& call, etcdserverpb::LeaseTimeToLiveRequest request);
+  // Lists all leases for root. Any other user sees no lease of another owner.
+  Task<Encoded<etcdserverpb::LeaseLeasesResponse>> Leases(const Call& call,
+                                                          etcdserverpb::LeaseLeasesRequest request);
+
+ private:
+  const Parts parts_;
+  Throttle sorts_;  // Limits the calls that sort all leases.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,249 @@
+#include "server/api/services/lock/lock_queue.h"
+
+#include <fmt/format.h>
+
+#include <memory>
+#include <optional>
+#include <utility>
+
+#include "base/mutex.h"
+#include "server/api/services/lock/key_watch.h"
+#include "server/net/http/client_memory.h"
+
+namespace kv::api {
+
+using etcdserverpb::RangeRequest;
+using etcdserverpb::RangeResponse;
+using etcdserverpb::TxnRequest;
+using etcdserverpb::TxnResponse;
+
+namespace {
+
+// Memory of a waiter with its coroutines and its watch, besides the copies of the name.
+constexpr size_t kWaiterBytes = 4 << 10;
+
+// Calls `done` at the first event, or when the watch is lost.
+struct FirstEvent final : KeyListener {
+  explicit FirstEvent(Task<>::Done callback) : done(std::move(callback)) {}
+  bool OnEvent(Revision, const SharedEvent&) override {
+    std::move(done)(absl::OkStatus());
+    return false;
+  }
+  void OnLost(absl::Status why) override { std::move(done)(why.ok() ? why : AsUnknown(why)); }
+
+  Task<>::Done done;
+};
+
+// One call of AcquirePlace. Any thread may call End at any time. End responds at once, and Run
+// stops before its next step.
+class LockWaiter final : public WaitingCall, public std::enable_shared_from_this<LockWaiter> {
+ public:
+  LockWaiter(const LockParts& parts, Call call, PlaceRequest request, Done<Place> done)
+      : WaitingCall(/*needs_leader=*/false),
+        parts_(parts),
+        call_(std::move(call)),
+        request_(std::move(request)),
+        done_(std::move(done)) {}
+
+  Task<Place> Run() {
+    CO_ASSIGN_OR_RETURN(place_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
+    CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
+    if (first) co_return place_;
+    if (!BeginWaiting()) {
+      DeleteKey();
+      co_return absl::CancelledError();
+    }
+    const absl::StatusOr<RangeResponse> own = co_await WaitUntilFirst();
+    // As in etcd, an error deletes the key for a lock, but not for an election.
+    if (!own.ok() && is_lock()) End(own.status());
+    CO_RETURN_IF_ERROR(own.status());
+    if (own->kvs().empty() || own->kvs(0).create_revision() != place_.revision) co_return Lost();
+    // Another attempt has claimed the key since, although its client may have given it up earlier.
+    // claimed_at_ stays, because that attempt may also have won.
+    if (own->kvs(0).mod_revision() != claimed_at_) {
+      CO_ASSIGN_OR_RETURN(const TxnResponse claim,
+                          co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
+      if (!claim.succeeded()) co_return Lost();
+    }
+    if (is_lock()) place_.header = own->header();
+    co_return place_;
+  }
+
+  void Respond(absl::StatusOr<Place> place) {
+    // The key can outlive its lease for a moment, if the lease has very many keys.
+    if (place.ok() && parts_.context.HasEnded(place->lease)) return End(Lost());
+    Finish(std::move(place), OwnKey::kKeep);
+  }
+  void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
+
+ private:
+  enum class OwnKey : uint8_t { kKeep, kDelete };
+
+  // Creates the key NAME/LEASE, or claims it if it exists. Yields whether it is first in the queue.
+  Task<bool> Enqueue() {
+    place_.key = fmt::format("{}{:x}", prefix_, place_.lease);
+    while (!ended()) {
+      TxnRequest txn = PutIfCreatedAt(0);
+      txn.add_failure()->mutable_request_range()->set_key(place_.key);
+      *txn.add_failure()->mutable_request_range() = OldestUnder(prefix_);
+      CO_ASSIGN_OR_RETURN(const TxnResponse created,
+                          co_await parts_.inner.Txn(call_, std::move(txn)));
+      place_.header = created.header();
+      place_.revision = claimed_at_ = created.header().revision();
+      if (created.succeeded()) co_return IsFirst(created);
+      const mvccpb::KeyValue& own = created.responses(0).response_range().kvs(0);
+      place_.revision = own.create_revision();
+      const bool keeps_value = is_lock() || own.value() == request_.value;
+      if (keeps_value && IsFirst(created)) {
+        // No attempt deletes a key that has never waited. So it stays unchanged, as in etcd.
+        RangeRequest at_creation = NewestBefore(prefix_, place_.revision);
+        at_creation.set_revision(place_.revision);
+        const auto older = co_await parts_.inner.Range(call_, std::move(at_creation));
+        if (older.ok() && older->kvs().empty()) co_return true;
+      }
+      if (ended()) break;
+      // The claim outlasts the call, because from its commit on only this attempt can clean up.
+      const Call detached = Detached();
+      CO_ASSIGN_OR_RETURN(const TxnResponse claim,
+                          co_await parts_.inner.Txn(detached, Claim(keeps_value)));
+      claimed_at_ = claim.header().revision();
+      if (!claim.succeeded()) continue;  // The earlier attempt has deleted the key.
+      if (is_lock()) place_.header = claim.header();
+      co_return IsFirst(claim);
+    }
+    co_return absl::CancelledError();
+  }
+
+  // Waits until no older key exists. Then reads the client's key, whose lease may have expired.
+  Task<RangeResponse> WaitUntilFirst() {
+    while (true) {
+      if (ended()) co_return absl::CancelledError();
+      CO_ASSIGN_OR_RETURN(std::optional<WatchSpec> deletion, co_await FindPredecessor());
+      if (!deletion) break;
+      CO_RETURN_IF_ERROR(co_await Await<absl::Status>(
+          [&](auto done) { Watch(*std::move(deletion), std::move(done)); }));
+    }
+    RangeRequest own;
+    own.set_key(place_.key);
+    co_return co_await parts_.inner.Range(call_, std::move(own));
+  }
+
+  // Yields a watch for the deletion of the next older key, if there is such a key. This is a
+  // coroutine of its own, so that the key's value is freed before the wait.
+  Task<std::optional<WatchSpec>> FindPredecessor() {
+    CO_ASSIGN_OR_RETURN(const RangeResponse older,
+                        co_await parts_.inner.Range(call_, NewestBefore(prefix_, place_.revision)));
+    if (older.kvs().empty()) co_return std::nullopt;
+    WatchSpec spec;
+    spec.range = KeyRange::FromRequest(older.kvs(0).key(), {});
+    spec.start = older.header().revision() + 1;
+    spec.puts = false;
+    co_return spec;
+  }
+
+  // Calls `done` at the first event of `spec`. If End comes first, `done` is dropped, which
+  // destroys the suspended coroutines.
+  void Watch(WatchSpec spec, Task<>::Done done) {
+    const MutexLock lock(mutex_);
+    if (done_ == nullptr) return;
+    watch_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec),
+                       std::make_shared<FirstEvent>(std::move(done)));
+  }
+
+  // The transaction also reads the oldest key, for IsFirst.
+  TxnRequest PutIfCreatedAt(Revision revision) const {
+    TxnRequest txn = IfCreatedAt(place_.key, revision);
+    auto& put = *txn.add_success()->mutable_request_put();
+    put.set_key(place_.key);
+    put.set_value(request_.value);
+    put.set_lease(place_.lease);
+    *txn.add_success()->mutable_request_range() = OldestUnder(prefix_);
+    return txn;
+  }
+  TxnRequest Claim(bool keeps_value) const {
+    TxnRequest txn = PutIfCreatedAt(place_.revision);
+    auto& put = *txn.mutable_success(0)->mutable_request_put();
+    put.set_ignore_value(keeps_value);
+    if (keeps_value) put.clear_value();
+    return txn;
+  }
+  bool IsFirst(const TxnResponse& response) const {
+    return response.responses(1).response_range().kvs(0).create_revision() == place_.revision;
+  }
+
+  bool is_lock() const { return request_.kind == PlaceRequest::Kind::kLock; }
+  absl::Status Lost() const {
+    return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");
+  }
+  bool ended() {
+    const MutexLock lock(mutex_);
+    return done_ == nullptr;
+  }
+  // From now on, End deletes the key. Returns false if the call has already ended.
+  bool BeginWaiting() {
+    const MutexLock lock(mutex_);
+    waits_ = true;
+    return done_ != nullptr;
+  }
+
+  void Finish(absl::StatusOr<Place> place, OwnKey own_key) {
+    Done<Place> done;
+    WatchHub::StreamId watch = 0;
+    bool waiting = false;
+    {
+      const MutexLock lock(mutex_);
+      if (done_ == nullptr) return;
+      done = std::exchange(done_, nullptr);
+      watch = watch_;
+      waiting = waits_;
+    }
+    if (watch != 0) parts_.hub.Close(watch);
+    if (waiting && own_key == OwnKey::kDelete) DeleteKey();
+    parts_.waiting.Remove(shared_from_this());
+    std::move(done)(std::move(place));
+  }
+
+  // A call of the same client that has no deadline and cannot be canceled.
+  Call Detached() const {
+    Call call;
+    call.principal = call_.principal;
+    call.connection = call_.connection;
+    return call;
+  }
+
+  void DeleteKey() {
+    if (parts_.context.stopping()) return;
+    TxnRequest txn = IfPutAt(place_.key, claimed_at_);
+    txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
+    const auto call = std::make_shared<Call>(Detached());
+    parts_.inner.Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
+  }
+
+  const LockParts& parts_;
+  const Call call_;
+  const PlaceRequest request_;
+  const std::string prefix_ = PrefixOf(request_.name);
+  const HeldMemory held_{call_.memory, kWaiterBytes + 4 * prefix_.size()};
+  Place place_;              // Its key and revision are constant after BeginWaiting.
+  Revision claimed_at_ = 0;  // The revision of the put in Enqueue.
+
+  Mutex mutex_;
+  Done<Place> done_ ABSL_GUARDED_BY(mutex_);  // Null after the response.
+  bool waits_ ABSL_GUARDED_BY(mutex_) = false;
+  WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
+};
+
+}  // namespace
+
+void AcquirePlace(const LockParts& parts, const Call& call, PlaceRequest request,
+                  const OnClientGone& on_gone, Done<Place> done) {
+  const auto waiter =
+      std::make_shared<LockWaiter>(parts, call, std::move(request), std::move(done));
+  on_gone([weak = std::weak_ptr<LockWaiter>(waiter)] {
+    if (const auto gone = weak.lock()) gone->End(absl::CancelledError());
+  });
+  parts.waiting.Add(waiter);
+  waiter->Run().Start(std::bind_front(&LockWaiter::Respond, waiter));
+}
+
+}  // namespace kv::api

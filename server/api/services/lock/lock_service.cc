@@ -1,0 +1,39 @@
+#include "server/api/services/lock/lock_service.h"
+
+#include <utility>
+
+#include "server/api/services/common/answers.h"
+
+namespace kv::api {
+
+using etcdserverpb::DeleteRangeRequest;
+using v3lockpb::LockRequest;
+using v3lockpb::LockResponse;
+using v3lockpb::UnlockRequest;
+using v3lockpb::UnlockResponse;
+
+void LockService::Lock(const Call& call, LockRequest request, Writer<LockResponse>* writer) {
+  AcquirePlace(
+      parts_, call,
+      {.kind = PlaceRequest::Kind::kLock,
+       .name = std::move(*request.mutable_name()),
+       .lease = request.lease(),
+       .value = {}},
+      [writer](auto gone) { writer->OnGone(std::move(gone)); },
+      [writer](absl::StatusOr<Place> place) {
+        if (!place.ok()) return writer->Finish(place.status());
+        LockResponse response;
+        *response.mutable_header() = std::move(place->header);
+        response.set_key(std::move(place->key));
+        WriteLast(writer, std::move(response));
+      });
+}
+
+Task<UnlockResponse> LockService::Unlock(const Call& call, UnlockRequest request) {
+  DeleteRangeRequest deletion;
+  deletion.set_key(std::move(*request.mutable_key()));
+  CO_ASSIGN_OR_RETURN(const auto deleted, co_await parts_.inner.Delete(call, std::move(deletion)));
+  co_return WithHeaderOf<UnlockResponse>(deleted);
+}
+
+}  // namespace kv::api

@@ -1,0 +1,57 @@
+// The service etcdserverpb.Maintenance: status, alarms, hashes, snapshot files and leadership.
+#pragma once
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/limits/read_scheduler.h"
+#include "server/api/limits/space_guard.h"
+#include "server/api/rpc/call.h"
+#include "server/api/services/common/context.h"
+#include "server/api/services/maintenance/snapshot_streams.h"
+
+namespace kv::api {
+
+class MaintenanceService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    ReadScheduler& reads;
+    SpaceGuard& space;
+  };
+  explicit MaintenanceService(const Parts& parts);
+  void Stop() { snapshot_streams_.Stop(); }  // Ends all Snapshot streams.
+  // Returns a warning if the disk will soon lack the room for a Snapshot call, or else nothing.
+  std::string SnapshotWarning() const;
+
+  void Status(const Call& call, etcdserverpb::StatusRequest request,
+              Done<etcdserverpb::StatusResponse> done);
+  Task<Encoded<etcdserverpb::AlarmResponse>> Alarm(const Call& call,
+                                                   Received<etcdserverpb::AlarmRequest> request);
+  Task<etcdserverpb::HashKVResponse> HashKv(const Call& call, etcdserverpb::HashKVRequest request);
+  // The same hash as HashKv, over all keys. A hash over the files would differ between members that
+  // hold the same keys.
+  Task<etcdserverpb::HashResponse> Hash(const Call& call, etcdserverpb::HashRequest request);
+  // Does nothing: the store reclaims space automatically, and an erasure (eraser.h) takes much
+  // longer than the timeout of `etcdctl defrag`.
+  void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
+                  Done<etcdserverpb::DefragmentResponse> done);
+  // Streams a snapshot file of this member's state, even on a learner or without a leader. It has
+  // the format of Options::snapshot_format, with etcd's framing and final checksum.
+  void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
+                Writer<etcdserverpb::SnapshotResponse>* writer);
+  // A follower forwards it to the leader. Responds when the target has become leader.
+  Task<etcdserverpb::MoveLeaderResponse> MoveLeader(const Call& call,
+                                                    etcdserverpb::MoveLeaderRequest request);
+  // Checks and records a downgrade as etcd does. It has no other effect in kvd.
+  Task<etcdserverpb::DowngradeResponse> Downgrade(const Call& call,
+                                                  etcdserverpb::DowngradeRequest request);
+
+ private:
+  const Parts parts_;
+  SnapshotStreams snapshot_streams_;
+};
+
+}  // namespace kv::api

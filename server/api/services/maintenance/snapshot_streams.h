@@ -1,0 +1,55 @@
+// Streams snapshot files to clients. Each call copies the state, sends the copy, and deletes it.
+//
+// One loop makes the copies, and another one sends them, because a copy in etcd's format takes
+// long. At most kStreamsMax calls run at a time; further calls wait. A call whose client
+// takes no data for kIdleTimeout is ended, because its copy takes disk space. The time to make the
+// copy does not count.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/runtime.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/api/limits/throttle.h"
+#include "server/api/rpc/call.h"
+#include "storage/snapshot/snapshot_file.h"
+
+namespace kv::api {
+
+// Thread-safe.
+class SnapshotStreams {
+ public:
+  static constexpr size_t kStreamsMax = 4;
+  static constexpr absl::Duration kIdleTimeout = absl::Minutes(5);
+
+  // Fails if the call must end, for example because the client has lost its permission.
+  using Check = std::function<absl::Status()>;
+  // Takes a snapshot of the state and opens it for streaming. May block on the disk. If it takes
+  // long, it calls the Check now and then, and returns its error.
+  using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>(const Check&)>;
+  SnapshotStreams(Runtime* runtime, Open open);
+  ~SnapshotStreams();
+
+  // Streams a snapshot to `writer`. `check` also runs after the snapshot is taken.
+  void Send(const Call& call, Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
+  // Ends all streams and refuses new ones. Waits for a running Open. May be called twice.
+  void Stop();
+
+ private:
+  class Stream;
+
+  const Open open_;
+  // These two are shared with the streams, which may outlive this object.
+  const std::shared_ptr<Throttle> slots_ = std::make_shared<Throttle>();
+  const std::shared_ptr<LoopHandle> to_copier_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+  const std::unique_ptr<Loop> copier_;
+};
+
+}  // namespace kv::api

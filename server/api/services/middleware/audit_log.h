@@ -1,0 +1,96 @@
+// Records who did what, in two places. Thread-safe, and never waits for a disk.
+//
+//  - The process's log gets a line that begins with "audit:" for each administrative change and
+//    each failed login.
+//  - The file of --audit-log gets a JSON line for these, for every other call that needs root, for
+//    each write, and for each read below an --audit-prefix.
+//
+// A call that may have changed something is always logged. Lines for refused calls are short and
+// rate-limited, because any client can cause them. Client strings are escaped and truncated.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/log_limit.h"
+#include "base/mutex.h"
+#include "base/runtime/runtime.h"
+#include "server/api/services/middleware/access.h"
+#include "server/api/services/middleware/operations.h"
+#include "server/net/http/call_context.h"
+
+namespace kv::api {
+
+// The file of --audit-log. Its functions are thread-safe and do not block.
+struct AuditFile {
+  // Writes a line with the time and these fields (log_json.h). Unset without --audit-log.
+  std::function<void(std::string_view fields)> write = {};
+  std::function<uint64_t()> lost_lines = [] { return uint64_t{0}; };  // The total since startup.
+  std::vector<std::string> read_prefixes = {};
+};
+
+class AuditLog {
+ public:
+  AuditLog(Runtime* runtime, AuditFile file);  // `runtime` must outlive the log.
+
+  // A call's unfinished lines: `text` for the process log, `fields` for --audit-log.
+  struct Entry {
+    std::string text;
+    std::string fields;
+    std::string keys;
+    std::string first_keys;  // Replaces a long list of `keys` if the call is refused.
+  };
+  // Prepares the audit lines of a call for Finish. Returns null if the call is not audited.
+  std::unique_ptr<Entry> Begin(const ClientName& client, const Method& method,
+                               const google::protobuf::Message& request,
+                               const Operations& operations) const;
+  // Finish logs `entry` with the call's result. For a stream, `response` is its first message.
+  struct Response {
+    const google::protobuf::Descriptor* type = nullptr;  // Null if there is no message.
+    std::string_view bytes = {};
+    bool streams = false;
+  };
+  void Finish(const Entry& entry, const absl::Status& status, const Response& response);
+
+  // Logs a call that was refused before its request was read, for example for lack of a login.
+  void Refused(const Call& call, const Method& method, const absl::Status& status);
+  void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
+  // Logs a change that this leader has proposed because of --auth-users-file.
+  void Declared(const std::string& action, const absl::Status& status);
+
+  // Logs how many lines were rate-limited or could not be written, at most every ten seconds.
+  void ReportDropped();
+  // Fails if the file has lost lines in the last ten minutes.
+  absl::Status CheckNoLinesLost() const;
+
+ private:
+  struct Limit {
+    std::string_view events;
+    LogLimit rate{.interval = absl::Seconds(1), .burst = 10};
+    absl::Duration next_report = absl::ZeroDuration();
+    uint64_t dropped = 0;
+  };
+  bool Admit(Limit& limit);
+  bool IsAudited(const Operation& operation) const;
+  void WriteRefusal(const ClientName& client, std::string_view method, const absl::Status& status);
+
+  Runtime* const runtime_;
+  const AuditFile file_;
+  std::vector<KeyRange> read_ranges_;  // Constant after construction.
+
+  mutable Mutex mutex_;  // Guards the fields below.
+  Limit logins_{.events = "failed logins"};
+  Limit calls_{.events = "failed calls"};
+  Limit refusals_{.events = "refusals for --audit-log",
+                  .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
+  uint64_t lost_lines_ = 0;                             // The total that was last reported.
+  absl::Duration lost_at_ = -absl::InfiniteDuration();  // The time of the last report.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,191 @@
+#include "server/api/services/middleware/authenticator.h"
+
+#include <memory>
+#include <string_view>
+#include <utility>
+
+#include "base/status.h"
+#include "base/status_tag.h"
+#include "server/api/services/middleware/rpc_service.h"
+#include "server/kv/kv_machine.h"
+
+namespace kv::api {
+namespace {
+
+// A per-thread cache of the last accepted token, which saves verifying it again. The calls of a
+// connection arrive together, so most have the same token as the previous call.
+struct AcceptedToken {
+  std::shared_ptr<const Users> users;  // The users at the time when the token was accepted.
+  absl::Time time;          // The entry is valid until this coarse clock ticks (a few ms).
+  ConnectionId connection;  // Compared before `token`, to prevent a timing attack on it.
+  std::string token;
+  Principal principal;
+};
+thread_local AcceptedToken last_accepted;
+
+uint64_t ClientOf(const std::string& user) {
+  // With these bits, the number would be an IPv6 multicast network. No client connects from one.
+  constexpr uint64_t kNoAddress = 0xff00'0000'0000'00ff;
+  return std::hash<std::string>()(user) | kNoAddress;
+}
+
+void SetClientOfConnection(const Call& call, uint64_t client) {
+  if (const auto memory = call.memory.lock()) memory->connection->SetClient(client);
+}
+
+// Makes the call and its connection count for the call's user in all budgets and queues.
+void CountForUser(Call& call) {
+  const uint64_t user = ClientOf(call.principal.user);
+  if (std::exchange(call.connection.client, user) != user) SetClientOfConnection(call, user);
+}
+
+// The client library matches the beginning of this text, and then retries even a write.
+absl::Status CannotVerify(std::string_view reason) {
+  return kTryAnotherMemberTag.AddTo(
+      Unavailable("cannot verify the token: {}; try again, or use another member", reason));
+}
+
+}  // namespace
+
+void OnLoggedIn(const Call& call, const std::string& user) {
+  SetClientOfConnection(call, ClientOf(user));
+}
+
+Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
+  std::shared_ptr<const Users> users = parts_.machine.users();
+  bool behind = false;
+  absl::Time time;
+  if (!call.token.empty()) {
+    time = parts_.sources.now();
+    const bool needs_role = need == Need::kRoot || need == Need::kObserver;
+    if (!needs_role && last_accepted.users == users && last_accepted.time == time &&
+        last_accepted.connection == call.connection && last_accepted.token == call.token) {
+      call.principal = last_accepted.principal;
+      CountForUser(call);
+      return {};
+    }
+    absl::StatusOr<Principal> principal = parts_.tokens.Use(call.token, parts_.tokens.Now());
+    if (!principal.ok() && users->enabled) {
+      call.principal = Principal::Invalid();
+      return {.status = CannotVerify(Message(principal.status())), .undecided = true};
+    }
+    call.principal = std::move(principal).value_or(Principal::Invalid());
+    const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
+                                                       : call.principal.revision;
+    // This member is behind if the token has a newer auth revision. While authentication is
+    // disabled here, an equal one counts too, because AuthEnable does not raise the revision.
+    behind = named != Principal::kByServiceAccount &&
+             (users->enabled ? named > users->revision : named >= users->revision);
+  } else if (parts_.options.certificates_name_users && !call.common_name.empty()) {
+    call.principal = {call.common_name, Principal::kByCertificate};
+  }
+  if (!users->enabled) {
+    if (call.anonymous) SetClientOfConnection(call, call.connection.client);
+    return {parts_.context.CheckUsersReady(), behind};
+  }
+  const Permissions permissions(users, call.principal);
+  if (!call.token.empty() && !behind && permissions.CheckLogin().ok()) {
+    last_accepted.users = std::move(users);
+    last_accepted.time = time;
+    last_accepted.connection = call.connection;
+    last_accepted.token = call.token;
+    last_accepted.principal = call.principal;
+  }
+  if (permissions.CheckLogin().ok()) CountForUser(call);
+  if (need == Need::kUser) return {permissions.CheckUser(), behind};
+  if (need == Need::kObserver) return {permissions.CheckObserver(), behind};
+  return {need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin(), behind};
+}
+
+// Whether entries that this member has not applied could make the call's invalid token valid, by
+// recording or extending it, or by adding its user.
+bool Authenticator::MayHaveMissedToken(const Call& call) const {
+  const std::string user =
+      call.principal.user.empty() ? auth::Tokens::UserOf(call.token) : call.principal.user;
+  return !user.empty() && parts_.context.MustCatchUp(user);
+}
+
+// The final verdict, after the member has tried to catch up with the result `caught_up`.
+absl::Status Authenticator::IdentifyAgain(Call& call, Need need,
+                                          const absl::Status& caught_up) const {
+  const auto [status, behind, undecided] = Identify(call, need);
+  if (!caught_up.ok() && behind) return caught_up;
+  if (!caught_up.ok() && absl::IsUnauthenticated(status) && MayHaveMissedToken(call)) {
+    return CannotVerify("this member cannot catch up with the leader");
+  }
+  if (need == Need::kPermissionsForEachMessage && !undecided)
+    return parts_.context.CheckUsersReady();
+  return status;
+}
+
+std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
+  if (!call.principal.ends_with_token) return [] { return false; };
+  return [this, token = call.token] {
+    // The token was verified before, so if its key is unknown now, Kubernetes has withdrawn it.
+    const absl::StatusOr<Principal> principal = parts_.tokens.Use(token, parts_.tokens.Now());
+    return (!principal.ok() || principal->user.empty()) && parts_.machine.users()->enabled;
+  };
+}
+
+void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
+                                      RpcMethod::Checked done) const {
+  if (rule.need() == Need::kNothing) {
+    return std::move(done)(ResourceExhausted("a request to {} may have at most {} bytes",
+                                             rule.full_name(), kAnonymousBytesMax));
+  }
+  // Work on a copy, because the service of a stream is already reading the original.
+  Call copy = call->call();
+  if (Identify(copy, Need::kLogin).status.ok()) return std::move(done)(absl::OkStatus());
+  auto decide = [this, call, done = std::move(done)](const absl::Status& caught_up) mutable {
+    Call later = call->call();
+    std::move(done)(IdentifyAgain(later, Need::kLogin, caught_up));
+  };
+  parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+    call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
+  });
+}
+
+RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
+  const Need need = rule.need();
+  // etcd's client logs in before it opens a stream, with the metadata of that stream.
+  const bool for_stream = method.takes_stream || rule.full_name() == "Auth/Authenticate";
+  method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
+    absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
+    const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
+                           need == Need::kPermissionsForEachMessage;
+    if (uses_keys && !parts_.machine.IsTrusted()) status.Update(DamagedMemberError());
+    if (need == Need::kNothing) std::exchange(call->call().token, {});  // Saves copies of it.
+    if (status.ok()) return start(std::move(call), std::move(message));
+    parts_.audit.Refused(call->call(), rule, status);
+    RefuseCall(*call, metrics, std::move(status));
+  };
+  method.authenticate = [this, rule, metrics, is_unary = !method.takes_stream](
+                            const auto& call, RpcMethod::Checked done) {
+    CheckLargeRequest(rule, call, [=, this, done = std::move(done)](absl::Status status) mutable {
+      if (!status.ok() && is_unary) {  // A stream has started, so its service reports it.
+        parts_.audit.Refused(call->call(), rule, status);
+        metrics->Started();
+        metrics->Handled(status, absl::ZeroDuration());
+      }
+      std::move(done)(std::move(status));
+    });
+  };
+  if (need == Need::kNothing) return method;
+  auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
+  method.start = [this, rule, need, metrics, start](auto call, std::string message) {
+    const Verdict first = Identify(call->call(), need);
+    if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
+    auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
+      absl::Status status = IdentifyAgain(call->call(), need, caught_up);
+      if (status.ok()) return (*start)(std::move(call), std::move(message));
+      parts_.audit.Refused(call->call(), rule, status);
+      RefuseCall(*call, metrics, std::move(status));
+    };
+    parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+      call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
+    });
+  };
+  return method;
+}
+
+}  // namespace kv::api

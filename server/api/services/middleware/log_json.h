@@ -1,0 +1,21 @@
+// Formats JSON fields for the audit log and the slow request log. Each result begins with a comma.
+// docs/monitoring.md lists the fields.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "server/api/services/middleware/operations.h"
+#include "server/net/http/call_context.h"
+
+namespace kv::api {
+
+// Returns the field `name`, or `name`_base64 if the bytes are not printable UTF-8. Only the first
+// 1024 bytes are shown. If there are more, the field `name`_bytes has the whole length.
+std::string BytesField(std::string_view name, std::string_view bytes);
+std::string ClientFields(const ClientName& client, std::string_view method);
+std::string OperationsField(const Operations& operations);
+// Returns the revision and the outcome of an encoded response. Does not decode its keys and values.
+std::string ResponseFields(const google::protobuf::Descriptor& type, std::string_view response);
+
+}  // namespace kv::api

@@ -1,0 +1,85 @@
+#include "server/api/services/middleware/new_voter.h"
+
+#include <algorithm>
+#include <memory>
+#include <string>
+#include <utility>
+
+#include "server/api/rpc/errors.h"
+
+namespace kv::api {
+namespace {
+
+// How long a call waits for this learner's promotion. The leader promotes once a second.
+constexpr absl::Duration kVoteWait = absl::Seconds(3);
+constexpr absl::Duration kVoteCheckInterval = absl::Milliseconds(50);
+
+// Wraps a call on a learner, intercepts kNotSupportedForLearner, and restarts the method after a
+// promotion. That is safe, because methods send this error before they read or write a message.
+class LearnerCall final : public RpcCall, public std::enable_shared_from_this<LearnerCall> {
+ public:
+  LearnerCall(ServiceContext* context, std::shared_ptr<const RpcMethod> method,
+              std::shared_ptr<RpcCall> client, std::string message)
+      : context_(context),
+        method_(std::move(method)),
+        client_(std::move(client)),
+        message_(std::move(message)) {
+    call_ = client_->call();
+  }
+
+  void Send(Outgoing outgoing) override {
+    if (outgoing.status != Refusal()) return client_->Send(std::move(outgoing));
+    context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
+      // A client with other endpoints needs the rest of its time to try them.
+      const absl::Duration wait = std::min(kVoteWait, self->call_.timeout / 3);
+      self->DecideOnLoop(caught_up.ok() ? wait : absl::ZeroDuration());
+    });
+  }
+  void Fail(absl::Status status) override { client_->Fail(std::move(status)); }
+  void Read(Next next) override { client_->Read(std::move(next)); }
+  void OnGone(Task task) override { client_->OnGone(std::move(task)); }
+  void Post(Task task) override { client_->Post(std::move(task)); }
+
+ private:
+  static absl::Status Refusal() { return ToStatus(Error::kNotSupportedForLearner); }
+
+  void DecideOnLoop(absl::Duration wait) {
+    Post([self = shared_from_this(), wait] { self->Decide(wait); });
+  }
+
+  // Restarts the method if this member is now a voter. Otherwise polls for up to `wait` if a
+  // promotion is expected, and then refuses the call.
+  void Decide(absl::Duration wait) {
+    const bool wanted = call_.client_waits() && !context_->stopping();
+    if (wanted && !context_->learner()) return method_->start(client_, std::move(message_));
+    // Read learner() again, because the promotion may have been applied since the line above.
+    const bool votes_soon = context_->added_as_voter() || !context_->learner();
+    if (wanted && votes_soon && wait >= kVoteCheckInterval) {
+      return context_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {
+        self->DecideOnLoop(wait - kVoteCheckInterval);
+      });
+    }
+    // etcd's client repeats a refused request elsewhere, but resumes a stream only at UNAVAILABLE.
+    const bool resumes = votes_soon && method_->takes_stream;
+    client_->Send(OnlyStatus(resumes ? absl::UnavailableError(Refusal().message()) : Refusal()));
+  }
+
+  ServiceContext* const context_;
+  const std::shared_ptr<const RpcMethod> method_;
+  const std::shared_ptr<RpcCall> client_;
+  std::string message_;
+};
+
+}  // namespace
+
+RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method) {
+  auto inner = std::make_shared<const RpcMethod>(method);
+  method.start = [context, inner](std::shared_ptr<RpcCall> call, std::string message) {
+    if (context->learner())
+      call = std::make_shared<LearnerCall>(context, inner, std::move(call), message);
+    inner->start(std::move(call), std::move(message));
+  };
+  return method;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,107 @@
+#include "server/api/services/middleware/operations.h"
+
+#include <string>
+
+#include "proto/etcd/election.pb.h"
+#include "proto/etcd/lock.pb.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/browse.pb.h"
+#include "proto/kvd/v1/kv.pb.h"
+#include "storage/mvcc/quotas.h"
+
+namespace kv::api {
+namespace operations {
+namespace {
+
+using enum Operation::Kind;
+
+Operation Below(Operation::Kind kind, std::string_view prefix, int64_t lease = 0) {
+  return {.kind = kind, .key = prefix, .prefix = true, .lease = lease};
+}
+
+Operation Of(const etcdserverpb::RangeRequest& r) { return {kRead, r.key(), r.range_end()}; }
+Operation Of(const etcdserverpb::PutRequest& r) {
+  return {.kind = kPut, .key = r.key(), .lease = r.lease()};
+}
+Operation Of(const etcdserverpb::DeleteRangeRequest& r) {
+  return {kDelete, r.key(), r.range_end()};
+}
+Operation Of(const etcdserverpb::LeaseGrantRequest& r) { return {.kind = kGrant, .lease = r.id()}; }
+Operation Of(const etcdserverpb::LeaseRevokeRequest& r) {
+  return {.kind = kRevoke, .lease = r.id()};
+}
+Operation Of(const v3lockpb::LockRequest& r) { return Below(kPut, r.name(), r.lease()); }
+Operation Of(const v3lockpb::UnlockRequest& r) { return {kDelete, r.key()}; }
+Operation Of(const v3electionpb::CampaignRequest& r) { return Below(kPut, r.name(), r.lease()); }
+Operation Of(const v3electionpb::ProclaimRequest& r) { return {kPut, r.leader().key()}; }
+Operation Of(const v3electionpb::ResignRequest& r) { return {kDelete, r.leader().key()}; }
+Operation Of(const v3electionpb::LeaderRequest& r) { return Below(kRead, r.name()); }
+Operation Of(const kvd::v1::ChildrenRequest& r) { return Below(kRead, r.prefix()); }
+Operation Of(const kvd::v1::SearchRequest& r) { return Below(kRead, r.prefix()); }
+Operation Of(const kvd::v1::ValueRequest& r) { return {kRead, r.key()}; }
+Operation Of(const kvd::v1::LeasesRequest&) { return Below(kRead, ""); }
+Operation Of(const kvd::v1::LocksRequest&) { return Below(kRead, ""); }
+Operation Of(const kvd::v1::SalvageRequest& r) { return {kRead, r.key(), r.range_end()}; }
+Operation Of(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
+Operation Of(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
+Operation Of(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
+Operation Of(const kvd::v1::ScanRequest& r) {
+  if (!r.has_span()) return Below(kRead, r.prefix());
+  const std::string_view end = r.span().end();
+  return {kRead, r.span().first(), end.empty() ? std::string_view("\0", 1) : end};
+}
+
+void List(const auto& request, Operations& list) { list.push_back(Of(request)); }
+
+void List(const etcdserverpb::LeaseTimeToLiveRequest& request, Operations& list) {
+  if (request.keys()) list.push_back(Below(kRead, "", request.id()));
+}
+
+void List(const etcdserverpb::TxnRequest& txn, Operations& list) {
+  for (const etcdserverpb::Compare& compare : txn.compare()) {
+    list.push_back({kCompare, compare.key(), compare.range_end()});
+  }
+  for (const auto* branch : {&txn.success(), &txn.failure()}) {
+    const size_t first = list.size();
+    for (const etcdserverpb::RequestOp& op : *branch) {
+      if (op.has_request_range()) List(op.request_range(), list);
+      if (op.has_request_put()) List(op.request_put(), list);
+      if (op.has_request_delete_range()) List(op.request_delete_range(), list);
+      if (op.has_request_txn()) List(op.request_txn(), list);
+    }
+    for (size_t i = first; i < list.size(); ++i) {
+      list[i].branch = branch == &txn.success() ? "success" : "failure";
+    }
+  }
+}
+
+template <typename Request, typename... Others>
+ListOperations Find(const google::protobuf::Descriptor* type) {
+  if (type == Request::descriptor()) {
+    return [](const google::protobuf::Message& request, Operations& list) {
+      List(static_cast<const Request&>(request), list);
+    };
+  }
+  if constexpr (sizeof...(Others) > 0) return Find<Others...>(type);
+  return nullptr;
+}
+
+}  // namespace
+}  // namespace operations
+
+KeyRange Operation::range() const {
+  return prefix ? RangeOfPrefix(std::string(key)) : KeyRange::FromRequest(key, range_end);
+}
+
+ListOperations OperationsOf(const google::protobuf::Descriptor* type) {
+  return operations::Find<
+      etcdserverpb::RangeRequest, etcdserverpb::PutRequest, etcdserverpb::DeleteRangeRequest,
+      etcdserverpb::TxnRequest, etcdserverpb::LeaseGrantRequest, etcdserverpb::LeaseRevokeRequest,
+      etcdserverpb::LeaseTimeToLiveRequest, v3lockpb::LockRequest, v3lockpb::UnlockRequest,
+      v3electionpb::CampaignRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
+      v3electionpb::LeaderRequest, kvd::v1::GetRequest, kvd::v1::PutRequest, kvd::v1::DeleteRequest,
+      kvd::v1::ScanRequest, kvd::v1::ChildrenRequest, kvd::v1::ValueRequest, kvd::v1::LeasesRequest,
+      kvd::v1::LocksRequest, kvd::v1::SalvageRequest, kvd::v1::SearchRequest>(type);
+}
+
+}  // namespace kv::api

@@ -1,0 +1,220 @@
+#include "server/api/services/service_set.h"
+
+#include <google/protobuf/descriptor.h>
+
+#include <utility>
+
+#include "proto/grpc/reflection_v1alpha.pb.h"
+#include "server/api/services/middleware/new_voter.h"
+
+namespace kv::api {
+namespace {
+
+using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of its names are used.
+
+// How often the cached disk usage, database size and membership are updated.
+constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
+// There may be more threads than processors, because they mostly wait for the disk.
+constexpr int kPointReadThreads = 4;
+constexpr int kLongReadsRunning = 2;
+
+const google::protobuf::ServiceDescriptor* FindService(const std::string& name) {
+  // One reference per .proto file keeps the linker from dropping its descriptors.
+  static_cast<void>(RangeRequest::descriptor());
+  static_cast<void>(v3lockpb::LockRequest::descriptor());
+  static_cast<void>(v3electionpb::LeaderRequest::descriptor());
+  static_cast<void>(kvd::v1::PutRequest::descriptor());
+  static_cast<void>(kvd::v1::NodeStatusRequest::descriptor());
+  static_cast<void>(grpc::health::v1::HealthCheckRequest::descriptor());
+  static_cast<void>(grpc::reflection::v1::ServerReflectionRequest::descriptor());
+  static_cast<void>(grpc::reflection::v1alpha::Anchor::descriptor());
+  return google::protobuf::DescriptorPool::generated_pool()->FindServiceByName(name);
+}
+
+}  // namespace
+
+ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
+                       Environment environment)
+    : options_(options),
+      parts_(parts),
+      environment_(std::move(environment)),
+      point_pool_(parts.runtime->NewWorkQueue("point-read", kPointReadThreads)),
+      long_pool_(parts.runtime->NewWorkQueue(
+          "read", ReadScheduler::kThreadsPerRunningRead * kLongReadsRunning)),
+      reads_({.runtime = parts.runtime,
+              .point_pool = point_pool_.get(),
+              .long_pool = long_pool_.get(),
+              .running_max = kLongReadsRunning}),
+      context_(options_, *parts.runtime, *parts.replica, *parts.machine, *point_pool_),
+      hub_(parts.runtime, parts.machine, point_pool_.get(), environment_.watch),
+      compactor_(options.auto_compaction),
+      loop_(parts.runtime->NewSequence("services")) {}
+
+RpcMethods ServiceSet::TakeMethods() {
+  AddStoreServices();
+  AddOperatorServices();
+  for (auto& [path, method] : methods_) method = ServeAsNewVoter(&context_, std::move(method));
+  return std::move(methods_);
+}
+
+void ServiceSet::Start() {
+  handle_->Open(loop_.get());
+  loop_->Post([this] { Refresh(); });
+  parts_.replica->NotifyWhenActive(OnLoop(handle_, [this] { FollowReplica(); }));
+}
+
+void ServiceSet::Drain() {
+  draining_ = true;
+  handle_->Post([this] { FollowReplica(); });
+}
+
+void ServiceSet::BeginStop() {
+  draining_ = true;
+  context_.BeginStop();
+  handle_->Close();
+  loop_->Stop();  // The loop calls `health_`, so it must stop first.
+  health_.Stop();
+  maintenance_.Stop();
+  eraser_.Stop();
+  quota_keeper_.Stop();
+  waiting_.Stop();
+}
+
+void ServiceSet::Stop() {
+  auth_.Stop();
+  hub_.Stop();
+  reads_.Stop();
+  point_pool_->Stop();
+  long_pool_->Stop();
+}
+
+RpcService ServiceSet::Add(const std::string& name) {
+  health_.AddService(name);
+  reflection_.AddService(name);
+  return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_,
+                    std::bind_front(&Authenticator::Guard, &authenticator_), &tracer_);
+}
+
+void ServiceSet::AddStoreServices() {
+  RpcService kv = Add("etcdserverpb.KV");
+  kv.AddUnary("KV/Range", &kv_, &KvService::Range);
+  kv.AddUnary("KV/Put", &kv_, &KvService::Put);
+  kv.AddUnary("KV/DeleteRange", &kv_, &KvService::DeleteRange);
+  kv.AddUnary("KV/Txn", &kv_, &KvService::Txn);
+  kv.AddUnary("KV/Compact", &kv_, &KvService::Compact);
+  kv.AddServerStream("KV/RangeStream", &kv_, &KvService::RangeStream);
+
+  RpcService small = Add("kvd.v1.KV");
+  small.AddUnary("KV/Put", &small_kv_, &SmallKvService::Put);
+  small.AddUnary("KV/Get", &small_kv_, &SmallKvService::Get);
+  small.AddUnary("KV/Delete", &small_kv_, &SmallKvService::Delete);
+  small.AddServerStream("KV/Scan", &small_kv_, &SmallKvService::Scan);
+
+  RpcService lease = Add("etcdserverpb.Lease");
+  lease.AddUnary("Lease/LeaseGrant", &lease_, &LeaseService::Grant);
+  lease.AddUnary("Lease/LeaseRevoke", &lease_, &LeaseService::Revoke);
+  lease.AddBidiStream("Lease/LeaseKeepAlive", &lease_, &LeaseService::KeepAlive);
+  lease.AddUnary("Lease/LeaseTimeToLive", &lease_, &LeaseService::TimeToLive);
+  lease.AddUnary("Lease/LeaseLeases", &lease_, &LeaseService::Leases);
+
+  Add("etcdserverpb.Watch").AddBidiStream("Watch/Watch", &watch_, &WatchService::Watch);
+
+  RpcService lock = Add("v3lockpb.Lock");
+  lock.AddWaiting("Lock/Lock", &lock_, &LockService::Lock);
+  lock.AddUnary("Lock/Unlock", &lock_, &LockService::Unlock);
+
+  RpcService election = Add("v3electionpb.Election");
+  election.AddWaiting("Election/Campaign", &election_, &ElectionService::Campaign);
+  election.AddUnary("Election/Proclaim", &election_, &ElectionService::Proclaim);
+  election.AddUnary("Election/Leader", &election_, &ElectionService::Leader);
+  election.AddServerStream("Election/Observe", &election_, &ElectionService::Observe);
+  election.AddUnary("Election/Resign", &election_, &ElectionService::Resign);
+}
+
+void ServiceSet::AddOperatorServices() {
+  RpcService admin = Add("kvd.v1.Admin");
+  admin_.AddTo(admin);
+  admin.AddServerStream("Admin/Erase", &eraser_, &Eraser::Erase);
+
+  RpcService browse = Add("kvd.v1.Browse");
+  browse_.AddTo(browse);
+
+  RpcService quotas = Add("kvd.v1.Quotas");
+  quotas.AddUnary("Quotas/Set", &quotas_, &QuotaService::Set);
+  quotas.AddUnary("Quotas/Remove", &quotas_, &QuotaService::Remove);
+  quotas.AddUnary("Quotas/List", &quotas_, &QuotaService::List);
+
+  RpcService users = Add("etcdserverpb.Auth");
+  auth_.Start(users);
+
+  RpcService maintenance = Add("etcdserverpb.Maintenance");
+  maintenance.AddUnary("Maintenance/Status", &maintenance_, &MaintenanceService::Status);
+  maintenance.AddUnary("Maintenance/Alarm", &maintenance_, &MaintenanceService::Alarm);
+  maintenance.AddUnary("Maintenance/HashKV", &maintenance_, &MaintenanceService::HashKv);
+  maintenance.AddUnary("Maintenance/Hash", &maintenance_, &MaintenanceService::Hash);
+  maintenance.AddUnary("Maintenance/Defragment", &maintenance_, &MaintenanceService::Defragment);
+  maintenance.AddUnary("Maintenance/MoveLeader", &maintenance_, &MaintenanceService::MoveLeader);
+  maintenance.AddUnary("Maintenance/Downgrade", &maintenance_, &MaintenanceService::Downgrade);
+  maintenance.AddServerStream("Maintenance/Snapshot", &maintenance_, &MaintenanceService::Snapshot);
+
+  RpcService cluster = Add("etcdserverpb.Cluster");
+  cluster.AddUnary("Cluster/MemberList", &cluster_, &ClusterService::MemberList);
+  cluster.AddUnary("Cluster/MemberAdd", &cluster_, &ClusterService::MemberAdd);
+  cluster.AddUnary("Cluster/MemberRemove", &cluster_, &ClusterService::MemberRemove);
+  cluster.AddUnary("Cluster/MemberUpdate", &cluster_, &ClusterService::MemberUpdate);
+  cluster.AddUnary("Cluster/MemberPromote", &cluster_, &ClusterService::MemberPromote);
+
+  RpcService health = Add("grpc.health.v1.Health");
+  health.AddUnary("Health/Check", &health_, &HealthService::Check);
+  health.AddServerStream("Health/Watch", &health_, &HealthService::Watch);
+
+  for (const char* name :
+       {"grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection"}) {
+    Add(name).AddBidiStream("ServerReflection/ServerReflectionInfo", &reflection_,
+                            &ReflectionService::Info);
+  }
+}
+
+void ServiceSet::Refresh() {
+  context_.Refresh();
+  activity_.Tick(parts_.runtime->Uptime());
+  space_.Measure();
+  environment_.each_second();
+  audit_.ReportDropped();
+  Compact();
+  quota_keeper_.Tick();
+  FollowReplica();
+  loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
+}
+
+// Updates the NOSPACE alarm, watch permissions and gRPC health, and ends calls that need a lost
+// leader. Runs on the services loop.
+void ServiceSet::FollowReplica() {
+  space_.KeepAlarm();
+  if (auto users = parts_.machine->users(); users != users_) {
+    users_ = std::move(users);
+    hub_.CheckPermissions();
+    if (users_->enabled) auth_.StartKeepingTokens();
+  }
+  const bool serving =
+      !draining_ && parts_.replica->leader() != 0 && context_.CheckNotSteppedAside().ok();
+  if (serving != serving_) health_.SetServing(serving);
+  serving_ = serving;
+  if (context_.LeaderLost()) waiting_.EndWithoutLeader();
+}
+
+// Compacts as --auto-compaction-* demands. Does not retry, because the next compaction catches up.
+void ServiceSet::Compact() {
+  using Role = AutoCompactor::Role;
+  const AppliedState state = parts_.machine->applied_state();
+  const auto revision = compactor_.Next(parts_.runtime->Uptime(),
+                                        parts_.replica->leading() ? Role::kLeader : Role::kOther,
+                                        state.revision, state.compacted);
+  if (!revision) return;
+  CompactionRequest request;
+  request.set_revision(*revision);
+  parts_.replica->Propose(EncodeCommand(kvd::internal::COMPACT, request.SerializeAsString()),
+                          RequestTimeout(options_), [](const ProposalResult&) {});
+}
+
+}  // namespace kv::api

@@ -1,0 +1,123 @@
+// Owns all services of a member, their shared dependencies, and the table of their RPC methods. It
+// opens no port: Services (services.h) or the simulation passes calls to the methods.
+#pragma once
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "base/runtime/loop_handle.h"
+#include "server/api/limits/quota_keeper.h"
+#include "server/api/services/auth/auth_service.h"
+#include "server/api/services/cluster/cluster_service.h"
+#include "server/api/services/grpc/health_service.h"
+#include "server/api/services/grpc/reflection_service.h"
+#include "server/api/services/kv/browse_service.h"
+#include "server/api/services/kv/quota_service.h"
+#include "server/api/services/kv/small_kv_service.h"
+#include "server/api/services/lock/election_service.h"
+#include "server/api/services/lock/lock_service.h"
+#include "server/api/services/maintenance/eraser.h"
+#include "server/api/services/maintenance/maintenance_service.h"
+#include "server/api/services/middleware/authenticator.h"
+#include "server/api/services/middleware/rpc_service.h"
+#include "server/api/services/watch/watch_service.h"
+
+namespace kv::api {
+
+class ServiceSet {
+ public:
+  struct Environment {
+    std::function<void()> each_second = [] {};  // Runs on the services loop.
+    WatchHubOptions watch = {};
+  };
+  ServiceSet(const Options& options, const Services::Parts& parts, Environment environment);
+
+  RpcMethods TakeMethods();  // Call it once. The set must outlive every call.
+  void Start();              // Starts the periodic work.
+  void Drain();              // Reports NOT_SERVING to health checks, but keeps serving.
+  void BeginStop();          // Ends the periodic work, and the calls that have no time limit.
+  void Stop();               // Call it after BeginStop, when the last call has ended.
+
+  ServiceContext& context() { return context_; }
+  SpaceGuard& space() { return space_; }
+  QuotaGuard& quota_guard() { return quota_guard_; }
+  QuotaKeeper& quota_keeper() { return quota_keeper_; }
+  Activity& activity() { return activity_; }
+  WatchHub& hub() { return hub_; }
+  const AuditLog& audit() const { return audit_; }
+  const AuthService& auth_service() const { return auth_; }
+  const MaintenanceService& maintenance() const { return maintenance_; }
+  bool draining() const { return draining_; }
+
+ private:
+  RpcService Add(const std::string& name);
+  void AddStoreServices();
+  void AddOperatorServices();
+  void Refresh();
+  void FollowReplica();
+  void Compact();
+
+  const Options options_;
+  const Services::Parts parts_;
+  const Environment environment_;
+  // The pool for point reads. It also reads history for watchers, and serves probes.
+  const std::unique_ptr<Executor> point_pool_;
+  const std::unique_ptr<Executor> long_pool_;
+  ReadScheduler reads_;
+  SpaceGuard space_{{parts_.runtime, parts_.replica, parts_.machine, options_.measure_disk},
+                    options_.quota_bytes};
+  QuotaGuard quota_guard_{parts_.machine};
+  QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.machine}, options_.quotas};
+  Activity activity_{parts_.runtime->Uptime()};
+  WaitingCalls waiting_;
+  ServiceContext context_;
+  WatchHub hub_;
+  AutoCompactor compactor_;             // Only the services loop uses it.
+  std::shared_ptr<const Users> users_;  // The users that FollowReplica saw last.
+  auth::Tokens tokens_{options_.auth,
+                       {.machine = parts_.machine,
+                        .cluster_id = parts_.replica->cluster_id(),
+                        .member_id = parts_.replica->id(),
+                        .jwt = parts_.jwt,
+                        .service_accounts = parts_.service_accounts,
+                        .sources = parts_.sources,
+                        .cluster_time = [this] { return parts_.replica->ClusterTime(); }}};
+  AuditLog audit_{parts_.runtime, options_.audit};
+  RequestTracer tracer_{
+      {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},
+      options_.slow_request};
+  Authenticator authenticator_{
+      {options_, context_, *parts_.machine, parts_.sources, tokens_, audit_}};
+  AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                     parts_.sources, tokens_, audit_, parts_.network}};
+  KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                 *parts_.metrics, reads_, space_, quota_guard_, waiting_, parts_.admin.monitor}};
+  QuotaService quotas_{{options_, context_, *parts_.machine, reads_, quota_guard_}};
+  SmallKvService small_kv_{&context_, &kv_};
+  BrowseService browse_{{*parts_.runtime, *parts_.machine, *parts_.leases, reads_}};
+  AdminService admin_{parts_.admin};
+  LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                       *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
+  MaintenanceService maintenance_{
+      {options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine, reads_, space_}};
+  Eraser eraser_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                  parts_.journal_keeps}};
+  ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine}};
+  WatchService watch_{
+      {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
+  InnerCalls inner_{&kv_, &lease_};
+  const LockParts lock_parts_{context_, waiting_, inner_, hub_};
+  LockService lock_{lock_parts_};
+  ElectionService election_{lock_parts_};
+  HealthService health_;
+  ReflectionService reflection_;
+  RpcMethods methods_;
+  std::atomic<bool> draining_ = false;
+  bool serving_ = false;  // Only the services loop uses it.
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,375 @@
+#include "server/api/services/services.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <cmath>
+#include <utility>
+
+#include "base/status.h"
+#include "proto/internal/parse.h"
+#include "server/api/limits/goaway_timer.h"
+#include "server/api/limits/memory_guard.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/rpc/json_gateway.h"
+#include "server/api/services/service_set.h"
+#include "server/net/tls/credentials.h"
+#include "server/ops/monitor/monitor.h"
+#include "server/replica/forward.h"
+
+namespace kv::api {
+namespace {
+
+// The timeout of a health probe's linearizable read. It is shorter than a prober's usual timeout.
+constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
+// The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
+constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
+// The longest that a shutdown waits for the peers to receive its event.
+constexpr std::chrono::milliseconds kStopEventWait{250};
+constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
+
+constexpr absl::Duration kClockSkewMax = absl::Seconds(1);  // As in etcd and KvdClockSkew.
+
+// The transport accepts messages larger than request_bytes_max by this much, so that clients get
+// etcd's error instead of the transport's.
+constexpr size_t kReceiveOverhead = size_t{512} << 10;
+
+HttpOptions ClientPortOptions(const Options& options) {
+  HttpOptions front = options.http;
+  front.loops = FrontLoops(options.processors);
+  front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
+  front.message_fields_max =
+      std::max(front.message_fields_max, kFieldsPerTxnOp * options.txn_ops_max);
+  front.reuse_connections = true;
+  front.checks_origin = true;
+  front.serves_pages = options.console;
+  return front;
+}
+
+std::string DescribeClockSkew(absl::Duration skew, bool has_cluster_time) {
+  const double seconds = absl::ToDoubleSeconds(absl::AbsDuration(skew));
+  return fmt::format(
+      "clock skew: its clock is {} {} {}; synchronize the clocks of all members, for example with "
+      "NTP",
+      absl::FormatDuration(absl::Seconds(std::round(seconds))),
+      skew > absl::ZeroDuration() ? "ahead of" : "behind",
+      has_cluster_time ? "the cluster time"
+                       : "another member's, and no majority says which is right");
+}
+
+// Reduces /livez and /readyz to the checks that etcd has. Manifests written for etcd restart a
+// member that fails them, as kubeadm's startup probe does, which doesn't make it any faster.
+void KeepEtcdChecks(Probes::Set& set) {
+  std::erase_if(set, [](const auto& entry) {
+    const auto& [kind, probe] = entry;
+    if (kind != ProbeKind::kLive && kind != ProbeKind::kReady) return false;
+    return probe.name != "serializable_read" && probe.name != "linearizable_read" &&
+           probe.name != "non_learner" && probe.name != "data_corruption";
+  });
+}
+
+}  // namespace
+
+class Services::Running {
+ public:
+  Running(const Options& options, const Parts& parts)
+      : options_(options),
+        parts_(WithHandlers(parts)),
+        memory_guard_(parts.machine),
+        services_(options, parts_,
+                  {.each_second = [this] { EachSecond(); },
+                   // In effect no limit: watchers exhaust the clients' memory budget first.
+                   .watch = {.watcher_bytes_max = options.http.memory_bytes_max}}) {}
+  ~Running() { Stop(absl::ZeroDuration()); }
+
+  absl::Status Start() {
+    RpcMethods methods = services_.TakeMethods();
+    HttpOptions http = ClientPortOptions(options_);
+    http.counts = parts_.metrics->ForClientPort();
+    if (options_.json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods);
+    RETURN_IF_ERROR(server_.Start(parts_.runtime, http, std::move(methods), options_.routes));
+    started_ = true;
+    monitor_.Start();
+    parts_.metrics->Watch([this] { return ReadGauges(); });
+    if (parts_.probes != nullptr) OpenProbes();
+    services_.Start();
+    return absl::OkStatus();
+  }
+
+  void Stop(absl::Duration grace) {
+    if (!started_) return;
+    started_ = false;
+    if (parts_.probes != nullptr) parts_.probes->Close("the member is stopping");
+    monitor_.Stop();
+    monitor_.AnnounceStop().wait_for(kStopEventWait);
+    services_.BeginStop();
+    server_.Stop(grace);
+    if (parts_.probes != nullptr) parts_.probes->AwaitIdle();
+    services_.Stop();
+    parts_.metrics->Watch(nullptr);
+  }
+
+ private:
+  friend class Services;
+
+  Parts WithHandlers(Parts parts) {
+    parts.admin.memory = [this] { return ReadMemory(); };
+    parts.admin.check_observer = [this](const Principal& principal, ServiceContext::Then then) {
+      context_.CheckObserver(principal, std::move(then));
+    };
+    parts.admin.is_root = [this](const Principal& principal) {
+      return context_.PermissionsOf(principal).unlimited();
+    };
+    parts.admin.monitor = &monitor_;
+    return parts;
+  }
+
+  // gRPC health ignores this check, because a client with one endpoint would stop sending requests.
+  absl::Status CheckKeepsUp() const {
+    const auto vitals = parts_.replica->Status().vitals;
+    if (vitals == nullptr || vitals->falls_behind.empty()) return absl::OkStatus();
+    const absl::Duration delay = vitals->members.at(parts_.replica->id()).slow.delay;
+    if (delay < options_.slow_tolerance) return absl::OkStatus();
+    return absl::UnavailableError(vitals->falls_behind);
+  }
+
+  void EachSecond() {
+    memory_guard_.Measure();
+    const absl::Status keeps_up = CheckKeepsUp();
+    const bool slow = goaway_.Due(keeps_up.ok(), parts_.runtime->Uptime());
+    const bool leaderless = goaway_.DueWithoutLeader(parts_.replica->leaderless());
+    if (!slow && !leaderless) return;
+    spdlog::warn("asking clients to reconnect (GOAWAY), because {}",
+                 slow ? Message(keeps_up) : "this member has no leader");
+    server_.AskClientsToReconnect();
+  }
+
+  // Returns the memory usage. Runs on a network thread, so it must not touch the disk.
+  kvd::v1::Memory ReadMemory() const {
+    const ReplicaStatus replica = parts_.replica->Status();
+    const DatabaseMemory state = parts_.machine->Memory();
+    kvd::v1::Memory memory;
+    memory.set_resident(ResidentBytes());
+    memory.set_log(replica.log_bytes + replica.log_buffer_bytes);
+    memory.set_write_buffers(state.write_buffers);
+    memory.set_caches(state.caches);
+    memory.set_clients(server_.client_bytes());
+    return memory;
+  }
+
+  void Describe(kvd::v1::MemberStatus& status) {
+    const SpaceGuard& space = services_.space();
+    status.set_data_bytes_max(static_cast<uint64_t>(space.limit()));
+    status.set_disk_used_bytes(space.disk().used);
+    status.set_disk_free_bytes(space.disk().free);
+    *status.mutable_memory() = ReadMemory();
+    status.set_spare_memory_bytes(
+        std::min(options_.large_deletion_bytes_max, memory_guard_.available_bytes() / 2));
+    const auto vitals = parts_.replica->Status().vitals;
+    if (vitals != nullptr) status.set_yields_leadership(vitals->yields_leadership);
+    if (vitals != nullptr && vitals->clock_skew &&
+        absl::AbsDuration(*vitals->clock_skew) > kClockSkewMax) {
+      status.add_warnings(
+          DescribeClockSkew(*vitals->clock_skew, parts_.replica->ClusterTime().has_value()));
+    }
+    if (parts_.admin.describe) parts_.admin.describe(status);
+    const absl::Status audit = services_.audit().CheckNoLinesLost();
+    if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
+    const absl::Status root = services_.auth_service().CheckRootPasswordFile();
+    if (!root.ok()) status.add_warnings(std::string(Message(root)));
+    for (const std::string& warning : user_keeper_.Warnings()) status.add_warnings(warning);
+    if (parts_.machine->users()->enabled)
+      status.mutable_settings()->set_authenticates_clients(true);
+    const std::string declared = services_.quota_keeper().warning();
+    if (!declared.empty()) status.add_warnings(declared);
+    const std::string snapshot = services_.maintenance().SnapshotWarning();
+    if (!snapshot.empty()) status.add_warnings(snapshot);
+  }
+
+  // Metrics and problems need no login, so they hide the prefixes of a store that needs one.
+  bool HasPublicPrefixes() const {
+    return options_.public_quota_prefixes ||
+           !(parts_.machine->users()->enabled || context_.users_required() ||
+             options_.certificates_name_users);
+  }
+  QuotaReport ReadQuotaReport() {
+    return {services_.quota_guard().Describe(), HasPublicPrefixes()};
+  }
+
+  Gauges ReadGauges() {
+    const AppliedState state = parts_.machine->applied_state();
+    const Maintenance maintenance = parts_.machine->maintenance();
+    kvd::v1::MemberStatus described;
+    if (parts_.admin.describe) parts_.admin.describe(described);
+    return {.replica = parts_.replica->Status(),
+            .member_id = parts_.replica->id(),
+            .learner = parts_.machine->members().IsLearner(parts_.replica->id()),
+            .standby = IsStandby(parts_.machine->members(), parts_.replica->id()),
+            // Report at least 1, because etcd's dashboards and alerts divide by db_bytes.
+            .db_bytes = std::max<uint64_t>(parts_.machine->data_bytes(), 1),
+            .db_file_bytes = parts_.machine->SizeOnDisk(),
+            .db_memory = parts_.machine->Memory(),
+            .client_bytes = server_.client_bytes(),
+            .db_bytes_max = services_.space().limit(),
+            .revision = state.revision,
+            .compact_revision = state.compacted,
+            .watch = services_.hub().counts(),
+            .keys = state.keys,
+            .leases = parts_.machine->lease_count(),
+            .compaction_debt_bytes = parts_.machine->CompactionDebt(),
+            .disk = services_.space().disk(),
+            .disk_limit_exceeded = services_.space().IsAtDiskLimit(),
+            .no_space_alarm = maintenance.Raised(etcdserverpb::NOSPACE),
+            .corrupt_alarm = maintenance.Raised(etcdserverpb::CORRUPT),
+            .audit_lines_lost = options_.audit.lost_lines(),
+            .backup = described.backup(),
+            .slow_tolerance = options_.slow_tolerance,
+            .quotas = ReadQuotaReport()};
+  }
+
+  void OpenProbes() {
+    Probes::Set set;
+    const auto add = [&set](ProbeKind kind, std::string name,
+                            std::function<void(Probe::Done)> ask) {
+      set.push_back({kind, {std::move(name), std::move(ask)}});
+    };
+    const auto add_check = [&add](ProbeKind kind, std::string name, auto check) {
+      add(kind, std::move(name), [check](Probe::Done done) { std::move(done)(check()); });
+    };
+    const auto local_read = [this](Probe::Done done) { ReadLocally(std::move(done)); };
+    const auto shared_read = [this](Probe::Done done) { ReadLinearizably(std::move(done)); };
+    add(ProbeKind::kLive, "serializable_read", local_read);
+    add(ProbeKind::kLive, "raft_loop", [this](Probe::Done done) {
+      // Any result, even an error, shows that the loop is alive.
+      parts_.replica->Read(kProbeLoopTimeout, [done = std::move(done)](ReadResult) mutable {
+        std::move(done)(absl::OkStatus());
+      });
+    });
+    add(ProbeKind::kReady, "serializable_read", local_read);
+    add(ProbeKind::kReady, "linearizable_read", shared_read);
+    add_check(ProbeKind::kReady, "non_learner", [this] {
+      return context_.learner() ? ToStatus(Error::kNotSupportedForLearner) : CheckStandbyHasRoom();
+    });
+    add_check(ProbeKind::kReady, "applied", [this] { return CheckHasApplied(); });
+    add_check(ProbeKind::kReady, "keeps_up", [this] { return CheckKeepsUp(); });
+    add_check(ProbeKind::kReady, "not_draining", [this] {
+      return services_.draining() ? absl::UnavailableError("the member is shutting down")
+                                  : absl::OkStatus();
+    });
+    const auto no_alarm = [this](etcdserverpb::AlarmType type, const char* error) {
+      return [this, type, error] {
+        return parts_.machine->maintenance().Raised(type) ? absl::UnavailableError(error)
+                                                          : absl::OkStatus();
+      };
+    };
+    add_check(ProbeKind::kReady, "data_corruption", [this, no_alarm] {
+      RETURN_IF_ERROR(context_.CheckNotSteppedAside());
+      return no_alarm(etcdserverpb::CORRUPT, "alarm activated: CORRUPT")();
+    });
+    // kHealthSerializable ignores damage: it is a liveness probe, and a restart repairs nothing.
+    add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckNotSteppedAside(); });
+    for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
+      add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
+      add_check(kind, "CORRUPT", no_alarm(etcdserverpb::CORRUPT, "ALARM CORRUPT"));
+    }
+    add(ProbeKind::kHealth, "health", [this, shared_read](Probe::Done done) {
+      if (parts_.replica->leader() == 0) {
+        return std::move(done)(absl::UnavailableError("RAFT NO LEADER"));
+      }
+      shared_read([done = std::move(done)](absl::Status status) mutable {
+        std::move(done)(status.ok() ? status
+                                    : MakeStatus(status.code(), "RANGE ERROR:{}", Message(status)));
+      });
+    });
+    add(ProbeKind::kHealthSerializable, "health", local_read);
+    if (context_.users_required()) {
+      add_check(ProbeKind::kReady, "users", [this] { return context_.CheckUsersReady(); });
+    }
+    if (options_.http.tls != nullptr && options_.http.tls->context() == nullptr) {
+      add_check(ProbeKind::kReady, "certificate", [this] { return CheckHasCertificate(); });
+    }
+    if (!options_.auth.users_file.empty()) {
+      add_check(ProbeKind::kReady, "declared_users", [this] { return user_keeper_.CheckReady(); });
+    }
+    if (options_.etcd_probes) KeepEtcdChecks(set);
+    parts_.probes->Open(std::move(set));
+  }
+
+  absl::Status CheckHasApplied() const {
+    const ReplicaStatus status = parts_.replica->Status();
+    const Index lag = status.commit - std::min(status.commit, status.applied.index);
+    if (lag <= kLagMax) return absl::OkStatus();
+    return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
+  }
+
+  // A standby raises no alarm, so it would refuse writes that all other members accept.
+  absl::Status CheckStandbyHasRoom() {
+    if (!services_.space().IsFullStandby()) return absl::OkStatus();
+    return absl::UnavailableError("the data has reached this standby's --quota-backend-bytes");
+  }
+
+  absl::Status CheckHasCertificate() const {
+    if (options_.http.tls->context() != nullptr) return absl::OkStatus();
+    return absl::UnavailableError("the client port has no certificate yet; the log says why");
+  }
+
+  absl::Status ReadOneKey() const {
+    etcdserverpb::RangeRequest request;
+    request.set_key("a");  // The key need not exist.
+    request.set_keys_only(true);
+    const absl::Status read = parts_.machine->Range(request).status();
+    return absl::IsDataLoss(read) ? absl::OkStatus() : read;  // Other probes report DataLoss.
+  }
+
+  void ReadLocally(Probe::Done done) {
+    // Bypass the ReadScheduler, where the probe would wait for the reads of all clients.
+    context_.After(absl::ZeroDuration(),
+                   [this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
+  }
+
+  void ReadLinearizably(Probe::Done done) {
+    Call call;
+    call.timeout = kProbeReadTimeout;
+    context_.Read(call, [this, done = std::move(done)](absl::Status status) mutable {
+      status.ok() ? ReadLocally(std::move(done)) : std::move(done)(std::move(status));
+    });
+  }
+
+  const Options options_;
+  const Parts parts_;
+  MemoryGuard memory_guard_;  // Only the services loop calls Measure.
+  GoAwayTimer goaway_;        // Only the services loop uses it.
+  ServiceSet services_;
+  ServiceContext& context_ = services_.context();
+  const UserKeeper& user_keeper_ = services_.auth_service().user_keeper();
+  Monitor monitor_{{.runtime = parts_.runtime,
+                    .network = parts_.network,
+                    .replica = parts_.replica,
+                    .machine = parts_.machine,
+                    .hub = &services_.hub(),
+                    .metrics = parts_.metrics,
+                    .activity = &services_.activity(),
+                    .now = parts_.sources.now,
+                    .describe = std::bind_front(&Running::Describe, this),
+                    .disk_health = parts_.admin.disk_health,
+                    .slow_tolerance = options_.slow_tolerance,
+                    .quotas = [this] { return ReadQuotaReport(); }}};
+  std::optional<JsonGateway> json_;
+  HttpServer server_;
+  bool started_ = false;
+};
+
+Services::Services(const Options& options, const Parts& parts)
+    : running_(std::make_unique<Running>(options, parts)) {}
+Services::~Services() = default;
+absl::Status Services::Start() { return running_->Start(); }
+void Services::Drain() { running_->services_.Drain(); }
+void Services::SetQuota(int64_t bytes) { running_->services_.space().SetQuota(bytes); }
+void Services::DeclareQuotas(const std::vector<Quota>& quotas) {
+  running_->services_.quota_keeper().Declare(quotas);
+}
+void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
+Monitor& Services::monitor() { return running_->monitor_; }
+int Services::port() const { return running_->server_.port(); }
+
+}  // namespace kv::api

@@ -1,0 +1,129 @@
+// The services of a member (service_set.h) on the client port, with their probes and gauges.
+//
+// A service checks the limits of a request (validate.h), calls the Replica or the KvMachine, and
+// responds. Services have no persistent state. Call Start() when the process has become a member,
+// and Stop() before the Replica stops, because running calls still need it.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/runtime/runtime.h"
+#include "server/api/admin/metrics.h"
+#include "server/api/admin/probes.h"
+#include "server/api/auth/secrets.h"
+#include "server/api/auth/settings.h"
+#include "server/api/rpc/span_sink.h"
+#include "server/api/services/cluster/admin_service.h"
+#include "server/api/services/maintenance/auto_compactor.h"
+#include "server/api/services/middleware/audit_log.h"
+#include "server/net/http/server.h"
+#include "server/replica/replica.h"
+#include "storage/disk/disk_space.h"
+#include "storage/mvcc/keys.h"
+#include "storage/mvcc/quotas.h"
+
+namespace kv {
+class KvMachine;
+class LeaseManager;
+}  // namespace kv
+
+namespace kv::auth {
+class JwtKeys;
+class ServiceAccounts;
+}  // namespace kv::auth
+
+namespace kv::api {
+
+enum class SnapshotFormat { kKvd, kEtcd };
+
+struct Options {
+  // The client port. Services::Start sets the fields that follow from the options below.
+  HttpOptions http = {};
+  bool json_gateway = true;  // --enable-grpc-gateway
+  bool console = true;       // --console
+  HttpRoutes routes = {};    // Probes, metrics, version and console.
+  // Measures the disk of the data directory (space_guard.h). If unset, the disk has no limit.
+  std::function<std::optional<DiskSpace>()> measure_disk = {};
+  absl::Duration election_timeout = absl::Seconds(1);
+  size_t request_bytes_max = 1536 << 10;       // --max-request-bytes
+  size_t key_bytes_max = kDefaultKeyBytesMax;  // --max-key-bytes
+  size_t txn_ops_max = 128;                    // --max-txn-ops
+  int64_t quota_bytes = 0;                     // --quota-backend-bytes; 0 or less means no quota.
+  size_t learners_max = 1;                     // --max-learners
+  AutoCompaction auto_compaction = {};         // --auto-compaction-*
+  bool public_quota_prefixes = false;          // --public-quota-prefixes
+  std::vector<Quota> quotas = {};              // --quotas
+
+  absl::Duration watch_progress_interval = absl::Minutes(10);
+  // The size limit of one response. It is at most half of http.memory_bytes_max.
+  size_t range_bytes_max = size_t{256} << 20;
+  // Memory that each member may need to apply one deletion of many keys.
+  size_t deletion_bytes_max = size_t{1} << 30;
+  // The same for a large deletion (deletions.h). The machine's available memory limits it too.
+  uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
+  SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
+  bool etcd_probes = false;  // /readyz makes only etcd's checks, as tools for etcd expect.
+  auth::Settings auth = {};
+  bool certificates_name_users = false;                   // --client-cert-auth
+  uint64_t processors = 1;                                // The processors that kvd may use.
+  absl::Duration slow_request = absl::Milliseconds(300);  // --warning-unary-request-duration
+  absl::Duration slow_tolerance = {};                     // --slow-member-tolerance
+  AuditFile audit = {};
+};
+
+// The server's timeout for a request: 5 s + 2 * election_timeout, as in etcd.
+absl::Duration RequestTimeout(const Options& options);
+
+class Services {
+ public:
+  // The dependencies. They must outlive the services.
+  struct Parts {
+    Runtime* runtime = nullptr;
+    Replica* replica = nullptr;
+    KvMachine* machine = nullptr;
+    Metrics* metrics = nullptr;
+    Probes* probes = nullptr;  // Optional. Start registers the health checks here.
+    LeaseManager* leases = nullptr;
+    AdminHandlers admin = {};
+    // These two verifiers of tokens are null unless Options::auth enables them.
+    const auth::JwtKeys* jwt = nullptr;
+    auth::ServiceAccounts* service_accounts = nullptr;
+    auth::Sources sources = {};
+    Network* network = nullptr;  // The Monitor and the UserKeeper query other members with it.
+    SpanSink* spans = nullptr;   // Null if distributed tracing is off.
+    std::function<bool(Index)> journal_keeps = {};  // Optional. See backup::Journal::Keeps.
+  };
+  Services(const Options& options, const Parts& parts);
+  ~Services();  // Calls Stop with no grace period.
+
+  // Opens the client port. Fails if a URL is invalid or cannot be listened on.
+  absl::Status Start();
+
+  // Replaces Options::quota_bytes.
+  void SetQuota(int64_t bytes);
+  void DeclareQuotas(const std::vector<Quota>& quotas);  // Replaces Options::quotas.
+
+  // Reports "not ready" to probes and grpc.health.v1, but keeps serving requests.
+  void Drain();
+
+  // Accepts no new requests, lets running ones finish for at most `grace`, and cancels the rest.
+  // Blocks until no service is running.
+  void Stop(absl::Duration grace);
+
+  Monitor& monitor();
+  int port() const;  // The port of the first URL.
+
+ private:
+  class Running;
+  std::unique_ptr<Running> running_;
+};
+
+}  // namespace kv::api

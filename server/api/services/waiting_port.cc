@@ -1,0 +1,111 @@
+#include "server/api/services/waiting_port.h"
+
+#include <string_view>
+#include <utility>
+
+#include "absl/strings/escaping.h"
+#include "absl/strings/str_split.h"
+#include "base/status.h"
+#include "base/status_tag.h"
+#include "server/api/auth/jwt.h"
+#include "server/api/auth/secrets.h"
+#include "server/api/auth/service_accounts.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/services/middleware/rpc_service.h"
+
+namespace kv::api {
+
+WaitingPort::WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
+                         std::function<std::string()> reason, const auth::Settings& settings,
+                         AuditFile audit)
+    : runtime_(runtime),
+      metrics_(metrics),
+      audit_(runtime, std::move(audit)),
+      admin_(std::move(handlers)),
+      reason_(std::move(reason)),
+      root_password_file_(settings.root_password_file) {
+  if (!root_password_file_.empty()) passwords_.emplace(runtime, settings.bcrypt_cost, 1);
+}
+
+WaitingPort::~WaitingPort() { Stop(); }
+
+void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done) {
+  constexpr std::string_view kScheme = "Basic ";
+  // This process can't check a ServiceAccount token, and a new one wouldn't help its client.
+  if (call.token.empty() ||
+      auth::NamesServiceAccount(auth::PeekClaims(call.token).value_or(auth::Claims()))) {
+    return std::move(done)(absl::UnauthenticatedError(
+        "this process runs with --auth-root-password-file, so the command needs the password of "
+        "root; add --user root --password-file FILE"));
+  }
+  std::string credentials;
+  if (!call.token.starts_with(kScheme) ||
+      !absl::Base64Unescape(call.token.substr(kScheme.size()), &credentials)) {
+    return std::move(done)(ToStatus(Error::kInvalidAuthToken));  // Clients then log in again.
+  }
+  const std::pair<std::string, std::string> given =
+      absl::StrSplit(credentials, absl::MaxSplits(':', 1));
+  const auto root = passwords_->ReadRootPassword(root_password_file_);
+  if (!root.ok()) {
+    return std::move(done)(
+        FailedPrecondition("cannot check the password of root: {}", Message(root.status())));
+  }
+  auto hashed = [this, call, given, root = *root,
+                 done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+    if (!hash.ok() && !absl::IsUnauthenticated(hash.status()))
+      return std::move(done)(hash.status());
+    const bool is_root = given.first == kRoot;
+    if (is_root && (root.is_hash ? hash.ok() : auth::SameSecret(given.second, root.text))) {
+      return std::move(done)(absl::OkStatus());
+    }
+    audit_.LoginFailed(
+        call, given.first,
+        is_root ? "wrong password" : "this process is not a member and knows only root");
+    std::move(done)(ToStatus(is_root ? Error::kAuthFailed : Error::kPermissionDenied));
+  };
+  // Without a hash the check fails, but it makes each guess as slow as a login at a member.
+  passwords_->Verify(call, kRoot, given.second, root->is_hash ? root->text : "", std::move(hashed));
+}
+
+RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) {
+  if (!passwords_ || rule.need() != Need::kRoot) return method;
+  method.start = [this, rule, metrics, start = std::move(method.start)](
+                     const std::shared_ptr<RpcCall>& call, std::string message) {
+    auto decide = [=, this, message = std::move(message)](absl::Status status) mutable {
+      if (status.ok()) {
+        call->call().principal.user = kRoot;
+        return start(call, std::move(message));
+      }
+      // Log only a missing password here, because CheckRoot has already logged a wrong one.
+      if (absl::IsUnauthenticated(status)) audit_.Refused(call->call(), rule, status);
+      RefuseCall(*call, metrics, std::move(status));
+    };
+    CheckRoot(call->call(), [call, decide = std::move(decide)](absl::Status status) mutable {
+      call->Post(std::bind_front(std::move(decide), std::move(status)));
+    });
+  };
+  return method;
+}
+
+absl::Status WaitingPort::Start(const HttpOptions& port) {
+  RpcMethods methods;
+  RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
+                  runtime_, metrics_, &methods, std::bind_front(&WaitingPort::Guard, this),
+                  &tracer_);
+  admin_.AddTo(rpcs);
+  const auto refuse = [this](const auto& call, const auto&) {
+    call->Send(
+        OnlyStatus(kTryAnotherMemberTag.AddTo(Unavailable("{}{}", kNoMemberHere, reason_()))));
+  };
+  methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = refuse});
+  HttpOptions options;
+  options.listen_urls = port.listen_urls;
+  options.tls = port.tls;
+  options.memory_bytes_max = port.memory_bytes_max;
+  options.budget = port.budget;
+  return server_.Start(runtime_, options, std::move(methods));
+}
+
+void WaitingPort::Stop() { server_.Stop(absl::ZeroDuration()); }
+
+}  // namespace kv::api

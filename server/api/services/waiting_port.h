@@ -1,0 +1,60 @@
+// The client port of a process that is not yet a member, or no longer one. It serves
+// kvd.v1.Admin. All other calls fail with Unavailable and the reason, so that clients try another
+// endpoint and operators see what the process waits for.
+//
+// Such a process knows no users. With --auth-root-password-file, a method that needs root needs the
+// metadata `authorization: Basic base64(root:PASSWORD)` (RFC 7617). The port issues no tokens,
+// because clients with several endpoints would take them to members that refuse them.
+//
+// Start and Stop must be called on the same thread. Nothing runs after Stop.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "absl/status/status.h"
+#include "base/runtime/runtime.h"
+#include "server/api/admin/metrics.h"
+#include "server/api/auth/passwords.h"
+#include "server/api/auth/settings.h"
+#include "server/api/services/cluster/admin_service.h"
+#include "server/api/services/middleware/audit_log.h"
+#include "server/api/services/middleware/request_tracer.h"
+#include "server/net/http/server.h"
+
+namespace kv::api {
+
+class WaitingPort {
+ public:
+  // `reason` may be called from any thread. `runtime` and `metrics` must outlive the port.
+  WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
+              std::function<std::string()> reason, const auth::Settings& settings, AuditFile audit);
+  ~WaitingPort();
+
+  // Listens on the URLs of `port`, with its certificate and its memory budget.
+  absl::Status Start(const HttpOptions& port);
+  // Cancels all calls and blocks until the handlers have responded. Must not be called on a thread
+  // that the handlers need.
+  void Stop();
+
+  int port() const { return server_.port(); }
+
+ private:
+  RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method);
+  // Checks the call's Basic credentials against root's password. `done` runs once, on any thread.
+  void CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done);
+
+  Runtime* const runtime_;
+  Metrics* const metrics_;
+  AuditLog audit_;
+  RequestTracer tracer_{{runtime_, metrics_, &audit_}, /*slow=*/absl::InfiniteDuration()};
+  AdminService admin_;
+  const std::function<std::string()> reason_;
+  const std::string root_password_file_;
+  std::optional<auth::Passwords> passwords_;  // Set only with --auth-root-password-file.
+  HttpServer server_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,377 @@
+#include "server/api/services/watch/watch_service.h"
+
+#include <fmt/format.h>
+
+#include <atomic>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "server/api/rpc/errors.h"
+#include "server/api/services/middleware/authenticator.h"
+#include "server/net/http/client_memory.h"
+#include "server/net/http/grpc_wire.h"
+
+namespace kv::api {
+namespace {
+
+using etcdserverpb::WatchCreateRequest;
+using etcdserverpb::WatchResponse;
+
+// A stream stops taking events when its send queue reaches kFullBytes, and resumes at kResumeBytes.
+// The queue may exceed kFullBytes by one message.
+constexpr size_t kFullBytes = size_t{64} << 10;
+constexpr size_t kResumeBytes = size_t{16} << 10;
+// The queue's size is charged to the memory budget in multiples of this, to make updates rare.
+constexpr size_t kCountedBytes = size_t{4} << 10;
+// Memory of a watcher in the hub, besides two copies of its range.
+constexpr size_t kWatcherBytes = 512;
+// A fragment may exceed the maximum request size by this much, as in etcd.
+constexpr size_t kFragmentOverhead = size_t{512} << 10;
+constexpr size_t kSharedBytesMin = size_t{16} << 10;  // To copy fewer bytes is cheaper.
+constexpr int64_t kNoId = -1;
+constexpr double kReportJitter = 0.1;
+
+// An error as Go's gRPC library prints it. Clients of etcd compare these texts.
+std::string GoErrorText(std::string_view code, EtcdError error) {
+  return fmt::format("rpc error: code = {} desc = {}", code, error.text);
+}
+
+std::string TextOf(WatchRefusal refusal) {
+  switch (refusal) {
+    case WatchRefusal::kCompacted:
+      return std::string(Error::kCompacted.text);
+    case WatchRefusal::kEmptyRange:
+      return "mvcc: watcher range is empty";
+    case WatchRefusal::kDuplicateId:
+      return "mvcc: duplicate watch ID provided on the WatchStream";
+    case WatchRefusal::kTooMany:
+      return std::string(Error::kTooManyRequests.text);
+    case WatchRefusal::kNoLogin:
+      return GoErrorText("InvalidArgument", Error::kUserEmpty);
+    case WatchRefusal::kInvalidToken:
+      return GoErrorText("Unauthenticated", Error::kInvalidAuthToken);
+    case WatchRefusal::kPermissionDenied:
+      return GoErrorText("PermissionDenied", Error::kPermissionDenied);
+  }
+  return {};
+}
+
+WatchResponse Cancellation(int64_t id, std::string_view reason = {}) {
+  WatchResponse response;
+  response.set_watch_id(id);
+  response.set_canceled(true);
+  response.set_cancel_reason(std::string(reason));
+  return response;
+}
+
+WatchSpec SpecOf(const WatchCreateRequest& request) {
+  // Treat an empty key as "\0", the smallest valid key.
+  const std::string key = request.key().empty() ? std::string(1, '\0') : request.key();
+  WatchSpec spec;
+  spec.range = KeyRange::FromRequest(key, request.range_end());
+  spec.start = request.start_revision();
+  spec.id = request.watch_id();
+  spec.previous = request.prev_kv();
+  spec.fragments = request.fragment();
+  spec.reports = request.progress_notify();
+  for (const int filter : request.filters()) {
+    if (filter == WatchCreateRequest::NOPUT) spec.puts = false;
+    if (filter == WatchCreateRequest::NODELETE) spec.deletions = false;
+  }
+  return spec;
+}
+
+}  // namespace
+
+class WatchService::Stream final : public WaitingCall,
+                                   public WatchSink,
+                                   public std::enable_shared_from_this<Stream> {
+ public:
+  Stream(WatchService& service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
+      : WaitingCall(call.require_leader),
+        parts_(service.parts_),
+        last_batches_(service.last_batches_),
+        principal_(call.principal),
+        address_(call.address),
+        port_(call.port),
+        token_ended_(parts_.authenticator.TokenEnded(call)),
+        memory_(call.memory),
+        queued_(call.memory, 0, HeldMemory::Use::kResponses),
+        reader_(reader),
+        writer_(writer) {}
+
+  // Registers the stream with the hub. Call it right after the constructor.
+  void Open(absl::Duration progress_interval) {
+    id_ = parts_.hub.Open(shared_from_this(), progress_interval, principal_);
+  }
+
+  void Begin() {
+    {
+      const MutexLock lock(mutex_);
+      if (ended_) return;
+      writer_->OnGone([self = shared_from_this()] { self->End(absl::CancelledError()); });
+    }
+    ReadNext();
+  }
+
+  // Ends the stream, unless it has ended. Nothing is written or read afterwards.
+  void End(absl::Status status) override {
+    {
+      const MutexLock lock(mutex_);
+      if (std::exchange(ended_, true)) return;
+      waiting_.clear();
+      CountWaiting(0, 0);
+      writer_->Finish(std::move(status));
+    }
+    parts_.hub.Close(id_);
+    parts_.waiting.Remove(shared_from_this());
+  }
+
+  bool full() const override { return full_; }
+  bool HasRoom(size_t bytes) const override { return queued_.HasRoom(waiting_bytes_ + bytes); }
+
+  void Created(int64_t id, Revision revision) override {
+    WatchResponse response;
+    response.set_watch_id(id);
+    response.set_created(true);
+    Send(std::move(response), revision);
+  }
+  void Refused(WatchRefusal refusal, Revision revision) override {
+    WatchResponse response = Cancellation(kNoId, TextOf(refusal));
+    response.set_created(true);
+    Send(std::move(response), revision);
+  }
+  void Canceled(int64_t id, Revision revision) override { Send(Cancellation(id), revision); }
+  // As in etcd, this response has neither a header revision nor a reason.
+  void Compacted(int64_t id, Revision compacted) override {
+    WatchResponse response = Cancellation(id);
+    response.set_compact_revision(compacted);
+    Send(std::move(response), 0);
+  }
+  void Failed(int64_t id, const absl::Status& status) override {
+    // The stream began before authentication was enabled, when no client could get a token. After
+    // UNAVAILABLE, a client logs in and resumes its watches. A cancellation would end them.
+    if (principal_.anonymous() && absl::IsPermissionDenied(status)) {
+      return End(absl::UnavailableError("authentication was enabled; log in, and watch again"));
+    }
+    Send(Cancellation(id, TextForClients(status)), 0);
+  }
+  void Progress(std::optional<int64_t> id, Revision revision) override {
+    WatchResponse response;
+    response.set_watch_id(id.value_or(kNoId));
+    Send(std::move(response), revision);
+  }
+
+  // Sends the events in one response, or in fragments of etcd's size if the client asked for them.
+  void OnEvents(const WatchEvents& batch) override {
+    WatchResponse header;
+    header.set_watch_id(batch.id);
+    const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
+    for (std::span rest = batch.events; !rest.empty();) {
+      size_t count = 0;
+      size_t bytes = 0;
+      for (; count < rest.size(); ++count) {
+        const size_t more = rest[count]->EncodedBytesMax(batch.previous);
+        if (batch.fragments && count > 0 && bytes + more >= bytes_max) break;
+        bytes += more;
+      }
+      const std::span events = rest.first(count);
+      rest = rest.subspan(count);
+      header.set_fragment(!rest.empty());
+      // A fragment has its last event's revision, so that it is not ahead of unsent events.
+      Response response{
+          EncodeAt(header, rest.empty() ? batch.revision : events.back()->revision())};
+      AddEvents(events, batch.previous, bytes, response);
+      // The statistics attribute the whole message to the key of one sampled event.
+      const SharedEvent* const sampled = events[static_cast<size_t>(batch.revision) % count];
+      parts_.activity.Count(Activity::Kind::kEvent, client(), sampled->key(), count,
+                            response.size());
+      Put(std::move(response));
+    }
+  }
+
+  void NameClient(LaggingWatcher& watcher) const override {
+    watcher.address = address_;
+    watcher.port = port_;
+    watcher.user = principal_.user;
+  }
+
+  void Handled() override {
+    {
+      const MutexLock lock(mutex_);
+      if (full_) {
+        reads_on_resume_ = true;
+        return;
+      }
+    }
+    ReadNext();
+  }
+
+ private:
+  ClientName client() const { return {address_, port_, principal_.user}; }
+
+  void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
+    const absl::Status allowed =
+        spec.token_ended ? ToStatus(Error::kInvalidAuthToken)
+                         : parts_.context.PermissionsOf(principal_).CheckRead(spec.range);
+    if (entry != nullptr) parts_.audit.Finish(*entry, allowed, {});
+    parts_.hub.CreateWatcher(id_, std::move(spec));
+  }
+
+  void ReadNext() {
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    reader_->Read([self = shared_from_this()](std::optional<Request> request) {
+      // A client may close its side and still receive events. OnGone reports a disconnect.
+      if (request) self->OnRequest(*request);
+    });
+  }
+
+  void OnRequest(const Request& request) {
+    switch (request.request_union_case()) {
+      case Request::kCreateRequest: {
+        const WatchCreateRequest& create = request.create_request();
+        const size_t range_bytes = create.key().size() + create.range_end().size();
+        WatchSpec spec = SpecOf(create);
+        spec.token_ended = token_ended_();
+        spec.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
+        auto entry =
+            parts_.audit.Begin(client(), "Watch/Watch", create,
+                               {Operation{.key = create.key(), .range_end = create.range_end()}});
+        if (parts_.context.PermissionsOf(principal_).CheckRead(spec.range).ok()) {
+          return CreateWatcher(std::move(spec), entry.get());
+        }
+        return parts_.context.CatchUp([self = shared_from_this(), entry = std::move(entry),
+                                       spec = std::move(spec)](const absl::Status&) mutable {
+          const MutexLock lock(self->mutex_);  // Blocks End, so the hub stays alive.
+          if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
+        });
+      }
+      case Request::kCancelRequest:
+        return parts_.hub.Cancel(id_, request.cancel_request().watch_id());
+      case Request::kProgressRequest:
+        return parts_.hub.AskProgress(id_);
+      case Request::REQUEST_UNION_NOT_SET:
+        return ReadNext();
+    }
+  }
+
+  // Fills the header and encodes `response`. Callers may append encoded events to the result.
+  std::string EncodeAt(WatchResponse& response, Revision revision) const {
+    parts_.context.FillHeader(response.mutable_header());
+    response.mutable_header()->set_revision(revision);
+    return response.SerializeAsString();
+  }
+  void Send(WatchResponse response, Revision revision) { Put({EncodeAt(response, revision)}); }
+
+  // Adds the encoding of `events`, which takes about `bytes`, to the response.
+  void AddEvents(std::span<const SharedEvent* const> events, bool previous, size_t bytes,
+                 Response& response) {
+    const auto append = [&](std::string& encoded) {
+      encoded.reserve(encoded.size() + bytes);
+      for (const SharedEvent* event : events) event->AppendTo(encoded, previous);
+    };
+    const std::shared_ptr<CallMemory> memory = bytes < kSharedBytesMin ? nullptr : memory_.lock();
+    if (memory == nullptr) return append(response.bytes);
+    LastBatch batch;
+    for (const SharedEvent* event : events) {
+      batch.changes.emplace_back(event->revision(), event->record().sub);
+    }
+    LastBatch& last = last_batches_[previous ? 1 : 0];
+    SharedTail::Buffer buffer = last.changes == batch.changes ? last.encoded.lock() : nullptr;
+    if (buffer == nullptr) {
+      std::string encoded;
+      append(encoded);
+      batch.encoded = buffer = SharedTail::Share(*memory, std::move(encoded));
+      last = std::move(batch);
+    }
+    response.tail = std::make_unique<SharedTail>(*memory, std::move(buffer));
+  }
+
+  void Put(Response response) {
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    if (!writing_) return Write(std::move(response));
+    CountWaiting(waiting_bytes_ + response.size(), own_bytes_ + response.bytes.size());
+    waiting_.push_back(std::move(response));
+    if (waiting_bytes_ >= kFullBytes) full_ = true;
+  }
+
+  void CountWaiting(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    waiting_bytes_ = bytes;
+    own_bytes_ = own_bytes;
+    queued_.Resize(own_bytes / kCountedBytes * kCountedBytes);
+  }
+
+  void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    writing_ = true;
+    writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
+      if (taken) self->OnTaken();  // Otherwise OnGone ends the stream.
+    });
+  }
+
+  void OnTaken() {
+    bool reads = false;
+    {
+      const MutexLock lock(mutex_);
+      writing_ = false;
+      if (ended_ || waiting_.empty()) return;
+      Response next = std::move(waiting_.front());
+      waiting_.pop_front();
+      CountWaiting(waiting_bytes_ - next.size(), own_bytes_ - next.bytes.size());
+      Write(std::move(next));
+      if (!full_ || waiting_bytes_ > kResumeBytes) return;
+      full_ = false;
+      reads = std::exchange(reads_on_resume_, false);
+    }
+    parts_.hub.Resume(id_);
+    if (reads) ReadNext();
+  }
+
+  const Parts& parts_;
+  std::array<LastBatch, 2>& last_batches_;
+  const Principal principal_;
+  const std::string address_;
+  const uint16_t port_;
+  const std::function<bool()> token_ended_;
+  const std::weak_ptr<CallMemory> memory_;
+  HeldMemory queued_;          // Charges waiting_ to the memory budget. Resized under mutex_.
+  WatchHub::StreamId id_ = 0;  // Constant after Open.
+
+  // These two are written only under the mutex.
+  std::atomic<bool> full_ = false;
+  std::atomic<size_t> waiting_bytes_ = 0;
+
+  Mutex mutex_;
+  // The reader and the writer are valid until Finish.
+  Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
+  Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
+  bool ended_ ABSL_GUARDED_BY(mutex_) = false;
+  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
+  bool reads_on_resume_ ABSL_GUARDED_BY(mutex_) = false;
+  std::deque<Response> waiting_ ABSL_GUARDED_BY(mutex_);
+  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `waiting_bytes_` without the shared tails.
+};
+
+void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
+  const auto stream = std::make_shared<Stream>(*this, call, reader, writer);
+  stream->Open(ProgressInterval());
+  parts_.waiting.Add(stream);
+  stream->Begin();
+}
+
+absl::Duration WatchService::ProgressInterval() const {
+  const absl::Duration interval = parts_.options.watch_progress_interval;
+  const double part = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
+  return interval + interval * kReportJitter * part;
+}
+
+}  // namespace kv::api

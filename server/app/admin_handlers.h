@@ -1,0 +1,20 @@
+// Implements the service kvd.v1.Admin for a Node.
+#pragma once
+
+#include "server/api/services/cluster/admin_service.h"
+#include "server/app/port_security.h"
+#include "server/member/cluster/recovery_plan.h"
+#include "server/member/node.h"
+
+namespace kv {
+
+kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Thread-safe.
+// Lists what the node waits for. If it waits and is damaged, the damage comes last. Thread-safe.
+std::vector<std::string> WaitsOf(const Node& node);
+
+// Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
+// with an error.
+api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
+                                     const Config& config);
+
+}  // namespace kv

@@ -1,0 +1,225 @@
+#include "server/app/backup_store.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <rocksdb/env.h>
+#include <spawn.h>
+#include <spdlog/spdlog.h>
+#include <sys/auxv.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <array>
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+
+#include "absl/strings/str_replace.h"
+#include "absl/time/clock.h"
+#include "base/descriptor.h"
+#include "base/log_limit.h"
+#include "base/same_file.h"
+#include "server/ops/backup/restore.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/disk_space.h"
+#include "storage/disk/pinned_directory.h"
+
+namespace kv {
+namespace {
+
+// The verifier's argv is: kVerifierName, URL, key file, cluster id, directory, and the result of
+// IdentifyFolder.
+constexpr char kVerifierName[] = "kvd-verify";
+constexpr int kVerifierArguments = 6;
+// Nice 10 gives about a tenth of the normal CPU share. With less, the verifier could starve.
+constexpr int kVerifierNice = 10;
+constexpr int kExitDamaged = 3;
+constexpr int kVerifierDirectory = STDERR_FILENO + 1;  // Its descriptor of the pinned directory.
+
+// Returns (free - used) / 2: the bytes that can be written while SpaceGuard's free >= used holds.
+uint64_t SpareBytesOf(const std::string& data_dir) {
+  const DiskSpace disk = MeasureDiskSpace(data_dir, std::nullopt).value_or(DiskSpace());
+  return (disk.free - std::min(disk.free, disk.used)) / 2;
+}
+
+absl::StatusOr<backup::Planner> OpenPlanner(ObjectStore* store, const std::string& key_file,
+                                            uint64_t cluster_id) {
+  ASSIGN_OR_RETURN(const auto keys, backup::Keyring::Read(rocksdb::Env::Default(), key_file));
+  ASSIGN_OR_RETURN(const auto repository, backup::Repository::Find(store, cluster_id, keys, {}));
+  return backup::Planner::Open(repository);
+}
+
+// Returns a text that identifies the directory of a file:// URL. It is empty for other URLs.
+std::string IdentifyFolder(const std::string& url) {
+  struct stat about{};
+  if (!url.starts_with("file://") || stat(url.substr(std::strlen("file://")).c_str(), &about) != 0)
+    return "";
+  return fmt::format("{}:{}", about.st_dev, about.st_ino);
+}
+
+absl::Status VerifyNewest(char** argv) {
+  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessVariables(), nullptr));
+  ASSIGN_OR_RETURN(
+      backup::Planner planner,
+      OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
+  // Ignore the problems that Inspect lists: the member reports them, and they may be forgeries.
+  RETURN_IF_ERROR(planner.Inspect().status());
+  // From now on the store itself notices another directory, because it has read objects.
+  if (IdentifyFolder(argv[1]) != argv[5])
+    return Unavailable("{} now names another directory", argv[1]);
+  const backup::ReplayOptions options{
+      .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
+  ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
+  return replay->RecordVerification(absl::Now());
+}
+
+// For damage, the first line is the URL of the object, or empty.
+int ReportVerification(const absl::Status& status) {
+  if (absl::IsDataLoss(status)) {
+    fmt::print(stderr, "{}\n", backup::kDamagedObjectTag.SubjectOf(status).value_or(""));
+  }
+  fmt::print(stderr, "{}", Message(status));
+  return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitDamaged : 1;
+}
+
+// Runs kvd as a child with the argv `words`, and with stderr sent to `errors`. The child inherits
+// `directory` as kVerifierDirectory. Returns its pid.
+absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors,
+                                const Descriptor& directory) {
+  // AT_BASE is 0 if kvd was started through the tar archive's dynamic loader (packaging/run). Then
+  // /proc/self/exe is that loader, so pass it the path of kvd.
+  if (getauxval(AT_BASE) == 0) {
+    // NOLINTNEXTLINE(performance-no-int-to-ptr): getauxval returns addresses as numbers.
+    const auto* program = reinterpret_cast<const char*>(getauxval(AT_EXECFN));
+    words.insert(words.begin() + 1, {"--argv0", words.front(), program});
+  }
+  std::vector<char*> argv;
+  for (std::string& word : words) argv.push_back(word.data());
+  argv.push_back(nullptr);
+  posix_spawn_file_actions_t files;
+  posix_spawn_file_actions_init(&files);
+  posix_spawn_file_actions_adddup2(&files, errors.get(), STDERR_FILENO);
+  posix_spawn_file_actions_adddup2(&files, directory.get(), kVerifierDirectory);
+  posix_spawn_file_actions_addclosefrom_np(&files, kVerifierDirectory + 1);
+  pid_t child = 0;
+  const int error = posix_spawn(&child, "/proc/self/exe", &files, nullptr, argv.data(), environ);
+  posix_spawn_file_actions_destroy(&files);
+  if (error != 0) return absl::ErrnoToStatus(error, "cannot start its process");
+  return child;
+}
+
+absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint64_t cluster_id,
+                           const std::string& directory, const std::function<bool()>& wanted) {
+  constexpr int kPollMilliseconds = 200;
+  // The child must only write to a directory that the member's own store accepts.
+  const std::string folder = IdentifyFolder(config.url);
+  if (!folder.empty())
+    RETURN_IF_ERROR(store->List("", "", [](std::string_view, uint64_t) { return false; }));
+  const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(directory);
+  if (!pinned || pinned->directory == nullptr)
+    return Unavailable("cannot create {}: its parent or /proc is missing", directory);
+  const std::string inherited =
+      DescriptorPath(kVerifierDirectory) +
+      pinned->path.substr(DescriptorPath(pinned->directory->get()).size());
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return absl::ErrnoToStatus(errno, "cannot open a pipe");
+  const Descriptor errors(ends[0]);
+  ASSIGN_OR_RETURN(const pid_t child,
+                   SpawnSelf({kVerifierName, config.url, config.key_file,
+                              fmt::format("{:x}", cluster_id), inherited, folder},
+                             Descriptor(ends[1]), *pinned->directory));
+  std::string text;
+  bool ended = false;
+  while (!ended && wanted()) {
+    pollfd readable{errors.get(), POLLIN, 0};
+    if (poll(&readable, 1, kPollMilliseconds) <= 0) continue;
+    std::array<char, 2048> part{};
+    const ssize_t bytes = read(errors.get(), part.data(), part.size());
+    ended = bytes <= 0;
+    if (!ended && text.size() < part.size()) text.append(part.data(), static_cast<size_t>(bytes));
+  }
+  if (!ended) kill(child, SIGKILL);
+  int how = 0;
+  if (waitpid(child, &how, 0) != child) return absl::ErrnoToStatus(errno, "its process is lost");
+  if (!ended) return absl::CancelledError("it took too long, or too much disk space");
+  if (how == 0) return absl::OkStatus();
+  absl::StrReplaceAll({{inherited, directory}}, &text);
+  if (WIFSIGNALED(how)) {
+    return InternalError("its process was ended by signal {}; {}", WTERMSIG(how),
+                         text.empty() ? "check the memory limit" : Trim(text));
+  }
+  if (WEXITSTATUS(how) != kExitDamaged) return absl::UnknownError(text);
+  const size_t url_end = text.find('\n');
+  return backup::kDamagedObjectTag.AddTo(absl::DataLossError(text.substr(url_end + 1)),
+                                         text.substr(0, url_end));
+}
+
+}  // namespace
+
+void BackupStore::AddTo(NodeConfig& node) {
+  if (node.restore_from.empty() || IsObjectStoreUrl(node.restore_from)) {
+    node.restore_backup = std::bind_front(&BackupStore::Restore, this);
+  }
+  node.backup.now = absl::Now;  // Snapshot files need timestamps even without a backup.
+  if (config_.backup.url.empty()) return;
+  // value() cannot fail, because LoadConfig has checked the URL.
+  store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
+  node.backup.store = store_.get();
+  std::error_code ignored;  // An empty path stays empty.
+  node.backup.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
+  node.backup.read_keys =
+      std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
+  node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
+  node.backup.verify = std::bind_front(VerifyInChild, config_.backup, store_.get());
+}
+
+absl::Status BackupStore::CheckKeys() const {
+  return backup::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
+}
+
+absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions restore) const {
+  const bool is_own = config_.node.restore_from.empty();
+  const std::string& url = is_own ? config_.backup.url : config_.node.restore_from;
+  const uint64_t id = is_own ? restore.cluster_id : config_.backup.restore_cluster_id;
+  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessVariables(), &cancelled_));
+  ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));
+  if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {
+    if (restore.bump == kRevisionBump) {
+      return MakeStatus(
+          read.code(),
+          "{}. To restore anyway, set --restore-bump-revision above the revisions of that cluster",
+          Message(read));
+    }
+    spdlog::warn("{}", Message(read));
+  }
+  backup::ReplayOptions options{.env = env, .target = config_.backup.restore_target};
+  options.on_plan = [&planner](const backup::Plan& plan) {
+    spdlog::info("restoring {}", backup::DescribePlan(planner.repository(), plan));
+  };
+  options.progress = [limit = LogLimit()](std::string_view step, uint64_t done,
+                                          uint64_t total) mutable {
+    if (limit.Allow(absl::Now() - absl::UnixEpoch())) {
+      spdlog::info("restoring: {}: {} %", step, 100 * done / std::max<uint64_t>(total, 1));
+    }
+    return absl::OkStatus();
+  };
+  return AddRestore(env, backup::ReadRepository(planner, options), config_.data_dir, restore);
+}
+
+std::optional<int> RunIfVerification(int argc, char** argv) {
+  if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
+  prctl(PR_SET_PDEATHSIG, SIGKILL);
+  // No signal comes if the member has died already. Then the pipe for errors has no reader.
+  if (pollfd errors{STDERR_FILENO, 0, 0}; poll(&errors, 1, 0) > 0) return 1;
+  prctl(PR_SET_NAME, kVerifierName);
+  // Protect the member: lower the verifier's priority, and make it the OOM killer's first victim.
+  setpriority(PRIO_PROCESS, 0, kVerifierNice);
+  std::ofstream("/proc/self/oom_score_adj") << 1000;
+  TheDiskErrorHook() = [](const absl::Status& error) { std::_Exit(ReportVerification(error)); };
+  return ReportVerification(VerifyNewest(argv));
+}
+
+}  // namespace kv

@@ -1,0 +1,145 @@
+#include "server/app/config/arguments.h"
+
+#include <fmt/format.h>
+
+#include <CLI/CLI.hpp>  // Slow to compile, so no other file of the server includes it.
+#include <algorithm>
+#include <map>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+#include "base/status.h"
+#include "base/text.h"
+
+namespace kv {
+namespace {
+
+// CLI11 interprets some values: it reads `--flag=` as a flag without a value, `{}` as a default and
+// `--` as the end of the flags, and newer versions unescape `[[xx]]`. A prefix prevents all that.
+constexpr char kValuePrefix = '=';
+
+// Returns nothing for the placeholder that CLI11 stores for a flag without a value.
+std::optional<std::string> ValueOf(const std::string& result) {
+  return result.starts_with(kValuePrefix) ? std::optional(result.substr(1)) : std::nullopt;
+}
+
+// Returns the current name of the flag in -name, --name or --name=value, or "" if there is none.
+std::string_view KnownFlagIn(const Flags& flags, std::string_view argument) {
+  if (!argument.starts_with('-')) return {};
+  argument.remove_prefix(argument.starts_with("--") ? 2 : 1);
+  const std::string_view name = argument.substr(0, argument.find('='));
+  if (name == "h" || name == "help") return "help";
+  if (name == "version" || name == "dry-run") return name;
+  const Flag* flag = FindFlag(flags, name);
+  return flag == nullptr ? std::string_view() : flag->name;
+}
+
+struct NormalizedLine {
+  std::vector<std::string> words;
+  // How the user wrote each flag, such as "-experimental-max-learners", by its current name.
+  std::map<std::string_view, std::string> spellings;
+};
+
+// Gives each known flag two dashes and its current name, and everything else the value prefix.
+NormalizedLine Normalize(const Flags& flags, const std::vector<std::string>& arguments) {
+  NormalizedLine line;
+  for (const std::string& argument : arguments) {
+    const std::string_view name = KnownFlagIn(flags, argument);
+    if (name.empty()) {
+      line.words.push_back(kValuePrefix + argument);
+      continue;
+    }
+    const size_t equals = argument.find('=');
+    line.spellings[name] = argument.substr(0, equals);
+    std::string& word = line.words.emplace_back(fmt::format("--{}", name));
+    if (equals != argument.npos) {
+      word += fmt::format("={}{}", kValuePrefix, argument.substr(equals + 1));
+    }
+  }
+  return line;
+}
+
+// Every value is optional for CLI11, because it would fill a required one with the next flag.
+const CLI::Option* Declare(CLI::App& app, const Flag& flag) {
+  const std::string name = fmt::format("--{}", flag.name);
+  if (flag.type == cli::Type::kBool) return app.add_flag(name);
+  return app.add_option(name)->expected(0, 1)->take_last();
+}
+
+absl::StatusOr<bool> IsTrue(const CLI::Option& option) {
+  if (option.count() == 0) return false;
+  const std::string value = ValueOf(option.results().back()).value_or("true");
+  if (const std::optional<bool> parsed = ParseBool(value)) return *parsed;
+  return InvalidArgument("{}=\"{}\": must be true or false", option.get_name(), value);
+}
+
+bool LooksLikeFlag(std::string_view word) {
+  return word.starts_with('-') && word.find_first_not_of('-') != word.npos;
+}
+
+absl::Status UnknownArgument(const Flags& flags, std::string_view argument) {
+  if (!argument.starts_with('-')) {
+    return InvalidArgument("unexpected argument \"{}\": kvd only takes flags; see kvd --help",
+                           argument);
+  }
+  const std::string_view spelling = argument.substr(0, argument.find('='));
+  const size_t dashes = std::min(spelling.find_first_not_of('-'), spelling.size());
+  return InvalidArgument("unknown flag {}: {}see kvd --help", spelling,
+                         SuggestFlag(flags, spelling.substr(dashes), "--"));
+}
+
+}  // namespace
+
+absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
+                                        const std::vector<std::string>& arguments) {
+  const NormalizedLine line = Normalize(flags, arguments);
+  CLI::App app;
+  app.allow_extras();   // They are reported below, with a suggestion.
+  app.set_help_flag();  // kvd has its own help page.
+  const CLI::Option* help = app.add_flag("--help");
+  const CLI::Option* version = app.add_flag("--version");
+  const CLI::Option* dry_run = app.add_flag("--dry-run");
+  std::vector<std::pair<const Flag*, const CLI::Option*>> options;
+  for (const Flag& flag : flags) {
+    // Declare only the flags that occur, because CLI11 compares each new name with all the others.
+    if (line.spellings.contains(flag.name)) options.emplace_back(&flag, Declare(app, flag));
+  }
+  try {
+    app.parse(std::vector(line.words.rbegin(), line.words.rend()));  // CLI11 reads from the back.
+  } catch (const CLI::ParseError& error) {
+    return InvalidArgument("{}; see kvd --help", error.what());
+  }
+
+  Arguments result{.settings = {}, .help = help->count() > 0};
+  ASSIGN_OR_RETURN(result.version, IsTrue(*version));
+  ASSIGN_OR_RETURN(result.dry_run, IsTrue(*dry_run));
+  if (result.help || result.version) return result;
+  const std::vector<std::string> extras = app.remaining();
+  if (!extras.empty()) {
+    const std::string extra = *ValueOf(extras.front());
+    const bool is_terminator = extras.size() == 1 && extra == "--" && arguments.back() == "--";
+    if (!is_terminator) return UnknownArgument(flags, extra);
+  }
+  for (const auto& [flag, option] : options) {
+    const std::string& origin = line.spellings.at(flag->name);
+    const bool is_optional = flag->type == cli::Type::kOptional;
+    for (const std::string& given : option->results()) {
+      const std::optional<std::string> value = ValueOf(given);
+      if (!value && !is_optional && flag->type != cli::Type::kBool) {
+        return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help",
+                               origin);
+      }
+      // A flag that needs no value must not hide a misspelled flag after it.
+      if (is_optional && value && LooksLikeFlag(*value) &&
+          std::ranges::count(arguments, *value) > 0) {
+        return UnknownArgument(flags, *value);
+      }
+      result.settings[std::string(flag->name)] = {.value = value.value_or("true"),
+                                                  .origin = origin};
+    }
+  }
+  return result;
+}
+
+}  // namespace kv

@@ -1,0 +1,199 @@
+// The configuration of a member, and how it is loaded from flags, environment and YAML files.
+//
+// Loading has no side effects: it sees the machine only through ConfigSources. Precedence is
+// flag > KVD_<FLAG> > runtime file > configuration file > ETCD_<FLAG> > default. Every error is one
+// sentence with the setting as the user wrote it, its value, the allowed values and the next step.
+//
+// Settings with the meaning of an etcd setting have its name. Whatever starts etcd 3.4 to 3.7 is
+// accepted, with the same effect or with a warning. But a setting that restricts access, or that
+// decides which cluster is joined or replaced, is never ignored: kvd obeys it or does not start.
+#pragma once
+
+#include <spdlog/common.h>
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "base/member_list.h"
+#include "base/text.h"
+#include "base/url.h"
+#include "server/api/services/services.h"
+#include "server/member/cluster/shutdown_policy.h"
+#include "server/member/node.h"
+#include "server/net/tls/settings.h"
+#include "server/ops/tracing/settings.h"
+#include "storage/backup/plan.h"
+
+namespace kv {
+
+// Automatic discovery of members, used instead of --initial-cluster. Each member occupies a slot,
+// which is an entry of --join or a pod of the StatefulSet.
+struct DiscoveryConfig {
+  enum class DesiredFrom { kApiServer, kFile, kNone };
+
+  std::vector<ListedMember> join;  // Each entry has one URL.
+  std::string statefulset;         // Slots are <statefulset>-0, -1, …
+  std::string kubernetes_namespace;
+  std::string kubernetes_node;
+  std::string helm_chart;
+  std::string peer_service;  // The DNS name of a pod is <pod>.<peer_service>.<namespace>.svc.
+
+  DesiredFrom desired_from = DesiredFrom::kApiServer;
+  std::string desired_file = "/etc/kvd/topology/replicas";
+  bool marker = true;            // --bootstrap-marker=configmap
+  std::string peer_secret_name;  // The Secret with the members' keys, if any.
+  std::string auth_secret_name;  // The Secret with the password of root, if any.
+  std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
+
+  bool on() const { return !join.empty() || !statefulset.empty(); }
+  std::string MarkerName() const { return statefulset + "-cluster"; }  // The marker's ConfigMap.
+};
+
+struct BackupConfig {
+  std::string url;       // Empty if there is no continuous backup.
+  std::string key_file;  // The keys for backup and restore. Empty if there is no encryption.
+  backup::Target restore_target;
+  uint64_t restore_cluster_id = 0;
+};
+
+struct LogRotation {
+  uint64_t file_bytes_max = uint64_t{100} << 20;
+  uint64_t old_files_max = 10'000;  // Finite, because a rotation probes each possible file name.
+};
+
+enum class LogFormat { kText, kJson };
+
+struct LogConfig {
+  LogFormat format = LogFormat::kText;
+  spdlog::level::level_enum level = spdlog::level::info;
+  std::vector<std::string> outputs = {"stderr"};  // "stderr", "stdout", or the path of a file.
+  std::string audit_output = {};                  // The output of --audit-log, if any.
+  std::optional<LogRotation> rotation = {};       // Set if the log files are rotated.
+};
+
+struct Config {
+  Config();
+
+  // The options of the server's modules. Most flags set them directly, and CompleteConfig derives
+  // the rest from the fields below. The server adds only objects and callbacks.
+  NodeConfig node;
+  api::Options services;
+  cluster::ShutdownOptions stop;
+  absl::Duration drain_timeout = absl::Seconds(5);  // How long a shutdown waits for requests.
+
+  // The settings of this member.
+  std::string name;      // The default name is "default".
+  std::string data_dir;  // The directory of kvd's files. See also NodeConfig::etcd_dir.
+  bool as_etcd = false;  // The program is called as `etcd`, which changes some defaults.
+  std::vector<Url> listen_client_urls;
+  std::vector<Url> listen_client_http_urls;  // If set, listen_client_urls serve only gRPC.
+  std::vector<Url> advertise_client_urls;
+  std::vector<Url> listen_peer_urls;
+  std::vector<Url> initial_advertise_peer_urls;
+  std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
+  bool console_read_only = false;
+
+  // The settings of the cluster.
+  std::vector<ListedMember> initial_cluster;  // The list is sorted by name. Empty with discovery.
+  bool initial_cluster_is_new = false;        // --initial-cluster-state=new was given explicitly.
+
+  // --leader-priority, if it is a list.
+  std::map<std::string, uint32_t> leader_priorities;
+
+  tls::Settings client_tls;
+  std::vector<std::string> auto_tls_hosts;
+  tls::Settings peer_tls;
+  tls::Protocol tls_protocol;
+
+  DiscoveryConfig discovery;
+  BackupConfig backup;
+
+  // --force-new-cluster=NAME=CLUSTER: the surviving member, and the ID of the lost cluster.
+  std::string force_name;
+  uint64_t force_cluster_id = 0;
+
+  // The limits for CPU and memory.
+  std::optional<bool> busy_poll;    // CompleteConfig fills in the default.
+  uint64_t memory_bytes = 0;        // CompleteConfig fills in the default.
+  uint64_t memory_limit_bytes = 0;  // The container's memory limit, or 0 if it is unknown.
+
+  LogConfig logging;
+  kv::tracing::Settings tracing;
+
+  // The file that kvd reads again every ten seconds. Empty if there is none.
+  std::string runtime_config_file;
+
+  // --auto-compaction-mode and -retention as given. ReadAutoCompaction interprets them together.
+  std::string auto_compaction_mode = "periodic";
+  std::string auto_compaction_retention = "0";
+
+  // The warnings to log once the log is open, for example about ignored flags.
+  std::vector<std::string> warnings;
+  std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
+
+  // The flags that are set, without secrets, for `kvctl debug bundle`. Only the second map
+  // changes at a reload.
+  Variables shown_fixed;
+  Variables shown_reloadable;
+
+  bool HasPeerSecret() const {
+    return !peer_tls.secret_file.empty() || !discovery.peer_secret_name.empty();
+  }
+};
+
+// Inputs of LoadConfig. `read_file` reads --config-file and --runtime-config-file, the limits of
+// the process (cgroup.h) and, under Kubernetes, the namespace.
+struct ConfigSources {
+  std::vector<std::string> arguments;  // The command line without the program's name.
+  Variables environment;
+  std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
+  std::function<bool(const std::string& path)> exists = [](const std::string&) { return false; };
+  // Resolves a host name to its addresses. The results are only compared for equality.
+  std::function<std::vector<std::string>(const std::string& host)> resolve =
+      [](const std::string& host) { return std::vector{host}; };
+  // See IsOwnAddress and SourceAddressFor in base/socket_address.h.
+  std::function<bool(const std::string& ip)> is_own_address = [](const std::string&) {
+    return false;
+  };
+  std::function<std::string(const std::string& ip)> source_address = [](const std::string&) {
+    return "";
+  };
+  std::string host_name;        // The machine's name, which identifies its entry in --join.
+  uint64_t processors = 1;      // The number of the machine's processors.
+  uint64_t memory_bytes = 0;    // The machine's memory, or 0 if it is unknown.
+  std::string program = "kvd";  // The name by which the program was called, without its path.
+};
+
+struct CommandLine {
+  std::optional<std::string> print;  // The text for --help or --version. kvd prints it and exits.
+  bool dry_run = false;
+  Config config;
+};
+
+// Reads the settings, and chooses the member's name and data directory. It checks which directories
+// exist, but reads no file in them. A start must then call CompleteConfig.
+absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources);
+
+// The member list that a restore or etcd has left in the data directory.
+struct StoredMembers {
+  bool has_member = false;                                         // See DiskFacts.
+  absl::StatusOr<std::string> pending = std::string();             // See ReadPendingMembers.
+  absl::StatusOr<std::string> restored = absl::NotFoundError("");  // See kInitialClusterFile.
+};
+
+// Fills in the defaults, which depend on `stored`, and validates the result.
+absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
+                            Config& config);
+
+// Reads the settings again for a running server, and accesses only the files that contain them.
+// Only the fields of flags that can be reloaded (Flag::reloads) are meaningful in the result.
+absl::StatusOr<Config> ReloadConfig(ConfigSources sources);
+
+}  // namespace kv

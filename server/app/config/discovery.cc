@@ -1,0 +1,434 @@
+#include "server/app/config/discovery.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/status.h"
+#include "server/app/config/values.h"
+#include "server/member/cluster/force.h"
+#include "server/member/cluster/slots.h"
+#include "server/raft/members.h"
+
+namespace kv {
+namespace {
+
+constexpr uint16_t kClientPort = 2379;
+constexpr uint16_t kPeerPort = 2380;
+constexpr char kAllAddresses[] = "0.0.0.0";
+constexpr char kNamespaceFile[] = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
+
+constexpr std::string_view kDiscoveryGroup = "Discovery";
+constexpr std::string_view kKubernetes = "Kubernetes";
+constexpr std::string_view kStopping = "Stopping";
+constexpr std::string_view kRecovery = "Recovery";
+
+// Reads host, host:port or a URL.
+absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
+  if (text.find("://") != std::string_view::npos) return ParseUrl(text);
+  const bool port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
+  ASSIGN_OR_RETURN(Url url,
+                   ParseUrl(port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
+  url.scheme = scheme;
+  return url;
+}
+
+// Reads [name=]peer,… The default name of a member is its host, or host:port if hosts repeat.
+absl::Status ReadJoin(std::string_view text, Config& config) {
+  std::vector<ListedMember> list;
+  std::set<Url> urls;
+  std::map<std::string, int> hosts;
+  for (const std::string& part : Split(text, ',')) {
+    std::string_view entry = Trim(part);
+    ListedMember& listed = list.emplace_back();
+    if (const size_t equals = entry.find('='); equals != std::string_view::npos) {
+      listed.name = entry.substr(0, equals);
+      if (const absl::Status status = CheckName(listed.name); !status.ok()) {
+        return InvalidArgument("the name \"{}\" {}", listed.name, Message(status));
+      }
+      entry.remove_prefix(equals + 1);
+    }
+    const absl::StatusOr<Url> url = ReadPeer(entry, DefaultScheme(config.peer_tls));
+    if (!url.ok()) {
+      return InvalidArgument(
+          "\"{}\" must be host, host:port or http://host:port, with or without a name= before it",
+          entry);
+    }
+    if (IsWildcard(*url)) {
+      return InvalidArgument(NotReachable(*url));
+    }
+    if (!urls.insert(*url).second) return InvalidArgument("{} is listed twice", url->Text());
+    listed.peer_urls = {*url};
+    ++hosts[url->host];
+  }
+  std::set<std::string> names;
+  for (ListedMember& listed : list) {
+    const Url& url = listed.peer_urls.front();
+    if (listed.name.empty()) listed.name = hosts[url.host] > 1 ? url.HostPort() : url.host;
+    if (!names.insert(listed.name).second) {
+      return InvalidArgument("the name \"{}\" is listed twice", listed.name);
+    }
+  }
+  if (list.size() > raft::kVotersMax) {
+    return InvalidArgument("must list at most {} members; others can join them", raft::kVotersMax);
+  }
+  config.discovery.join = std::move(list);
+  return absl::OkStatus();
+}
+
+absl::Status ReadEither(std::string_view text, std::string_view yes, std::string_view no,
+                        bool& target) {
+  target = text == yes;
+  return text == yes || text == no ? absl::OkStatus()
+                                   : InvalidArgument("must be {} or {}", yes, no);
+}
+
+absl::Status ReadDesiredFrom(std::string_view text, DiscoveryConfig::DesiredFrom& target) {
+  using enum DiscoveryConfig::DesiredFrom;
+  static const std::map<std::string_view, DiscoveryConfig::DesiredFrom> known = {
+      {"apiserver", kApiServer}, {"file", kFile}, {"none", kNone}};
+  const auto at = known.find(text);
+  if (at == known.end()) return InvalidArgument("must be apiserver, file or none");
+  target = at->second;
+  return absl::OkStatus();
+}
+
+// Reads a DNS label (RFC 1123), because the name becomes a part of host names and API paths.
+absl::Status ReadKubernetesName(std::string_view text, std::string& target) {
+  const bool good = !text.empty() && text.size() <= 63 && text.front() != '-' &&
+                    text.back() != '-' && std::ranges::all_of(text, [](char c) {
+                      return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-';
+                    });
+  if (!good)
+    return InvalidArgument("must be a Kubernetes name: 1 to 63 characters of a-z, 0-9 and -");
+  target = text;
+  return absl::OkStatus();
+}
+
+absl::Status ReadPath(std::string_view text, std::string& target) {
+  target = text;
+  return text.empty() ? InvalidArgument("must name a file") : absl::OkStatus();
+}
+
+FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
+  // Pods of the 0.3.0 chart have this value. Ignoring it is safe, so it must not crash them.
+  if (text == "reinitialize") {
+    return Adjusted(
+        "this value was removed and is ignored; to start empty after losing all data, use a new "
+        "--backup-url, and on Kubernetes run \"kvctl cluster forget\". Pods with neither "
+        "persistent volumes nor a backup start empty automatically");
+  }
+  if (text != "halt" && text != "restore") return InvalidArgument("must be halt or restore");
+  target = text == "halt" ? OnTotalLoss::kHalt : OnTotalLoss::kRestore;
+  return absl::OkStatus();
+}
+
+// Reads NAME=CLUSTER[:discard-newer][:NUMBER], which "kvctl recover plan" prints.
+absl::Status ReadForce(std::string_view text, Config& config) {
+  if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // "false" is etcd's default.
+  config.node.force_order = text;
+  if (cluster::NumberOfOrder(text)) text = text.substr(0, text.rfind(':'));
+  config.node.force_discards_newer = text.ends_with(cluster::kDiscardNewer);
+  if (config.node.force_discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
+  const size_t equals = text.rfind('=');
+  const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
+  config.force_cluster_id = ParseNumber<uint64_t>(id, 16).value_or(0);
+  if (config.force_cluster_id == 0) {
+    return InvalidArgument(
+        "must be NAME=CLUSTER: the surviving member and the id of the lost cluster; \"kvctl "
+        "recover plan\" prints both");
+  }
+  config.force_name = text.substr(0, equals);
+  return CheckName(config.force_name);
+}
+
+const ListedMember* Find(const std::vector<ListedMember>& list, std::string_view name) {
+  const auto at = std::ranges::find(list, name, &ListedMember::name);
+  return at == list.end() ? nullptr : &*at;
+}
+
+// Finds this process in --join: by --name, by its advertised address, or by the host name.
+const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) {
+  const std::vector<ListedMember>& join = config.discovery.join;
+  if (!config.name.empty()) return Find(join, config.name);
+  for (const ListedMember& listed : join) {
+    const Url& url = listed.peer_urls.front();
+    if (std::ranges::find(config.initial_advertise_peer_urls, url) !=
+        config.initial_advertise_peer_urls.end()) {
+      return &listed;
+    }
+  }
+  if (!config.initial_advertise_peer_urls.empty()) return nullptr;
+  for (const ListedMember& listed : join) {
+    const std::string& host = listed.peer_urls.front().host;
+    if (host == sources.host_name || host.substr(0, host.find('.')) == sources.host_name) {
+      return &listed;
+    }
+  }
+  return nullptr;
+}
+
+// Finds the entry of --join that has an IP address of this machine, and that fits
+// --listen-peer-urls. Returns null if there is none.
+absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& sources,
+                                                     const Config& config) {
+  const ListedMember* found = nullptr;
+  for (const ListedMember& listed : config.discovery.join) {
+    const Url& url = listed.peer_urls.front();
+    const bool own = sources.is_own_address(url.host);
+    const auto accepts = [&](const Url& listens) {
+      return listens.port == url.port && (IsWildcard(listens) ? own : listens.host == url.host);
+    };
+    const std::vector<Url>& listen = config.listen_peer_urls;
+    if (listen.empty() ? !own : std::ranges::none_of(listen, accepts)) continue;
+    if (found != nullptr) {
+      if (url.IsLocal()) return nullptr;  // This is a further member of a cluster on loopback.
+      return InvalidArgument("--join lists this machine as {} and as {}; choose one with --name",
+                             found->name, listed.name);
+    }
+    found = &listed;
+  }
+  return found;
+}
+
+// The host at which the others reach a machine that --join does not list. A list of IP addresses
+// suggests that they cannot resolve its name. But a certificate may be valid only for that name.
+std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
+  const std::string ip = sources.source_address(config.discovery.join[0].peer_urls[0].host);
+  const bool certified = !config.client_tls.cert_file.empty() || !config.peer_tls.cert_file.empty();
+  return ip.empty() || certified ? sources.host_name : ip;
+}
+
+// Sets the defaults of --listen-client-urls and --listen-peer-urls.
+void ListenOn(const std::string& client_host, Url peer, Config& config) {
+  if (config.listen_client_urls.empty()) {
+    config.listen_client_urls = {{client_host, kClientPort, DefaultScheme(config.client_tls)}};
+  }
+  if (config.listen_peer_urls.empty()) config.listen_peer_urls = {std::move(peer)};
+}
+
+void AdvertiseClientsAt(const std::string& host, Config& config) {
+  if (!config.advertise_client_urls.empty()) return;
+  for (const Url& url : config.listen_client_urls) {
+    config.advertise_client_urls.push_back(
+        {IsWildcard(url) ? host : url.host, url.port, url.scheme});
+  }
+}
+
+absl::Status FillJoin(const ConfigSources& sources, Config& config) {
+  const bool all_local = std::ranges::all_of(config.discovery.join, [](const ListedMember& listed) {
+    return listed.peer_urls.front().IsLocal();
+  });
+  const ListedMember* slot = OwnSlot(sources, config);
+  if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
+    ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
+    // A start without --join names the data directory after the host, so keep using that one.
+    const std::string earlier = sources.host_name + ".kvd";
+    if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(earlier))
+      config.data_dir = earlier;
+  }
+  if (slot != nullptr) {
+    const Url url = slot->peer_urls.front();
+    config.name = slot->name;
+    if (config.initial_advertise_peer_urls.empty()) config.initial_advertise_peer_urls = {url};
+    if (config.initial_advertise_peer_urls != slot->peer_urls) {
+      return InvalidArgument(
+          "--join lists {} with the address {}, but --initial-advertise-peer-urls={}; "
+          "make them equal",
+          config.name, url.Text(), config.initial_advertise_peer_urls.front().Text());
+    }
+  } else {
+    if (config.initial_advertise_peer_urls.empty()) {
+      const std::string host = all_local ? "localhost" : UnlistedHost(sources, config);
+      if (host.empty()) {
+        return InvalidArgument(
+            "--join does not list this member, and the machine has no host name; set "
+            "--initial-advertise-peer-urls");
+      }
+      config.initial_advertise_peer_urls = {{host, kPeerPort, DefaultScheme(config.peer_tls)}};
+    }
+    const Url& own = config.initial_advertise_peer_urls.front();
+    if (config.name.empty()) config.name = own.port == kPeerPort ? own.host : own.HostPort();
+  }
+  const Url& own = config.initial_advertise_peer_urls.front();
+  // If all members are on loopback, listen only there, so that the cluster is not exposed.
+  const bool local = all_local && own.IsLocal();
+  const bool local_clients =
+      local && std::ranges::all_of(config.advertise_client_urls, &Url::IsLocal);
+  ListenOn(local_clients ? own.host : kAllAddresses,
+           local ? own : Url{kAllAddresses, own.port, own.scheme}, config);
+  AdvertiseClientsAt(own.host, config);
+  return absl::OkStatus();
+}
+
+std::string PodHost(const DiscoveryConfig& discovery, std::string_view pod) {
+  return fmt::format("{}.{}.{}.svc", pod, discovery.peer_service, discovery.kubernetes_namespace);
+}
+
+absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
+  DiscoveryConfig& discovery = config.discovery;
+  if (cluster::SlotNumber(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {
+    return InvalidArgument(
+        "--name=\"{}\" must be the name of the pod, {}-N; set KVD_NAME from metadata.name",
+        config.name, discovery.statefulset);
+  }
+  if (discovery.kubernetes_namespace.empty()) {
+    const absl::StatusOr<std::string> text = sources.read_file(kNamespaceFile);
+    if (!text.ok()) {
+      return InvalidArgument("cannot read {} ({}); set --kubernetes-namespace", kNamespaceFile,
+                             Message(text.status()));
+    }
+    RETURN_IF_ERROR(ReadKubernetesName(Trim(*text), discovery.kubernetes_namespace));
+  }
+  if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
+  ListenOn(kAllAddresses, {kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}, config);
+  const std::string host = PodHost(discovery, config.name);
+  if (config.initial_advertise_peer_urls.empty()) {
+    const Url& listens = config.listen_peer_urls.front();
+    config.initial_advertise_peer_urls = {{host, listens.port, listens.scheme}};
+  }
+  AdvertiseClientsAt(host, config);
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+Flags DiscoveryFlags(Config& config) {
+  using enum cli::Type;
+  return {
+      {"join", Into(config, ReadJoin).As(kList),
+       "[name=]host[:port],...: the members that create the cluster; others join them", "none",
+       kDiscoveryGroup},
+      {"membership-timeout",
+       Into(config.node.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
+       "downtime before a member is replaced; surplus pods are removed after 3x as long", "10s",
+       kDiscoveryGroup},
+      {"max-voters", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax),
+       "maximum number of voting members; set the same value on all members", "7", kDiscoveryGroup},
+      {"standby-learners", Into(config.node.reconciler.standby_learners),
+       "accept more members than --max-voters, as standbys: they serve clients, but do not vote",
+       "false", kDiscoveryGroup},
+
+      {"kubernetes-statefulset", Into(config.discovery.statefulset, ReadKubernetesName),
+       "StatefulSet whose pods are the members; --name is the pod name", "none", kKubernetes},
+      {"kubernetes-namespace", Into(config.discovery.kubernetes_namespace, ReadKubernetesName),
+       "namespace of the StatefulSet", "the pod's namespace", kKubernetes},
+      {"kubernetes-node", Into(config.discovery.kubernetes_node),
+       "node that runs this pod; kvctl check cluster reports voters that share one", "none",
+       kKubernetes},
+      {"helm-chart", Into(config.discovery.helm_chart),
+       "installed chart, for the commands of kvctl recover plan: a file or oci://NAME:VERSION",
+       "kvd-<version>.tgz", kKubernetes},
+      {"kubernetes-peer-service", Into(config.discovery.peer_service, ReadKubernetesName),
+       "headless Service that gives each pod a DNS name", "<statefulset>-peer", kKubernetes},
+      {"desired-replicas-source", Into(config.discovery.desired_from, ReadDesiredFrom),
+       "where to read the desired number of members: apiserver, file or none", "apiserver",
+       kKubernetes},
+      {"desired-replicas-file", Into(config.discovery.desired_file, ReadPath),
+       "file that holds the desired number of members", "/etc/kvd/topology/replicas", kKubernetes},
+      {"bootstrap-marker", Into(config.discovery.marker, ReadEither, "configmap", "none"),
+       "where to record that the cluster exists: configmap (<statefulset>-cluster) or none",
+       "configmap", kKubernetes},
+      ForSecurity(
+          {"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
+           "Secret in which the members keep their keys for TLS; they fill it if it is empty",
+           "none", kKubernetes}),
+      ForSecurity(
+          {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
+           "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
+           "none", kKubernetes}),
+      ForSecurity(
+          {"auto-tls-secret-name", Into(config.discovery.ca_secret_name, ReadKubernetesName),
+           "Secret with the CA that signs for --auto-tls; the members fill it if it is empty",
+           "none", kKubernetes}),
+
+      {"force-new-cluster", Into(config, ReadForce).As(kOptional),
+       "NAME=CLUSTER[:discard-newer][:NUMBER]: member NAME replaces a cluster that lost its "
+       "quorum; see kvctl recover plan",
+       "none", kRecovery, /*may_reload=*/true},
+      {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
+       "if all members lost their data: halt, or restore from --backup-url",
+       "halt; pods with neither volumes nor a backup start empty", kRecovery},
+      {"restore-from", Into(config.node.restore_from, ReadPath),
+       "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
+       "Kubernetes",
+       "none", kRecovery},
+      {"restore-bump-revision", IntoNumber(config.node.restore_order.bump, 0, uint64_t{1} << 62),
+       "number added to the backup's revision; older revisions read as compacted", "1000000000",
+       kRecovery},
+
+      {"shutdown-delay", Into(config.stop.delay, ReadDuration, absl::ZeroDuration()),
+       "how long to serve clients after SIGTERM while reporting \"not ready\"", "0s", kStopping},
+      {"shutdown-guard-max-wait",
+       Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration()),
+       "maximum wait until the other members have a quorum; 0s: do not wait", "0s", kStopping},
+      {"shutdown-drain-timeout", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration()),
+       "maximum wait for requests in flight", "5s", kStopping},
+      {"termination-grace-period",
+       Into(config.stop.grace_period, ReadDuration, absl::ZeroDuration()),
+       "time after SIGTERM until the platform kills the process; 0s: never", "0s", kStopping},
+  };
+}
+
+absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
+  const DiscoveryConfig& discovery = config.discovery;
+  if (!discovery.on()) {
+    if (config.node.restore_from.empty()) return absl::OkStatus();
+    return InvalidArgument(
+        "--restore-from={} needs --join or --kubernetes-statefulset; without them, "
+        "prepare the data directory with \"kvctl {} restore\"",
+        config.node.restore_from,
+        IsObjectStoreUrl(config.node.restore_from) ? "backup" : "snapshot");
+  }
+  if (!discovery.join.empty() && !discovery.statefulset.empty()) {
+    return InvalidArgument(
+        "--join and --kubernetes-statefulset both define the members; remove one of them");
+  }
+  const std::string_view flag = discovery.join.empty() ? "--kubernetes-statefulset" : "--join";
+  if (!config.initial_cluster.empty()) {
+    return InvalidArgument("--initial-cluster and {} both define the members; remove one of them",
+                           flag);
+  }
+  if (config.node.initial_cluster_exists) {
+    return InvalidArgument(
+        "--initial-cluster-state=existing needs --initial-cluster; remove it, because "
+        "{} detects an existing cluster",
+        flag);
+  }
+  for (const Url& url : config.initial_advertise_peer_urls) {
+    if (!url.is_unix() && !IsWildcard(url)) continue;
+    return InvalidArgument("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url));
+  }
+  return discovery.join.empty() ? FillStatefulSet(sources, config) : FillJoin(sources, config);
+}
+
+void DeriveDiscovery(Config& config) {
+  const DiscoveryConfig& settings = config.discovery;
+  NodeConfig& node = config.node;
+  cluster::Discovery& discovery = node.discovery.emplace();
+  for (const ListedMember& listed : settings.join) {
+    discovery.slots.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
+  }
+  discovery.slot_prefix = node.reconciler.slot_prefix = settings.statefulset;
+  discovery.slot_urls =
+      [settings, own = config.initial_advertise_peer_urls.front()](const std::string& name) {
+        return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
+      };
+  discovery.founders_max = std::min(discovery.founders_max, node.reconciler.max_voters);
+  // Only one member restores the backup; the others replicate its data.
+  if (!node.restore_from.empty()) discovery.founders_max = 1;
+  discovery.has_marker = !settings.statefulset.empty() && settings.marker;
+  discovery.may_found_alone = config.initial_cluster_is_new;
+  discovery.replaces_ephemeral =
+      node.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
+  node.count_decides =
+      !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
+  if (node.count_decides) config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);
+}
+
+}  // namespace kv

@@ -1,0 +1,583 @@
+#include "server/app/config/flags.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <cstdint>
+#include <map>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "base/status.h"
+#include "server/app/config/backup.h"
+#include "server/app/config/declared_quotas.h"
+#include "server/app/config/discovery.h"
+#include "server/app/config/removed_flags.h"
+#include "server/app/config/security.h"
+#include "server/raft/members.h"
+
+namespace kv {
+namespace {
+
+static_assert(kListedMembersMax == raft::kVotersMax);
+
+absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& target) {
+  using enum spdlog::level::level_enum;
+  static const std::map<std::string_view, spdlog::level::level_enum> levels = {
+      {"debug", debug}, {"info", info}, {"warn", warn},    {"error", err}, {"dpanic", err},
+      {"panic", err},   {"fatal", err}, {"warning", warn}, {"", info}};
+  const auto at = levels.find(absl::AsciiStrToLower(std::string(text)));
+  if (at == levels.end()) return InvalidArgument("must be debug, info, warn or error");
+  target = at->second;
+  return absl::OkStatus();
+}
+
+absl::Status ReadLeaderPriority(std::string_view text, Config& config) {
+  if (text.find('=') == std::string_view::npos) {
+    return ReadNumber(text, 0U, kLeaderPriorityMax, "", config.node.replica.leader_priority);
+  }
+  for (const std::string& item : SplitAtCommas(text)) {
+    const std::vector<std::string> pair = Split(item, '=');
+    if (pair.size() != 2 || pair[0].empty()) {
+      return InvalidArgument("must be a number, or a list such as m1=2,m2=1");
+    }
+    const auto [at, added] = config.leader_priorities.emplace(Trim(pair[0]), 0);
+    if (!added) return InvalidArgument("must name {} only once", at->first);
+    RETURN_IF_ERROR(ReadNumber(Trim(pair[1]), 0U, kLeaderPriorityMax, "", at->second));
+  }
+  return absl::OkStatus();
+}
+
+absl::Status ReadSnapshotFormat(std::string_view text, api::SnapshotFormat& target) {
+  target = text == "etcd" ? api::SnapshotFormat::kEtcd : api::SnapshotFormat::kKvd;
+  return text == "etcd" || text == "kvd" ? absl::OkStatus()
+                                         : InvalidArgument("must be kvd or etcd");
+}
+
+absl::Status ReadLogFormat(std::string_view text, LogFormat& target) {
+  target = text == "json" ? LogFormat::kJson : LogFormat::kText;
+  const bool known = text.empty() || text == "json" || text == "text" || text == "console";
+  return known ? absl::OkStatus()
+               : InvalidArgument("must be text or json");  // etcd calls text "console".
+}
+
+FlagResult ReadLogOutputs(std::string_view text, Config& config) {
+  FlagResult result;
+  std::vector<std::string> outputs;
+  for (std::string output : SplitList(text)) {
+    if (output == "systemd/journal") {
+      result = Adjusted("kvd writes to standard error, which systemd passes to its journal");
+    }
+    if (output.starts_with("file://")) output.erase(0, std::string_view("file://").size());
+    if (output == "/dev/stdout") output = "stdout";
+    if (output == "/dev/stderr" || output == "default" || output == "systemd/journal") {
+      output = "stderr";
+    }
+    if (std::ranges::count(outputs, output) == 0) outputs.push_back(std::move(output));
+  }
+  if (!outputs.empty()) config.logging.outputs = std::move(outputs);
+  return result;
+}
+
+// Reads etcd's {"maxsize": MIB, "maxbackups": FILES, …}. As in etcd, 0 means the default.
+FlagResult ReadLogRotation(std::string_view text, Config& config) {
+  if (!config.logging.rotation) return Adjusted("it has no effect without --enable-log-rotation");
+  LogRotation& rotation = *config.logging.rotation;
+  constexpr char kForm[] = R"(must be JSON such as {"maxsize": 100, "maxbackups": 5})";
+  std::vector<std::string> ignored;
+  try {
+    const YAML::Node options = YAML::Load(std::string(text));  // JSON is YAML.
+    if (!options.IsMap()) return InvalidArgument(kForm);
+    for (const auto& option : options) {
+      const std::string key = absl::AsciiStrToLower(option.first.Scalar());
+      const std::string& value = option.second.Scalar();
+      if (value.empty() || value == "0" || value == "false") continue;
+      if (key == "maxsize") {
+        rotation.file_bytes_max = std::min(option.second.as<uint64_t>(), uint64_t{1} << 30) << 20;
+      } else if (key == "maxbackups") {
+        rotation.old_files_max = std::min(option.second.as<uint64_t>(), rotation.old_files_max);
+      } else {
+        ignored.push_back(key);
+      }
+    }
+  } catch (const YAML::Exception&) {
+    return InvalidArgument(kForm);
+  }
+  if (ignored.empty()) return absl::OkStatus();
+  return Adjusted(fmt::format("kvd uses only maxsize and maxbackups, and ignores {}",
+                              fmt::join(ignored, ", ")));
+}
+
+// An empty `target` allows all hosts.
+FlagResult ReadHostAllowList(std::string_view text, std::vector<std::string>& target) {
+  FlagResult result = ReadAllowed(text, target);
+  if (std::ranges::count(target, "*") > 0) target.clear();
+  return result;
+}
+
+FlagResult ReadOrigins(std::string_view text, std::vector<std::string>& target) {
+  if (!text.empty()) return ReadAllowed(text, target);
+  target.clear();
+  return absl::OkStatus();
+}
+
+constexpr std::string_view kMember = "Member";
+constexpr std::string_view kCluster = "Cluster";
+constexpr std::string_view kConsensus = "Consensus";
+constexpr std::string_view kLimits = "Limits";
+constexpr std::string_view kLogging = "Logging";
+constexpr std::string_view kTraces = "Traces";
+constexpr std::string_view kOther = "Other";
+
+absl::Status ReadMemberName(std::string_view text, Config& config) {
+  config.name = text;
+  return CheckName(text);
+}
+
+FlagResult ReadWalDir(std::string_view text, Config& config) {
+  config.node.etcd_wal_dir = text;
+  if (text.empty()) return absl::OkStatus();
+  return Adjusted("kvd keeps its own log in --data-dir");
+}
+
+absl::Status ReadInitialClusterToken(std::string_view text, Config& config) {
+  if (!text.empty()) config.node.initial_cluster_token = text;
+  return text.size() > 1024 ? InvalidArgument("must have at most 1024 characters")
+                            : absl::OkStatus();
+}
+
+absl::Status ReadInitialClusterState(std::string_view text, Config& config) {
+  config.node.initial_cluster_exists = text == "existing";
+  config.initial_cluster_is_new = text == "new";
+  return text == "new" || text == "existing" ? absl::OkStatus()
+                                             : InvalidArgument("must be new or existing");
+}
+
+absl::Status ReadAutoCompactionMode(std::string_view text, Config& config) {
+  if (text.empty()) return absl::OkStatus();
+  config.auto_compaction_mode = text;
+  return text == "periodic" || text == "revision" ? absl::OkStatus()
+                                                  : InvalidArgument("must be periodic or revision");
+}
+
+absl::Status ReadMaxConcurrentStreams(std::string_view text, Config& config) {
+  if (ParseInteger(text) == 0) return absl::OkStatus();  // 0 means no limit.
+  return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.services.http.concurrent_streams_max);
+}
+
+FlagResult ReadGrpcKeepaliveTimeout(std::string_view text, Config& config) {
+  // In etcd, a timeout of 0 also resets the interval.
+  if (ParseDuration(text) == absl::ZeroDuration()) {
+    config.services.http.keepalive_interval = Config().services.http.keepalive_interval;
+  }
+  return ReadNearestDuration(text, absl::Seconds(1), config.services.http.keepalive_timeout);
+}
+
+absl::Status ReadEnableLogRotation(std::string_view text, Config& config) {
+  if (ParseBool(text) == true) config.logging.rotation = LogRotation();
+  return absl::OkStatus();
+}
+
+// A wrong address only gets a warning, because etcd starts with any address.
+FlagResult ReadCollector(std::string_view text, std::optional<Url>& target) {
+  if (text.empty()) return absl::OkStatus();
+  if (text.starts_with("dns:///")) text.remove_prefix(std::string_view("dns:///").size());
+  if (const absl::StatusOr<Url> url = ParseUrlOrSocket(text); url.ok() && !url->has_tls()) {
+    target = *url;
+    return absl::OkStatus();
+  }
+  target.reset();
+  return Adjusted(
+      "kvd exports no traces; give HOST:PORT or unix://PATH of a collector without TLS");
+}
+
+FlagResult ReadSamplingRate(std::string_view text, tracing::Settings& target) {
+  absl::Status status = ReadNumber(text, 0U, tracing::kSampleAll, "", target.sampling_rate);
+  if (status.ok() || target.enabled) return status;  // etcd also checks it only if it is used.
+  return Adjusted("it has no effect without --enable-distributed-tracing");
+}
+
+absl::Status ReadAuditPrefix(std::string_view text, Config& config) {
+  config.services.audit.read_prefixes = SplitList(text);
+  return text.empty() || !config.logging.audit_output.empty()
+             ? absl::OkStatus()
+             : InvalidArgument("needs --audit-log");
+}
+
+}  // namespace
+
+absl::Status ReadAutoCompaction(Config& config) {
+  const std::string& text = config.auto_compaction_retention;
+  const std::optional<int64_t> number = ParseDecimal(text.empty() ? "0" : text);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
+  const bool periodic = config.auto_compaction_mode == "periodic";
+  const std::string settings =
+      fmt::format("--auto-compaction-retention={} with --auto-compaction-mode={}", text,
+                  config.auto_compaction_mode);
+  if (!number && !duration) {
+    return InvalidArgument("{}: must be a whole number of {}", settings,
+                           periodic ? "hours, or a duration such as 30m" : "revisions");
+  }
+  if (periodic) {
+    config.services.auto_compaction.period = number ? absl::Hours(*number) : *duration;
+  } else if (number) {
+    config.services.auto_compaction.revisions = *number;
+  } else {
+    // Only warn: etcd accepts a duration as one revision per nanosecond, and so never compacts.
+    config.warnings.push_back(
+        settings + " compacts nothing; give a number of revisions, or use the mode periodic");
+  }
+  return absl::OkStatus();
+}
+
+namespace {
+
+constexpr bool kReloads = true;
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+Flags UsedFlags(Config& config) {
+  using enum cli::Type;
+  return {
+      {"name", Into(config, ReadMemberName), "unique name of this member", "default", kMember},
+      {"data-dir", Into(config.data_dir), "directory for the log and the data",
+       config.as_etcd ? "<name>.etcd" : "<name>.kvd", kMember},
+      {"wal-dir", Into(config, ReadWalDir),
+       "where etcd has kept its log; kvd reads it only to convert etcd's data directory",
+       "<data-dir>/member/wal", kMember},
+      {"listen-client-urls", Into(config.listen_client_urls, ReadListenUrls),
+       "addresses on which to accept client requests", "http://localhost:2379", kMember},
+      {"listen-client-http-urls", Into(config.listen_client_http_urls, ReadListenUrls),
+       "separate addresses for JSON, probes and metrics; --listen-client-urls then serve only gRPC",
+       "none", kMember},
+      {"advertise-client-urls", Into(config.advertise_client_urls, ReadUrls),
+       "addresses at which clients can reach this member", "same as --listen-client-urls", kMember},
+      {"listen-peer-urls", Into(config.listen_peer_urls, ReadListenUrls),
+       "addresses on which to accept connections from other members", "http://localhost:2380",
+       kMember},
+      {"listen-metrics-urls", Into(config.listen_metrics_urls, ReadListenUrls),
+       "addresses of the admin port: health probes, /version, /metrics", "none", kMember},
+      {"enable-grpc-gateway", Into(config.services.json_gateway),
+       "serve the API as JSON under /v3/ on the client port", "true", kMember},
+      {"console", Into(config.services.console),
+       "serve the web console: /ui/ on the client port, / on the admin port", "true", kMember},
+      {"console-read-only", Into(config.console_read_only),
+       "the console does not offer to change keys; the API still does", "false", kMember},
+      {"cors", Into(config.services.http.allowed_origins, ReadOrigins),
+       "origins of web pages that may use the client port; * allows all", "none", kMember},
+      ForSecurity({"host-whitelist", Into(config.services.http.allowed_hosts, ReadHostAllowList),
+                   "host names that HTTP requests without TLS may use; does not apply to gRPC", "*",
+                   kMember}),
+      {"initial-advertise-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls),
+       "addresses at which other members can reach this one", "same as --listen-peer-urls",
+       kCluster},
+      {"initial-cluster", Into(config.initial_cluster, ReadMemberList),
+       "all members of a new cluster: name=http://host:port,...", "this member alone", kCluster},
+      {"initial-cluster-token", Into(config, ReadInitialClusterToken),
+       "identifies the new cluster; must be the same on all its members", "kvd-cluster", kCluster},
+      {"initial-cluster-state", Into(config, ReadInitialClusterState),
+       "new: create a cluster; existing: join a cluster after \"kvctl member add\"", "new",
+       kCluster},
+      {"heartbeat-interval", Into(config.node.replica.tick, ReadMilliseconds, 10000),
+       "milliseconds between heartbeats of the leader; up to twice as many while it is idle", "100",
+       kConsensus},
+      {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),
+       "time without a leader before an election starts, in milliseconds", "1000", kConsensus},
+      {"leader-priority", Into(config, ReadLeaderPriority),
+       "the healthy voter with the highest number leads: 0 to 1000, or a list such as m1=2,m3=0",
+       "1", kConsensus},
+      {"busy-poll", Into(config.busy_poll),
+       "lower the latency of frequent requests: threads poll for a moment before they sleep",
+       "true, unless there is a CPU limit or only one processor", kLimits},
+      {"quota-backend-bytes",
+       IntoNumber(config.services.quota_bytes, INT64_MIN, INT64_MAX, "bytes"),
+       "maximum size of the data in bytes; 0: two fifths of the disk", "0", kLimits, kReloads},
+      {"quotas", Into(config.services.quotas, ReadDeclaredQuotas).As(cli::Type::kString),
+       "quotas of prefixes in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",
+       "none", kLimits, kReloads},
+      {"public-quota-prefixes", Into(config.services.public_quota_prefixes),
+       "name the prefixes of quotas in metrics and problems, even if clients need a login", "false",
+       kLimits},
+      {"max-request-bytes", IntoNearest(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
+       "maximum size of a client request in bytes", "1572864", kLimits},
+      {"max-key-bytes", IntoNearest(config.services.key_bytes_max, 1024, 64 << 20, "bytes"),
+       "maximum size of the key of a put in bytes", "16384", kLimits},
+      {"max-txn-ops", IntoNearest(config.services.txn_ops_max, 0, 1000000),
+       "maximum number of operations in a transaction", "128", kLimits},
+      {"auto-compaction-mode", Into(config, ReadAutoCompactionMode),
+       "unit of --auto-compaction-retention: periodic (time) or revision (number)", "periodic",
+       kLimits},
+      {"auto-compaction-retention", Into(config.auto_compaction_retention),
+       "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
+       "0", kLimits},
+      {"compact-hash-check-time", IntoNearest(config.node.state_check_interval, absl::Seconds(1)),
+       "interval between comparisons of the members' data", "1m", kLimits},
+      {"scrub-interval", Into(config.node.scrub_interval, ReadLongDuration, absl::ZeroDuration()),
+       "time in which the member reads all its files once, to find damage; 0s: never", "24h",
+       kLimits},
+      {"snapshot-format", Into(config.services.snapshot_format, ReadSnapshotFormat),
+       "format of the file that \"snapshot save\" gets: kvd, or etcd for etcdutl",
+       "kvd; etcd under the name etcd", kLimits},
+      {"max-learners", IntoNearest(config.services.learners_max, 0, raft::kMembersMax),
+       "maximum number of learners added with \"member add --learner\"", "1", kLimits},
+      {"max-concurrent-streams", Into(config, ReadMaxConcurrentStreams),
+       "maximum number of concurrent requests on a client connection", "4294967295", kLimits},
+      {"grpc-keepalive-min-time",
+       IntoNearest(config.services.http.keepalive_min_time, absl::ZeroDuration()),
+       "minimum interval at which a client may send pings", "5s", kLimits},
+      {"grpc-keepalive-interval",
+       IntoNearest(config.services.http.keepalive_interval, absl::Seconds(1)),
+       "how long a client connection is idle before the server pings it", "2h", kLimits},
+      {"grpc-keepalive-timeout", Into(config, ReadGrpcKeepaliveTimeout).As(kDuration),
+       "how long to wait for the ping response before closing the connection", "20s", kLimits},
+      {"watch-progress-notify-interval",
+       IntoNearest(config.services.watch_progress_interval, absl::Milliseconds(1)),
+       "interval of progress notifications to idle watchers that requested them", "10m", kLimits},
+      {"memory-bytes",
+       IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes"),
+       "memory for the log, write buffers and caches, in bytes",
+       "half of the container's limit, or an eighth of the machine: 180 MiB to 2 GiB", kLimits},
+      {"log-level", Into(config.logging.level, ReadLogLevel),
+       "minimum level of log lines: debug, info, warn or error", "info", kLogging, kReloads},
+      {"log-format", Into(config.logging.format, ReadLogFormat), "form of log lines: text or json",
+       config.as_etcd ? "json" : "text", kLogging},
+      {"log-outputs", Into(config, ReadLogOutputs).As(kList),
+       "where to write the log: stderr, stdout, or the path of a file", "stderr", kLogging},
+      {"enable-log-rotation", Into(config, ReadEnableLogRotation).As(kBool),
+       "start a new log file when the current one is full", "false", kLogging},
+      {"log-rotation-config-json", Into(config, ReadLogRotation),
+       "size of a log file in MiB, and number of old files to keep; 0 files: 10000",
+       R"({"maxsize": 100, "maxbackups": 0})", kLogging},
+      {"warning-unary-request-duration",
+       IntoNearest(config.services.slow_request, absl::Microseconds(1)),
+       "log requests that take longer, with their caller and where the time went", "300ms",
+       kLogging},
+      {"slow-member-tolerance",
+       Into(config.services.slow_tolerance, ReadDuration, absl::ZeroDuration()),
+       "status, alerts and readiness ignore a shorter delay of this member", "0s", kLogging},
+      {"audit-log", Into(config.logging.audit_output),
+       "file (or stdout) that gets a JSON line for each write and each administrative call", "none",
+       kLogging},
+      {"audit-prefix", Into(config, ReadAuditPrefix).As(kList),
+       "prefixes of keys whose reads --audit-log also gets", "none", kLogging},
+      {"enable-distributed-tracing", Into(config.tracing.enabled),
+       "send the spans of requests to an OpenTelemetry collector", "false", kTraces},
+      {"distributed-tracing-address", Into(config.tracing.collector, ReadCollector),
+       "address at which the collector accepts OTLP over gRPC, without TLS", "localhost:4317",
+       kTraces},
+      {"distributed-tracing-service-name", Into(config.tracing.service_name),
+       "service.name of the spans", "kvd; etcd under the name etcd", kTraces},
+      {"distributed-tracing-instance-id", Into(config.tracing.instance_id),
+       "service.instance.id of the spans", "same as --name", kTraces},
+      {"distributed-tracing-sampling-rate", Into(config.tracing, ReadSamplingRate),
+       "how many of a million requests without a traceparent get spans", "0", kTraces},
+  };
+}
+
+// Flags that only etcd has. The ignored ones let users of etcd keep their command lines.
+// NOLINTNEXTLINE(readability-function-size): a table.
+Flags ForeignFlags() {
+  using enum FlagStance;
+  using enum cli::Type;
+  constexpr std::string_view kStorage = "kvd has another storage engine";
+  constexpr std::string_view kLogLevel = "use --log-level instead";
+  constexpr std::string_view kSnapshots = "kvd makes a snapshot when a member needs one";
+  constexpr std::string_view kHashes = "members compare their data every --compact-hash-check-time";
+  constexpr std::string_view kLeases = "kvd always saves the remaining time of leases";
+  constexpr std::string_view kNoV2 = "kvd has no v2 API";
+  constexpr std::string_view kAlways = "this is always on";
+  constexpr std::string_view kProxy = "kvd has no proxy mode";
+  constexpr std::string_view kDiscovery = "list the members in --initial-cluster instead";
+  Flags flags = {
+      {"snapshot-count", kIgnored, kString, kSnapshots},
+      {"snapshot-catchup-entries", kIgnored, kString, kSnapshots},
+      {"max-snapshots", kIgnored, kString, "kvd keeps no snapshots"},
+      {"max-wals", kIgnored, kString, "--memory-bytes limits the log"},
+      {"initial-election-tick-advance", kIgnored, kBool,
+       "after a restart, a member always asks for votes early"},
+      {"pre-vote", kIgnored, kBool, kAlways},
+      {"strict-reconfig-check", kIgnored, kBool, kAlways},
+      {"corrupt-check-time", kIgnored, kString, kHashes},
+      {"experimental-initial-corrupt-check", kIgnored, kBool, kHashes},
+      {"experimental-compact-hash-check-enabled", kIgnored, kBool, kHashes},
+      {"experimental-enable-lease-checkpoint", kIgnored, kBool, kLeases},
+      {"experimental-enable-lease-checkpoint-persist", kIgnored, kBool, kLeases},
+      {"experimental-stop-grpc-service-on-defrag", kIgnored, kBool, kStorage},
+      {"experimental-txn-mode-write-with-shared-buffer", kIgnored, kBool, kStorage},
+      {"next-cluster-version-compatible", kIgnored, kBool, kStorage},
+      {"downgrade-check-time", kIgnored, kString, "an enabled downgrade changes nothing in kvd"},
+      {"feature-gates", kIgnored, kString, "kvd has no feature gates"},
+      {"compaction-batch-limit", kIgnored, kString, kStorage},
+      {"compaction-sleep-interval", kIgnored, kString, kStorage},
+      {"backend-batch-interval", kIgnored, kString, kStorage},
+      {"backend-batch-limit", kIgnored, kString, kStorage},
+      {"backend-bbolt-freelist-type", kIgnored, kString, kStorage},
+      {"bootstrap-defrag-threshold-megabytes", kIgnored, kString, kStorage},
+      {"memory-mlock", kIgnored, kBool, kStorage},
+      {"unsafe-no-fsync", kIgnored, kBool, "kvd always syncs a write before it acknowledges it"},
+      {"v2-deprecation", kIgnored, kString, kNoV2},
+      {"enable-v2", kIgnored, kBool, kNoV2},
+      {"experimental-enable-v2v3", kIgnored, kString, kNoV2},
+      {"socket-reuse-port", kIgnored, kBool, "kvd never shares a port"},
+      {"socket-reuse-address", kIgnored, kBool, "kvd always reuses addresses"},
+      {"raft-read-timeout", kIgnored, kString, "kvd has no such timeout"},
+      {"raft-write-timeout", kIgnored, kString, "kvd has no such timeout"},
+      {"enable-pprof", kIgnored, kBool, "it profiles Go programs"},
+      {"metrics", kIgnored, kString, "kvd always exports all metrics"},
+      {"logger", kIgnored, kString, "use --log-format and --log-outputs instead"},
+      {"log-package-levels", kIgnored, kString, kLogLevel},
+      {"debug", kIgnored, kBool, kLogLevel},
+      {"warning-apply-duration", kIgnored, kString, "use --warning-unary-request-duration instead"},
+      {"proxy-failure-wait", kIgnored, kString, kProxy},
+      {"proxy-refresh-interval", kIgnored, kString, kProxy},
+      {"proxy-dial-timeout", kIgnored, kString, kProxy},
+      {"proxy-write-timeout", kIgnored, kString, kProxy},
+      {"proxy-read-timeout", kIgnored, kString, kProxy},
+
+      {"discovery", kRefused, kString, kDiscovery},
+      {"discovery-srv", kRefused, kString, kDiscovery},
+      {"discovery-srv-name", kRefused, kString, kDiscovery},
+      {"discovery-token", kRefused, kString, kDiscovery},
+      {"discovery-endpoints", kRefused, kList, kDiscovery},
+      {"discovery-fallback", kRefused, kString, kDiscovery, "proxy,exit"},
+      {"discovery-proxy", kRefused, kString, kDiscovery},
+      {"discovery-dial-timeout", kRefused, kDuration, kDiscovery, "2s"},
+      {"discovery-request-timeout", kRefused, kDuration, kDiscovery, "5s"},
+      {"discovery-keepalive-time", kRefused, kDuration, kDiscovery, "2s"},
+      {"discovery-keepalive-timeout", kRefused, kDuration, kDiscovery, "6s"},
+      {"discovery-insecure-transport", kRefused, kBool, kDiscovery, "true"},
+      {"discovery-insecure-skip-tls-verify", kRefused, kBool, kDiscovery, "false"},
+      {"discovery-cert", kRefused, kString, kDiscovery},
+      {"discovery-key", kRefused, kString, kDiscovery},
+      {"discovery-cacert", kRefused, kString, kDiscovery},
+      {"discovery-user", kRefused, kString, kDiscovery},
+      {"discovery-password", kRefused, kString, kDiscovery},
+      {"proxy", kRefused, kString, "start a member instead of a proxy", "off"},
+  };
+  for (const std::string_view name :
+       {"cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "force",
+        "max-result-buffer", "max-retry-attempts", "peer-heartbeat-interval",
+        "peer-election-timeout", "retry-interval", "snapshot", "v", "vv", "test.coverprofile",
+        "test.outputdir"}) {
+    flags.emplace_back(name, kIgnored, kOptional, "it has no effect in etcd either");
+  }
+  return flags;
+}
+
+}  // namespace
+
+Flags MakeFlags(Config& config) {
+  Flags flags = UsedFlags(config);
+  // Flags are applied in list order. TLS must come before --join, whose URL scheme depends on it.
+  std::ranges::transform(SecurityFlags(config), std::back_inserter(flags), ForSecurity);
+  std::ranges::move(DiscoveryFlags(config), std::back_inserter(flags));
+  std::ranges::move(BackupFlags(config), std::back_inserter(flags));
+  flags.emplace_back("config-file", Binding(), "YAML file with settings", "none", kOther);
+  flags.emplace_back("runtime-config-file", Binding(),
+                     "YAML file with settings that can change while kvd runs", "none", kOther);
+  std::ranges::move(ForeignFlags(), std::back_inserter(flags));
+  std::ranges::move(RemovedFlags(config), std::back_inserter(flags));
+  return flags;
+}
+
+bool IsOfEtcd(const Flag& flag, std::string_view value) {
+  constexpr std::string_view kNames =
+      " name data-dir wal-dir listen-client-urls listen-client-http-urls advertise-client-urls "
+      "listen-peer-urls listen-metrics-urls enable-grpc-gateway cors host-whitelist "
+      "initial-advertise-peer-urls initial-cluster initial-cluster-token initial-cluster-state "
+      "heartbeat-interval election-timeout quota-backend-bytes max-request-bytes max-txn-ops "
+      "auto-compaction-mode auto-compaction-retention compact-hash-check-time max-learners "
+      "max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval "
+      "grpc-keepalive-timeout watch-progress-notify-interval log-level log-format log-outputs "
+      "enable-log-rotation log-rotation-config-json warning-unary-request-duration cert-file "
+      "key-file trusted-ca-file client-cert-auth client-crl-file client-cert-allowed-hostname "
+      "auto-tls peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file "
+      "peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-cert-allowed-cn "
+      "peer-cert-allowed-hostname peer-auto-tls tls-min-version tls-max-version cipher-suites "
+      "self-signed-cert-validity auth-token auth-token-ttl bcrypt-cost ";
+  if (flag.stance == FlagStance::kRemoved) return false;
+  if (flag.name == "force-new-cluster") return value.find('=') == value.npos;
+  return flag.stance != FlagStance::kUsed || flag.group == kTraces ||
+         kNames.find(fmt::format(" {} ", flag.name)) != kNames.npos;
+}
+
+std::string_view WithoutExperimental(std::string_view name) {
+  constexpr std::string_view kPrefix = "experimental-";
+  return name.starts_with(kPrefix) ? name.substr(kPrefix.size()) : name;
+}
+
+const Flag* FindFlag(const Flags& flags, std::string_view name) {
+  std::string_view current = WithoutExperimental(name);
+  if (current == "log-output") current = "log-outputs";
+  if (current == "snapshot-catch-up-entries") current = "snapshot-catchup-entries";
+  const auto at = std::ranges::find_if(
+      flags, [&](const Flag& flag) { return flag.name == name || flag.name == current; });
+  return at == flags.end() ? nullptr : &*at;
+}
+
+std::string FlagsHelp(const Flags& flags) {
+  // The text before the five places must fit a screen of 24 lines and 80 columns.
+  std::string text = R"(kvd: a replicated key-value store that speaks the etcd v3 API.
+
+Usage: kvd [--flag=value]...
+
+Start one member, which only this machine can reach, at localhost:2379:
+  kvd --data-dir ./data
+
+Start a cluster without TLS or a login, with this command on each host:
+  kvd --join host1,host2,host3 --data-dir /var/lib/kvd
+
+For production, write settings with TLS and a login, and follow the steps shown:
+  kvctl init host1 host2 host3
+
+Common flags:
+    --data-dir DIR                   where this member keeps its data
+    --join HOST,...                  the members that create the cluster
+    --listen-client-urls URL,...     where clients connect
+    --auto-compaction-retention 1h   how long old values stay (default: forever)
+    --backup-url URL                 back up all changes to S3 or a directory
+    --config-file FILE               read settings from a YAML file
+    --dry-run                        only print what a start would do
+
+Use kvctl to put and get keys. The web console is at http://localhost:2379/ui/.
+
+A setting can be given in five places. The first place in this list wins:
+  1. a flag, for example --data-dir
+  2. an environment variable, for example KVD_DATA_DIR
+  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes, quotas
+     and force-new-cluster are allowed there
+  4. the YAML file of --config-file, for example data-dir: /var/lib/kvd
+  5. an environment variable of etcd, for example ETCD_DATA_DIR
+kvd reads both files again on SIGHUP, and the runtime file also every 10 seconds. Then
+log-level, quota-backend-bytes and quotas change at once, all others at the next start.
+
+Default values are in brackets. Commas separate the values of a list.
+)";
+  std::vector<std::pair<std::string_view, std::string>> lines;
+  for (const Flag& flag : flags) {
+    if (flag.stance != FlagStance::kUsed) continue;
+    lines.emplace_back(flag.group,
+                       fmt::format("  --{} [{}]\n      {}\n", flag.name, flag.fallback, flag.help));
+  }
+  lines.emplace_back(kOther,
+                     "  --dry-run\n      print what a start would do and why; change nothing\n");
+  lines.emplace_back(kOther, "  -h, --help\n      show this help\n");
+  lines.emplace_back(kOther, "  --version\n      show the version\n");
+  text += cli::UnderHeadings(lines) + '\n';
+  text += "\nFlags of etcd that kvd accepts and ignores:\n ";
+  size_t column = 1;
+  for (const Flag& flag : flags) {
+    // List the ignored flags, except the obsolete ones (kOptional), which etcd's help omits too.
+    if (flag.stance != FlagStance::kIgnored || flag.type == cli::Type::kOptional) continue;
+    if (column + flag.name.size() + 3 > 98) {
+      text += "\n ";
+      column = 1;
+    }
+    text += fmt::format(" --{}", flag.name);
+    column += flag.name.size() + 3;
+  }
+  return text + '\n';
+}
+
+}  // namespace kv

@@ -1,0 +1,123 @@
+// The table of all flags: name, default, help text and parser. backup.cc, discovery.cc and
+// security.cc add the flags of their subjects.
+//
+// It also lists the flags of etcd that kvd ignores or refuses. Errors of `apply` only name the
+// allowed values ("must be …"); the caller adds the setting and its value.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <string_view>
+#include <type_traits>
+#include <vector>
+
+#include "base/flags/flags.h"
+#include "base/status.h"
+#include "server/app/config/config.h"
+#include "server/app/config/values.h"
+
+namespace kv {
+
+enum class FlagStance {
+  kUsed,
+  kIgnored,  // kvd accepts the flag with a warning. `help` is the reason.
+  kRefused,  // kvd accepts only an empty value or a default of etcd. `help` is the alternative.
+  kRemoved,  // An earlier release of kvd had it. `help` is the advice. See removed_flags.h.
+};
+
+// Connects a flag with a field of a Config. `read` parses a value and stores it there.
+struct Binding {
+  std::function<FlagResult(std::string_view text)> read = nullptr;
+  cli::Type type = cli::Type::kString;
+  Binding As(cli::Type other) const { return {read, other}; }
+};
+
+// Returns a binding that calls read(text, limits..., target). A vector makes the flag a list.
+template <typename Target, typename Read, typename... Limits>
+Binding Into(Target& target, Read read, Limits... limits) {
+  constexpr bool kIsList = requires { target.emplace_back(); };
+  return {
+      [&target, read, limits...](std::string_view text) { return read(text, limits..., target); },
+      kIsList ? cli::Type::kList : cli::Type::kString};
+}
+
+// Binds a string or a boolean. The caller validates a boolean's text before it calls `read`.
+template <typename Target>
+Binding Into(Target& target) {
+  constexpr bool kIsText = std::is_same_v<Target, std::string>;
+  const auto read = [&target](std::string_view text) {
+    if constexpr (kIsText) {
+      target = text;
+    } else {
+      target = ParseBool(text).value_or(false);
+    }
+    return absl::OkStatus();
+  };
+  return {read, kIsText ? cli::Type::kString : cli::Type::kBool};
+}
+template <typename Number>
+Binding IntoNumber(Number& target, std::type_identity_t<Number> low,
+                   std::type_identity_t<Number> high, std::string_view unit = "") {
+  return Into(target, ReadNumber<Number>, low, high, unit);
+}
+template <typename Number>
+Binding IntoNearest(Number& target, std::type_identity_t<Number> low,
+                    std::type_identity_t<Number> high, std::string_view unit = "") {
+  return Into(target, ReadNearestNumber<Number>, low, high, unit);
+}
+
+// Binds a duration that is clamped, not refused. As in etcd, an integer in YAML is nanoseconds.
+inline Binding IntoNearest(absl::Duration& target, absl::Duration low) {
+  return Into(target, ReadNearestDuration, low).As(cli::Type::kDuration);
+}
+
+// The definition of a flag. `default_text` is only shown; the default is the field's initial value.
+struct Flag : cli::Flag {
+  Flag(std::string_view long_name, Binding binding, std::string_view description,
+       std::string_view default_text, std::string_view heading, bool may_reload = false)
+      : cli::Flag{long_name, binding.type, description, default_text, 0, heading},
+        apply(std::move(binding.read)),
+        reloads(may_reload) {}
+  // Describes a flag that kvd does not use.
+  Flag(std::string_view long_name, FlagStance treatment, cli::Type syntax, std::string_view reason,
+       std::string_view etcd_default = {})
+      : cli::Flag{long_name, syntax, reason, etcd_default}, stance(treatment) {}
+
+  FlagStance stance = FlagStance::kUsed;
+  decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
+  // For a removed flag without `apply`: whether kvd may ignore this value and start.
+  std::function<bool(std::string_view value)> is_harmless;
+  // Whether the flag is allowed in --runtime-config-file.
+  bool reloads = false;
+  // If true, a misspelling of this flag is an error, because kvd would run unprotected. It is false
+  // for short names such as "cors", which resemble too many other words.
+  bool for_security = false;
+};
+
+inline Flag ForSecurity(Flag flag) {
+  flag.for_security = true;
+  return flag;
+}
+
+// Whether the flag is --config-file or --runtime-config-file. Neither may be set in a file.
+inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUsed && !flag.apply; }
+
+using Flags = std::vector<Flag>;
+
+// Returns the flags that kvd uses, then those that only etcd has, and then the removed ones. They
+// write into `config`, which must outlive them.
+Flags MakeFlags(Config& config);
+// Whether etcd has this flag too, and would accept such a value.
+bool IsOfEtcd(const Flag& flag, std::string_view value);
+// Removes one prefix "experimental-". Older releases of etcd had it in the names of many flags.
+std::string_view WithoutExperimental(std::string_view name);
+// Returns null for an unknown name. Also accepts old names of etcd, such as experimental-NAME.
+const Flag* FindFlag(const Flags& flags, std::string_view name);
+
+// Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
+absl::Status ReadAutoCompaction(Config& config);
+
+// The output of kvd --help.
+std::string FlagsHelp(const Flags& flags);
+
+}  // namespace kv

@@ -1,0 +1,80 @@
+#include "server/app/config/removed_flags.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "absl/strings/numbers.h"
+#include "base/text.h"
+
+namespace kv {
+namespace {
+
+// `advice` completes a message, so it names the replacement and the next step.
+Flag Removed(std::string_view name, std::function<bool(std::string_view value)> is_harmless,
+             std::string_view advice, cli::Type type = cli::Type::kString) {
+  Flag flag(name, FlagStance::kRemoved, type, advice);
+  flag.is_harmless = std::move(is_harmless);
+  return flag;
+}
+
+bool AlwaysHarmless(std::string_view /*value*/) { return true; }
+
+// A membership timer that is now `multiple` times --membership-timeout. Giving up on a member
+// earlier than the user asked is unsafe, and the 0.3.0 chart has no way to set the new flag. So a
+// longer value raises the timeout instead of stopping the member.
+Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) {
+  Flag flag(name, FlagStance::kRemoved, cli::Type::kString, "");
+  flag.apply = [multiple, &timeout](std::string_view value) {
+    timeout = std::max(timeout, ParseDuration(value).value_or(absl::ZeroDuration()) / multiple);
+    return Adjusted(
+        fmt::format("this flag no longer exists; replace it with --membership-timeout={}",
+                    absl::FormatDuration(timeout)));
+  };
+  return flag;
+}
+
+}  // namespace
+
+Flags RemovedFlags(Config& config) {
+  // With more memory than the user allowed, the container could be killed.
+  const auto uses_no_more_memory = [&config](std::string_view value) {
+    if (config.memory_bytes != 0 || config.memory_limit_bytes == 0)
+      return true;  // It had no effect.
+    double fraction = 0;
+    return absl::SimpleAtod(std::string(value), &fraction) && fraction >= 0.5;
+  };
+  // Only the old ConfigMap shows that a cluster exists, which prevents bootstrapping a second one.
+  const auto is_same_config_map = [&config](std::string_view value) {
+    const DiscoveryConfig& discovery = config.discovery;
+    return discovery.statefulset.empty() || !discovery.marker || value == discovery.MarkerName();
+  };
+  absl::Duration& timeout = config.node.reconciler.membership_timeout;
+  // All of these were removed in 0.4.0.
+  return {
+      Removed("lease-reads", AlwaysHarmless,
+              "remove it, because linearizable reads always use ReadIndex", cli::Type::kBool),
+      Removed("bootstrap-max-founders", AlwaysHarmless,
+              "remove it, because up to 3 members bootstrap a cluster and the others join them"),
+      Removed("bootstrap-marker-name", is_same_config_map,
+              "remove it, and make sure that the ConfigMap is named <statefulset>-cluster; if it "
+              "has another name, first copy it and let the members' Role get and patch the copy"),
+      Removed("max-catching-up", AlwaysHarmless,
+              "remove it, because up to 2 new members always copy the data at a time"),
+      RemovedTimer("membership-replace-after-inactive", 1, timeout),
+      RemovedTimer("membership-stability-window", 3, timeout),
+      RemovedTimer("membership-unreachable-before-remove", 3, timeout),
+      Removed("desired-replicas-poll-interval", AlwaysHarmless,
+              "remove it, because the leader polls once per --membership-timeout"),
+      Removed("memory-limit-fraction", uses_no_more_memory,
+              "replace it with --memory-bytes, which defaults to 50% of the container's limit"),
+      Removed("shutdown-leave-timeout", AlwaysHarmless,
+              "remove it, because a member that is scaled down waits 45s for its removal"),
+  };
+}
+
+}  // namespace kv

@@ -1,0 +1,316 @@
+#include "server/app/config/security.h"
+
+#include <fmt/ranges.h>
+
+#include <algorithm>
+
+#include "base/status.h"
+#include "server/app/config/values.h"
+
+namespace kv {
+namespace {
+
+constexpr std::string_view kClientTls = "TLS for clients";
+constexpr std::string_view kPeerTls = "TLS between members";
+constexpr std::string_view kAnyTls = "TLS on all ports";
+constexpr std::string_view kUsers = "Users";
+
+absl::Status ReadTlsVersion(std::string_view text, tls::Version& target) {
+  if (text.empty()) return absl::OkStatus();
+  if (text != "TLS1.2" && text != "TLS1.3") return InvalidArgument("must be TLS1.2 or TLS1.3");
+  target = text == "TLS1.2" ? tls::Version::kTls12 : tls::Version::kTls13;
+  return absl::OkStatus();
+}
+
+absl::Status ReadHosts(std::string_view text, std::vector<std::string>& target) {
+  target = SplitList(text);
+  return absl::OkStatus();
+}
+
+const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
+  const auto found = std::ranges::find(urls, tls, &Url::has_tls);
+  return found == urls.end() ? nullptr : &*found;
+}
+
+// Must run after --tls-min-version and --tls-max-version. tls::Context reports unknown suites.
+FlagResult ReadCipherSuites(std::string_view text, Config& config) {
+  tls::Protocol& protocol = config.tls_protocol;
+  const std::vector<std::string> suites = SplitList(text);
+  if (suites.empty()) return absl::OkStatus();
+  if (protocol.min == tls::Version::kTls13) {
+    return InvalidArgument("has no effect with --tls-min-version=TLS1.3");
+  }
+  std::vector<std::string> weak;
+  bool for_tls12 = false;
+  for (const std::string& suite : suites) {
+    const auto has = [&suite](const char* part) { return suite.find(part) != std::string::npos; };
+    if (has("_3DES_") || has("_RC4_")) {
+      weak.push_back(suite);
+      continue;
+    }
+    protocol.cipher_suites.push_back(suite);
+    for_tls12 |= !has("TLS_AES_") && !has("TLS_CHACHA20_");
+  }
+  if (!weak.empty()) {
+    config.warnings.push_back(
+        fmt::format("--cipher-suites: kvd skips {}: 3DES and RC4 are weak", fmt::join(weak, ", ")));
+  }
+  if (for_tls12) return absl::OkStatus();
+  // No listed suite is for TLS 1.2. Disable TLS 1.2 instead of using its default suites.
+  if (protocol.max == tls::Version::kTls12)
+    return InvalidArgument("has no usable suite for TLS 1.2");
+  protocol.min = tls::Version::kTls13;
+  return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
+}
+
+// Checks that the TLS flags of one port are consistent. `prefix` is "--" or "--peer-".
+absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
+  const auto wrong = [prefix](std::string_view rule) {
+    return InvalidArgument(fmt::runtime(rule), prefix);
+  };
+  if (port.cert_file.empty() != port.key_file.empty()) {
+    return wrong("{0}cert-file and {0}key-file belong together; set both");
+  }
+  if (port.client_cert_file.empty() != port.client_key_file.empty()) {
+    return wrong("{0}client-cert-file and {0}client-key-file belong together; set both");
+  }
+  const bool checks = port.client_cert_auth || !port.crl_file.empty() ||
+                      !port.allowed_common_names.empty() || !port.allowed_hostnames.empty();
+  if (checks && port.trusted_ca_file.empty()) {
+    return wrong(
+        "{0}trusted-ca-file is missing: {0}client-cert-auth, revocation lists and allowed names "
+        "need the CA that signs the certificates of callers");
+  }
+  if (!port.trusted_ca_file.empty() && !port.has_certificate()) {
+    return wrong("{0}trusted-ca-file needs a certificate; set {0}cert-file and {0}key-file");
+  }
+  if (!port.allowed_common_names.empty() && !port.allowed_hostnames.empty()) {
+    return InvalidArgument(
+        "{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one",
+        prefix == "--" ? "--client-" : prefix);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status CheckSchemes(Config& config) {
+  const auto needs = [](const std::vector<Url>& urls, bool has, std::string_view flags) {
+    const Url* https = FindWithTls(urls, true);
+    if (https == nullptr || has) return absl::OkStatus();
+    return InvalidArgument("cannot listen on {} without keys; set {}", https->Text(), flags);
+  };
+  const bool for_clients = config.client_tls.has_certificate();
+  const bool for_peers = config.peer_tls.has_certificate();
+  constexpr std::string_view kClientFlags = "--cert-file and --key-file, or --auto-tls";
+  RETURN_IF_ERROR(needs(config.listen_client_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_client_http_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_metrics_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_peer_urls, for_peers || config.HasPeerSecret(),
+                        "--peer-secret-file, or --peer-cert-file and --peer-key-file"));
+  const auto warn = [&config](const std::vector<Url>& urls, std::string_view flag) {
+    const Url* http = FindWithTls(urls, false);
+    if (http == nullptr) return;
+    config.warnings.push_back(
+        fmt::format("{} does not use TLS, although there is a certificate; write {}:// in {}",
+                    http->Text(), http->is_unix() ? "unixs" : "https", flag));
+  };
+  if (for_clients) warn(config.listen_client_urls, "--listen-client-urls");
+  if (for_clients) warn(config.listen_client_http_urls, "--listen-client-http-urls");
+  if (for_peers && !config.HasPeerSecret()) warn(config.listen_peer_urls, "--listen-peer-urls");
+  return absl::OkStatus();
+}
+
+// Reads "simple" or "jwt,OPTION=VALUE,…".
+FlagResult ReadTokenKind(std::string_view text, Config& config) {
+  if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
+  if (!text.starts_with("jwt,"))
+    return InvalidArgument("must be simple or jwt,sign-method=…,priv-key=FILE");
+  auth::JwtSettings& jwt = config.services.auth.jwt.emplace();
+  FlagResult adjusted;  // Only the first warning is reported.
+  for (const std::string& option : Split(text.substr(4), ',')) {
+    const std::string value = option.substr(option.find('=') + 1);
+    if (option.starts_with("sign-method=")) {
+      jwt.sign_method = value;
+    } else if (option.starts_with("priv-key=")) {
+      jwt.private_key_file = value;
+    } else if (option.starts_with("pub-key=")) {
+      if (!value.empty()) jwt.public_key_files.push_back(value);
+    } else if (option.starts_with("ttl=")) {
+      if (value.empty()) continue;
+      FlagResult read = ReadNearestDuration(value, absl::Seconds(1), jwt.ttl);
+      if (!read.status.ok()) return read;
+      if (!adjusted.warning) adjusted = read;
+    } else if (value != option) {
+      if (adjusted.warning) continue;
+      adjusted = Adjusted(fmt::format("the unknown option \"{}\" is ignored", option));
+    } else {
+      return InvalidArgument("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option);
+    }
+  }
+  constexpr std::string_view kMethods =
+      "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 HS256 HS384 HS512";
+  if (std::ranges::count(Split(kMethods, ' '), jwt.sign_method) == 0) {
+    return InvalidArgument("sign-method must be one of {}", kMethods);
+  }
+  const bool has_key = !jwt.private_key_file.empty() || !jwt.public_key_files.empty();
+  return has_key ? adjusted : InvalidArgument("must have priv-key=FILE or pub-key=FILE");
+}
+
+absl::Status CheckUsers(const Config& config) {
+  const bool in_pod = !config.discovery.statefulset.empty();
+  if (!config.discovery.auth_secret_name.empty() &&
+      (!in_pod || config.services.auth.root_password_file.empty())) {
+    return InvalidArgument(
+        "--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
+  }
+  if (config.services.auth.kubernetes_audience.empty()) return absl::OkStatus();
+  if (!in_pod) return InvalidArgument("--auth-kubernetes needs --kubernetes-statefulset");
+  for (const std::vector<Url>* urls :
+       {&config.listen_client_urls, &config.listen_client_http_urls}) {
+    const auto http = std::ranges::find(*urls, Url::Scheme::kHttp, &Url::scheme);
+    if (http == urls->end()) continue;
+    return InvalidArgument(
+        "--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
+        "set --cert-file and write https://",
+        http->Text());
+  }
+  return absl::OkStatus();
+}
+
+FlagResult ReadAuthTokenTtl(std::string_view text, Config& config) {
+  int seconds = 0;
+  FlagResult result = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
+  if (seconds > 0) config.services.auth.token_ttl = absl::Seconds(seconds);
+  return result;
+}
+
+FlagResult ReadBcryptCost(std::string_view text, Config& config) {
+  absl::Status status = ReadNumber(text, 4, 31, "", config.services.auth.bcrypt_cost);
+  if (status.ok() || !ParseInteger(text)) return status;
+  return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
+}
+
+}  // namespace
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+Flags SecurityFlags(Config& config) {
+  using enum FlagStance;
+  using enum cli::Type;
+  tls::Settings& client = config.client_tls;
+  tls::Settings& peer = config.peer_tls;
+  tls::Protocol& protocol = config.tls_protocol;
+  constexpr std::string_view kNoClient = "kvd does not call its own client port";
+  return {
+      {"cert-file", Into(client.cert_file),
+       "certificate for https:// URLs, with its intermediate CAs (PEM)", "none", kClientTls},
+      {"key-file", Into(client.key_file), "private key of that certificate (PEM)", "none",
+       kClientTls},
+      {"trusted-ca-file", Into(client.trusted_ca_file),
+       "accept only clients with a certificate from these CAs", "none", kClientTls},
+      {"client-cert-auth", Into(client.client_cert_auth),
+       "the common name of a client certificate is its user; needs --trusted-ca-file", "false",
+       kClientTls},
+      {"client-crl-file", Into(client.crl_file), "list of revoked client certificates (PEM or DER)",
+       "none", kClientTls},
+      {"client-cert-allowed-cn", Into(client.allowed_common_names, ReadAllowed),
+       "accept only client certificates with one of these common names", "any", kClientTls},
+      {"client-cert-allowed-hostname", Into(client.allowed_hostnames, ReadAllowed),
+       "accept only client certificates that are valid for one of these hosts", "any", kClientTls},
+      {"auto-tls", Into(client.auto_tls),
+       "make a self-signed certificate if there is no --cert-file", "false", kClientTls},
+      {"auto-tls-hosts", Into(config.auto_tls_hosts, ReadHosts),
+       "further host names and IP addresses for that certificate", "none", kClientTls},
+      {"client-cert-file", kIgnored, kString, kNoClient},
+      {"client-key-file", kIgnored, kString, kNoClient},
+
+      {"peer-secret-file", Into(peer.secret_file),
+       "one or two keys from \"kvctl peer-key\" that all members share; replaces certificates",
+       "none", kPeerTls},
+      {"peer-cert-file", Into(peer.cert_file),
+       "certificate for https:// peer URLs, with its intermediate CAs (PEM)", "none", kPeerTls},
+      {"peer-key-file", Into(peer.key_file), "private key of that certificate (PEM)", "none",
+       kPeerTls},
+      {"peer-client-cert-file", Into(peer.client_cert_file),
+       "certificate for calls to other members", "same as --peer-cert-file", kPeerTls},
+      {"peer-client-key-file", Into(peer.client_key_file), "private key of that certificate",
+       "same as --peer-key-file", kPeerTls},
+      {"peer-trusted-ca-file", Into(peer.trusted_ca_file),
+       "accept only members with a certificate from these CAs", "none", kPeerTls},
+      {"peer-client-cert-auth", Into(peer.client_cert_auth),
+       "authenticate members by their certificates; --peer-trusted-ca-file implies it", "false",
+       kPeerTls},
+      {"peer-crl-file", Into(peer.crl_file), "list of revoked certificates of members (PEM or DER)",
+       "none", kPeerTls},
+      {"peer-cert-allowed-cn", Into(peer.allowed_common_names, ReadAllowed),
+       "accept only certificates of members with one of these common names", "any", kPeerTls},
+      {"peer-cert-allowed-hostname", Into(peer.allowed_hostnames, ReadAllowed),
+       "accept only certificates of members that are valid for one of these hosts", "any",
+       kPeerTls},
+      {"peer-auto-tls", Into(peer.auto_tls),
+       "make a self-signed certificate; encrypts, but does not authenticate members", "false",
+       kPeerTls},
+      {"peer-skip-client-san-verification", kIgnored, kBool,
+       "kvd never compares the source address of a member with its certificate"},
+
+      {"tls-min-version", Into(protocol.min, ReadTlsVersion),
+       "oldest version of TLS: TLS1.2 or TLS1.3", "TLS1.2", kAnyTls},
+      {"tls-max-version", Into(protocol.max, ReadTlsVersion),
+       "newest version of TLS; a peer secret always uses TLS1.3", "TLS1.3", kAnyTls},
+      {"cipher-suites", Into(config, ReadCipherSuites).As(kList),
+       "cipher suites for TLS 1.2, by their IANA names", "ECDHE with AES-GCM or ChaCha20", kAnyTls},
+      {"self-signed-cert-validity",
+       IntoNearest(config.tls_protocol.self_signed_years, 1, 1000, "years"),
+       "lifetime of self-signed certificates in years", "1", kAnyTls},
+
+      {"auth-root-password-file", Into(config.services.auth.root_password_file),
+       "enable users for good, and give root the password in this file", "none", kUsers},
+      {"auth-users-file", Into(config.services.auth.users_file),
+       "YAML file that declares users and their prefixes; changes need no restart", "none", kUsers},
+      {"auth-token", Into(config, ReadTokenKind),
+       "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", "simple",
+       kUsers},
+      {"auth-token-ttl", Into(config, ReadAuthTokenTtl),
+       "seconds after its last use until a simple token ends", "300", kUsers},
+      {"bcrypt-cost", Into(config, ReadBcryptCost),
+       "cost of new password hashes; each step doubles the time", "10", kUsers},
+      {"auth-kubernetes", Into(config.services.auth.kubernetes_audience),
+       "let pods log in with a token of their service account for this audience", "none", kUsers},
+  };
+}
+
+absl::Status CheckSecurity(Config& config) {
+  for (tls::Settings* port : {&config.client_tls, &config.peer_tls}) {
+    const std::string_view prefix = port == &config.peer_tls ? "--peer-" : "--";
+    RETURN_IF_ERROR(CheckPort(prefix, *port));
+    if (port->cert_file.empty() || !std::exchange(port->auto_tls, false)) continue;
+    config.warnings.push_back(fmt::format("{0}auto-tls is ignored: {0}cert-file is set", prefix));
+  }
+  const tls::Protocol& protocol = config.tls_protocol;
+  if (protocol.min > protocol.max) {
+    return InvalidArgument(
+        "--tls-min-version=TLS1.3 is newer than --tls-max-version=TLS1.2; correct one");
+  }
+  if (!config.discovery.peer_secret_name.empty()) {
+    if (config.discovery.statefulset.empty()) {
+      return InvalidArgument(
+          "--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file");
+    }
+    if (!config.peer_tls.secret_file.empty()) {
+      return InvalidArgument(
+          "--peer-secret-name and --peer-secret-file exclude each other; remove one");
+    }
+  }
+  if (!config.discovery.ca_secret_name.empty() &&
+      (config.discovery.statefulset.empty() || !config.client_tls.auto_tls)) {
+    return InvalidArgument(
+        "--auto-tls-secret-name needs --kubernetes-statefulset and --auto-tls, and no --cert-file");
+  }
+  if (config.HasPeerSecret() && !config.peer_tls.trusted_ca_file.empty()) {
+    config.warnings.emplace_back(
+        "the peer port has a secret and certificates, and either one lets a caller in; remove the "
+        "one that you do not need");
+  }
+  RETURN_IF_ERROR(CheckUsers(config));
+  return CheckSchemes(config);
+}
+
+}  // namespace kv

@@ -1,0 +1,44 @@
+// Reads settings from the environment and from YAML files, into the same form as arguments.h reads
+// the command line. Values stay unparsed text.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "server/app/config/flags.h"
+
+namespace kv {
+
+// The text of a value, and where it was given.
+struct Setting {
+  std::string value;
+  std::string origin;  // The name in errors: "--name", "KVD_NAME" or "kvd.yaml:3: name".
+};
+// The key is the current name of the flag.
+using Settings = std::map<std::string, Setting, std::less<>>;
+
+// The warning about a setting that is given twice, with different values.
+std::string Overridden(const Setting& loser, const Setting& winner);
+
+// Returns "did you mean <prefix><flag>? ", or an empty string if no flag has a similar name.
+std::string SuggestFlag(const Flags& flags, std::string_view name, std::string_view prefix);
+
+// Reads the variables that begin with `prefix` and "_". An empty variable counts as not set. Adds
+// warnings about variables that look like settings but are not. Fails for a misspelled security
+// setting.
+absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& environment,
+                                         std::string_view prefix,
+                                         std::vector<std::string>& warnings);
+
+// `text` is the content of the file. `path` is used in messages only. An empty value counts as not
+// set, so that the sample file of etcd works. Unknown and repeated keys, which etcd accepts, become
+// warnings. A misspelled security setting is an error.
+absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
+                                        const std::string& text,
+                                        std::vector<std::string>& warnings);
+
+}  // namespace kv

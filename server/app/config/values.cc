@@ -1,0 +1,143 @@
+#include "server/app/config/values.h"
+
+#include <arpa/inet.h>
+
+#include <algorithm>
+#include <array>
+#include <cctype>
+#include <cmath>
+#include <cstdlib>
+#include <set>
+
+#include "base/status.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kOneYear = absl::Hours(24 * 365);
+
+bool IsIp(const std::string& host) {
+  std::array<unsigned char, sizeof(in6_addr)> address{};
+  return inet_pton(AF_INET, host.c_str(), address.data()) == 1 ||
+         inet_pton(AF_INET6, host.substr(0, host.find('%')).c_str(), address.data()) == 1;
+}
+
+}  // namespace
+
+std::optional<int64_t> ParseDecimal(std::string_view text) {
+  if (text.empty() || text.find_first_not_of("0123456789") != std::string_view::npos) {
+    return std::nullopt;
+  }
+  return std::strtoll(std::string(text).c_str(), nullptr, 10);
+}
+
+std::optional<int64_t> ParseInteger(std::string_view text) {
+  std::string number(text);
+  std::erase(number, '_');
+  const size_t first = number.starts_with('-') || number.starts_with('+') ? 1 : 0;
+  if (number.size() == first || std::isdigit(static_cast<unsigned char>(number[first])) == 0) {
+    return std::nullopt;
+  }
+  // Handle the prefixes 0b and 0o here, because strtoll detects only 0 and 0x.
+  const std::string prefix = number.substr(first, 2);
+  const int base = prefix == "0b" || prefix == "0B" ? 2 : prefix == "0o" || prefix == "0O" ? 8 : 0;
+  if (base != 0) number.erase(first + 1, 1);
+  char* end = nullptr;
+  const int64_t whole = std::strtoll(number.c_str(), &end, base);
+  if (end == number.c_str() + number.size()) return whole;
+  // Helm and other tools write large numbers as 8.589934592e+09.
+  const double real = std::strtod(number.c_str(), &end);
+  if (base != 0 || end != number.c_str() + number.size() || real != std::trunc(real) ||
+      std::abs(real) >= 0x1p63) {
+    return std::nullopt;
+  }
+  return static_cast<int64_t>(real);
+}
+
+absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target) {
+  int64_t milliseconds = 0;
+  RETURN_IF_ERROR(ReadNumber<int64_t>(text, 1, high, "milliseconds", milliseconds));
+  target = absl::Milliseconds(milliseconds);
+  return absl::OkStatus();
+}
+
+absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
+  const std::optional<absl::Duration> duration = ParseDuration(text);
+  if (!duration || *duration < low || *duration > kOneYear) {
+    return InvalidArgument("must be a duration such as 5s or 2h, from {} to one year",
+                           absl::FormatDuration(low));
+  }
+  target = *duration;
+  return absl::OkStatus();
+}
+
+FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
+  absl::Status status = ReadDuration(text, low, target);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
+  if (status.ok() || !duration) return status;
+  if (*duration <= absl::ZeroDuration()) return absl::OkStatus();
+  target = std::clamp(*duration, low, kOneYear);
+  return Adjusted(fmt::format("kvd supports {} to one year, and uses {}", absl::FormatDuration(low),
+                              absl::FormatDuration(target)));
+}
+
+std::vector<std::string> SplitList(std::string_view text) {
+  std::vector<std::string> items = SplitAtCommas(text);
+  std::set<std::string> seen;
+  std::erase_if(items, [&seen](const std::string& item) { return !seen.insert(item).second; });
+  return items;
+}
+
+// Refuses a list such as ",": kvd would allow everything, but some etcd releases allow nothing.
+FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target) {
+  target = SplitList(text);
+  if (!target.empty()) return absl::OkStatus();
+  if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
+  return InvalidArgument("has only empty entries");
+}
+
+bool IsWildcard(const Url& url) { return url.host == "0.0.0.0" || url.host == "::"; }
+
+Url::Scheme DefaultScheme(const tls::Settings& port) {
+  return port.has_certificate() ? Url::Scheme::kHttps : Url::Scheme::kHttp;
+}
+
+std::string NotReachable(const Url& url) {
+  return fmt::format("others cannot connect to {}; give the IP address or host name of the machine",
+                     url.Text());
+}
+
+absl::Status ReadUrls(std::string_view text, std::vector<Url>& target) {
+  std::vector<Url> urls;
+  for (const std::string& item : SplitList(text)) {
+    ASSIGN_OR_RETURN(Url url, ReadUrl(item));
+    if (std::ranges::find(urls, url) == urls.end()) urls.push_back(std::move(url));
+  }
+  target = std::move(urls);
+  return absl::OkStatus();
+}
+
+absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
+  RETURN_IF_ERROR(ReadUrls(text, target));
+  for (const Url& url : target) {
+    if (!url.is_unix() && url.host != "localhost" && !IsIp(url.host)) {
+      return InvalidArgument(
+          "\"{}\" must be localhost or an IP address of this machine, for example "
+          "http://127.0.0.1:{} or http://0.0.0.0:{}",
+          url.host, url.port, url.port);
+    }
+  }
+  return absl::OkStatus();
+}
+
+absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
+  const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
+  if (!duration || *duration < low) {
+    return InvalidArgument("must be a duration such as 12h or 7d, of at least {}",
+                           absl::FormatDuration(low));
+  }
+  target = *duration;
+  return absl::OkStatus();
+}
+
+}  // namespace kv

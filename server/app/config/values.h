@@ -1,0 +1,85 @@
+// Parsers for the values of settings. Errors only name the allowed values ("must be …"); the caller
+// adds the setting and its value.
+#pragma once
+
+#include <fmt/format.h>
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/text.h"
+#include "server/app/config/config.h"
+
+namespace kv {
+
+// The result of reading a value. An accepted value may come with a warning.
+struct FlagResult {
+  // NOLINTNEXTLINE(google-explicit-constructor): most readers return only a status.
+  FlagResult(absl::Status result = {}, std::optional<std::string> note = {})
+      : status(std::move(result)), warning(std::move(note)) {}
+  absl::Status status;
+  std::optional<std::string> warning;
+};
+// Accepts a value that is valid for etcd, with a warning that says what kvd uses instead.
+inline FlagResult Adjusted(std::string how) { return {absl::OkStatus(), std::move(how)}; }
+
+// Reads a whole number as Go and YAML write it: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or
+// 1e3. A number beyond 64 bits becomes the nearest one that fits.
+std::optional<int64_t> ParseInteger(std::string_view text);
+// Reads digits only. A leading zero does not mean octal.
+std::optional<int64_t> ParseDecimal(std::string_view text);
+
+template <typename Number>
+absl::Status ReadNumber(std::string_view text, Number low, Number high, std::string_view unit,
+                        Number& target) {
+  const std::optional<int64_t> number = ParseInteger(text);
+  if (!number || std::cmp_less(*number, low) || std::cmp_greater(*number, high)) {
+    return InvalidArgument("must be a whole number{}{} from {} to {}", unit.empty() ? "" : " of ",
+                           unit, low, high);
+  }
+  target = static_cast<Number>(*number);
+  return absl::OkStatus();
+}
+
+// Like ReadNumber, but clamps to [low, high] with a warning, because etcd has no such limits.
+template <typename Number>
+FlagResult ReadNearestNumber(std::string_view text, Number low, Number high, std::string_view unit,
+                             Number& target) {
+  absl::Status status = ReadNumber(text, low, high, unit, target);
+  const int64_t number = ParseInteger(text).value_or(-1);
+  if (status.ok() || number < 0) return status;
+  target = std::cmp_less(number, low) ? low : high;
+  return Adjusted(fmt::format("kvd supports {} to {}, and uses {}", low, high, target));
+}
+
+absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target);
+// Reads a duration from `low` to one year.
+absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+// Like ReadDuration, but also accepts days such as 7d, and has no upper limit.
+absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+// Like ReadDuration, but clamps to [low, one year] with a warning. If duration <= 0 and duration <
+// low, it leaves `target` unchanged.
+FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+
+// The items between commas, trimmed, without empty and repeated ones.
+std::vector<std::string> SplitList(std::string_view text);
+// Reads a list that restricts access. An empty one restricts nothing, and gets a warning.
+FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target);
+
+// Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
+bool IsWildcard(const Url& url);
+std::string NotReachable(const Url& url);  // The error text for a wildcard URL.
+// The scheme of the URLs that kvd chooses itself: https if the port has a certificate.
+Url::Scheme DefaultScheme(const tls::Settings& port);
+// Parses comma-separated URLs, and drops duplicates. The list may be empty.
+absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
+// Refuses host names other than localhost, because they may resolve differently later.
+absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
+
+}  // namespace kv

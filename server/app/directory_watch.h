@@ -1,0 +1,42 @@
+// Restarts kvd when --data-dir stops naming the directory that it has opened
+// (storage/disk/pinned_directory.h), and keeps the new process from bootstrapping in its place.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "server/app/config/config.h"
+
+namespace kv {
+
+// Pins the data directory for the rest of the process. Adds a warning to `config` if the protection
+// is incomplete.
+void PinDataDirectory(Config& config);
+
+// Restarts the process if the data directory was replaced, moved or emptied. Call it before exiting
+// with an error, because the init system's restart would bootstrap in an empty directory.
+void RestartIfDirectoryIsLost();
+
+// Remembers the directory across restarts, so that kvd doesn't return to it by itself once the
+// member has run on another one. Call it once the directory is locked.
+void RememberDataDirectory(const Config& config);
+
+class DirectoryWatch {
+ public:
+  explicit DirectoryWatch(const Config& config);
+
+  // Explains the wait to the operator if MustAwaitData() is true.
+  std::string DescribeWait() const;
+  // Restarts the process if the directory has changed, or if the awaited data has arrived. Call it
+  // about once a second. Blocks on the disk. A `serving` member keeps running after its files were
+  // deleted, because its keys can only be exported while those files are open.
+  void Check(bool serving);
+
+ private:
+  const std::string root_;
+  const bool was_left_;  // The member has run here before, and on another directory since.
+  std::optional<uint64_t> awaited_bytes_;  // The size of the awaited data at the last Check.
+};
+
+}  // namespace kv

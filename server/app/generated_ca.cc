@@ -1,0 +1,100 @@
+#include "server/app/generated_ca.h"
+
+#include <spdlog/spdlog.h>
+
+#include <functional>
+
+#include "absl/time/clock.h"
+#include "base/sha256.h"
+#include "base/status.h"
+#include "base/x509/issue.h"
+#include "server/api/auth/secrets.h"
+
+namespace kv {
+namespace {
+
+constexpr char kCaCertificate[] = "ca.crt";
+constexpr char kCaKey[] = "ca.key";
+constexpr absl::Duration kYear = absl::Hours(365 * 24);
+constexpr int kCaYears = 10;
+
+}  // namespace
+
+void GeneratedCa::Tick() {
+  if (ticks_to_poll_ == 0) return;
+  if (--ticks_to_poll_ > 0) return;
+  parts_.platform.ca_secret->Read(
+      OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));
+}
+
+void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
+  if (absl::IsAborted(secret.status())) return Finish(absl::OkStatus());  // Another member won.
+  if (!secret.ok()) return Finish(secret.status());
+  kube::Secret& stored = *parts_.platform.ca_secret;
+  if (!secret->data.empty()) {
+    if (const absl::Status status = Sign(secret->data); !status.ok()) return Finish(status);
+    return stored.Publish(kCaCertificate, ca_[kCaCertificate],
+                          OnLoop(parts_.loop, std::bind_front(&GeneratedCa::Finish, this)));
+  }
+  if (ca_.empty() && ticks_to_create_ > 0) {
+    cluster::MarkerStore* const marker = parts_.platform.marker.get();
+    if (marker == nullptr) return OnMarker(cluster::Marker());
+    return marker->Read(OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnMarker, this)));
+  }
+  secret->data = ca_;  // If the Secret was emptied, a new CA would lock the clients out.
+  if (ca_.empty()) {
+    // The name is unique, because OpenSSL tries only one of the trusted CAs with the same name.
+    const absl::StatusOr<tls::PemPair> made =
+        tls::IssueCertificate({.kind = tls::CertificateRequest::Kind::kCa,
+                               .common_name = "kvd CA " + HexOf(auth::RandomSecret()).substr(0, 8),
+                               .expires = absl::Now() + kCaYears * kYear},
+                              nullptr);
+    if (!made.ok()) return Finish(made.status());
+    secret->data = {{kCaCertificate, made->certificate}, {kCaKey, made->key}};
+  }
+  stored.Write(*secret, OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));
+}
+
+// Called when a process without the CA finds the Secret empty. If a cluster or a certificate
+// exists, other members may have the CA, and get the time to write it back.
+void GeneratedCa::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
+  if (!marker.ok()) return Finish(marker.status());
+  if (marker->phase != cluster::Marker::Phase::kFormed && parts_.port.context() == nullptr) {
+    ticks_to_create_ = 0;
+    return Finish(absl::OkStatus());
+  }
+  Finish(absl::NotFoundError("it is empty, and gets a new CA unless a member restores it soon"));
+  ticks_to_create_ -= ticks_to_poll_;
+}
+
+absl::Status GeneratedCa::Sign(Entries ca) {
+  const absl::Time now = absl::Now();
+  if (ca == ca_ && now < renew_at_) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const tls::Signer signer,
+                   tls::FindSigner({kCaCertificate, ca[kCaCertificate]}, {kCaKey, ca[kCaKey]}));
+  const tls::Credentials::Options& port = parts_.port.options();
+  const absl::Duration lifetime = port.protocol.self_signed_years * kYear;
+  tls::CertificateRequest request{.hosts = port.hosts, .expires = now + lifetime};
+  request.hosts.insert(request.hosts.end(), {"localhost", "127.0.0.1"});
+  ASSIGN_OR_RETURN(const tls::PemPair made, tls::IssueCertificate(request, &signer));
+  // The file includes the CA, so that kvctl in the pod can trust it, and its expiry is reported.
+  RETURN_IF_ERROR(tls::WriteKeyFile(
+      {port.settings.cert_file, made.key + made.certificate + ca[kCaCertificate]}));
+  RETURN_IF_ERROR(parts_.port.Load());
+  ca_ = std::move(ca);
+  renew_at_ = now + lifetime / 2;
+  return absl::OkStatus();
+}
+
+void GeneratedCa::Finish(const absl::Status& result) {
+  const bool has_certificate = parts_.port.context() != nullptr;
+  ticks_to_poll_ = has_certificate ? kTicksPerPoll : 1;
+  const std::string before = std::exchange(warning_, "");
+  if (result.ok()) return;
+  warning_ = fmt::format("cannot use the CA of the Secret {}: {}; this member {} its certificate",
+                         parts_.platform.ca_secret->name(), Message(result),
+                         has_certificate ? "keeps" : "waits for");
+  if (warning_ != before) spdlog::warn("{}", warning_);
+}
+
+}  // namespace kv

@@ -1,0 +1,155 @@
+#include "server/app/login_sources.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/sha256.h"
+#include "base/status.h"
+#include "server/api/auth/secrets.h"
+#include "server/net/tls/credentials.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+using KeySource = auth::ServiceAccounts::Source;
+
+constexpr char kPasswordEntry[] = "password";
+constexpr char kKeySetPath[] = "/openid/v1/jwks";
+constexpr char kSavedKeysFile[] = "service-account-keys";
+constexpr absl::Duration kPasswordPoll = absl::Seconds(5);
+// Rate limit for FetchKeys, because anybody can trigger a fetch with a token of an unknown key.
+constexpr absl::Duration kKeysPoll = absl::Seconds(2);
+constexpr absl::Duration kKeysAge = absl::Minutes(5);
+
+}  // namespace
+
+absl::Status LoginSources::Start() {
+  if (settings_->jwt) {
+    ASSIGN_OR_RETURN(jwt_, auth::JwtKeys::Load(*settings_->jwt));
+  }
+  if (platform_->root_secret != nullptr) {
+    ReadPassword();
+  } else {
+    RETURN_IF_ERROR(tls::ReadKeyFile(settings_->root_password_file).status());
+  }
+  if (settings_->kubernetes_audience.empty()) return absl::OkStatus();
+  service_accounts_ = std::make_unique<auth::ServiceAccounts>(settings_->kubernetes_audience);
+  platform_->worker.loop().Post([this] { FetchKeys(); });
+  return absl::OkStatus();
+}
+
+void LoginSources::ReadPassword() {
+  platform_->root_secret->Read([this](const auto& read) { OnPassword(read); });
+}
+
+void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
+  absl::Status result = content.status();
+  if (absl::IsAborted(result)) return ReadPassword();
+  if (result.ok()) {
+    const std::string& path = settings_->root_password_file;
+    const std::string own = tls::ReadKeyFile(path).value_or(tls::File()).content;
+    std::string& password = content->data[kPasswordEntry];
+    if (password.empty()) {
+      password = own.empty() ? HexOf(auth::RandomSecret()) : own;
+      return platform_->root_secret->Write(*content,
+                                           [this](const auto& written) { OnPassword(written); });
+    }
+    if (password != own) result = tls::WriteKeyFile({path, password});
+  }
+  if (std::exchange(password_result_, result) != result && !result.ok()) {
+    spdlog::warn("cannot use the Secret {} for the password of root: {}",
+                 platform_->root_secret->name(), Message(result));
+  }
+  platform_->worker.loop().PostAfter(kPasswordPoll, [this] { ReadPassword(); });
+}
+
+// Reads the file on the caller's thread, because the worker may be waiting for the API server.
+void LoginSources::OnDiskTaken(const std::string& data_dir) {
+  if (service_accounts_ == nullptr) return;
+  const std::string path = fmt::format("{}/{}", data_dir, kSavedKeysFile);
+  if (const absl::Status loaded = LoadKeys(path); !loaded.ok() && !absl::IsNotFound(loaded)) {
+    spdlog::warn("ignoring the saved ServiceAccount keys in {}: {}", path, Message(loaded));
+  }
+  platform_->worker.loop().Post([this, path] {
+    keys_path_ = path;
+    SaveKeysAndWarn();
+  });
+}
+
+absl::Status LoginSources::LoadKeys(const std::string& path) {
+  ASSIGN_OR_RETURN(const std::string key_set, auth::ReadSecretFile(path));
+  ASSIGN_OR_RETURN(const std::string own_token, platform_->client->token());
+  return service_accounts_->SetKeys(KeySource::kSaved, key_set, own_token);
+}
+
+void LoginSources::FetchKeys() {
+  const auto later = [this] {
+    SaveKeysAndWarn();
+    platform_->worker.loop().PostAfter(kKeysPoll, [this] { FetchKeys(); });
+  };
+  const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
+  if (fresh && !service_accounts_->key_missed()) return later();
+  keys_fetched_ = runtime_->Uptime();
+  service_accounts_->BeginFetch();
+  platform_->client->Get(kKeySetPath, [this, later](const auto& answer) {
+    keys_result_ = UseKeys(answer);
+    later();
+  });
+}
+
+absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiAnswer>& answer) {
+  RETURN_IF_ERROR(answer.status());
+  if (answer->code != 200) return absl::UnavailableError(kube::Describe(*answer));
+  ASSIGN_OR_RETURN(const std::string own_token, platform_->client->token());
+  RETURN_IF_ERROR(service_accounts_->SetKeys(KeySource::kFetched, answer->body, own_token));
+  fetched_keys_ = answer->body;
+  return absl::OkStatus();
+}
+
+absl::Status LoginSources::SaveKeys() {
+  if (keys_path_.empty() || fetched_keys_ == saved_keys_) return absl::OkStatus();
+  if (auth::ReadSecretFile(keys_path_).value_or("") != fetched_keys_) {
+    if (absl::Status written = tls::WriteKeyFile({keys_path_, fetched_keys_}); !written.ok()) {
+      // The old file may hold a withdrawn key, and a full disk still allows deleting it.
+      saved_keys_.clear();
+      RemoveFile(WatchedDisk(), keys_path_).IgnoreError();
+      return written;
+    }
+  }
+  saved_keys_ = fetched_keys_;
+  return absl::OkStatus();
+}
+
+void LoginSources::SaveKeysAndWarn() {
+  std::vector<std::string> found;
+  if (const absl::Status saved = SaveKeys(); !saved.ok()) {
+    found.push_back(fmt::format(
+        "cannot save the ServiceAccount keys, so a restart will need the Kubernetes API server: {}",
+        Message(saved)));
+  }
+  if (!keys_result_.ok() && !keys_path_.empty()) {  // Saved keys are loaded once there is a path.
+    found.push_back(fmt::format(
+        "cannot fetch the ServiceAccount keys ({}) from the Kubernetes API server: {}; until that "
+        "works, {}",
+        kKeySetPath, Message(keys_result_),
+        service_accounts_->has_keys()
+            ? "this member uses the keys that it last saw"
+            : "requests with ServiceAccount tokens fail with UNAVAILABLE"));
+  }
+  const MutexLock lock(mutex_);
+  for (const std::string& warning : found) {
+    if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
+  }
+  warnings_ = std::move(found);
+}
+
+std::vector<std::string> LoginSources::warnings() const {
+  const MutexLock lock(mutex_);
+  return warnings_;
+}
+
+}  // namespace kv

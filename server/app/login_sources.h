@@ -1,0 +1,69 @@
+// Logins need data from outside the cluster: the keys for JWTs, and on Kubernetes the password of
+// root and the keys of service accounts. This class keeps them current on the platform's worker.
+//
+//   <data>/service-account-keys    the API server's last key set
+//
+// That file lets a member restart while the API server is down. Its keys are public, but whoever
+// can replace them can log in as any ServiceAccount. So they stay on the member's own volume, whose
+// writer controls the member anyway, and out of ConfigMaps, snapshots and backups. Each successful
+// fetch replaces the whole set, so that a withdrawn key does not return after a restart.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "base/mutex.h"
+#include "server/api/auth/jwt.h"
+#include "server/api/auth/service_accounts.h"
+#include "server/api/auth/settings.h"
+#include "server/app/platform.h"
+
+namespace kv {
+
+class LoginSources {
+ public:
+  // The arguments must outlive this object.
+  LoginSources(Runtime* runtime, const auth::Settings* settings, Platform* platform)
+      : runtime_(runtime), settings_(settings), platform_(platform) {}
+  ~LoginSources() { platform_->worker.Stop(); }  // The worker's tasks capture `this`.
+
+  absl::Status Start();  // Fails if a file that the operator has named is invalid.
+  // Loads the saved keys, and allows saving new ones. Call it once the data directory is locked.
+  void OnDiskTaken(const std::string& data_dir);
+  std::vector<std::string> warnings() const;  // Thread-safe.
+
+  // Each returns null if its login method is not configured.
+  const auth::JwtKeys* jwt() const { return jwt_ ? &*jwt_ : nullptr; }
+  auth::ServiceAccounts* service_accounts() const { return service_accounts_.get(); }
+
+ private:
+  void ReadPassword();
+  void OnPassword(absl::StatusOr<kube::Secret::Content> content);
+  void FetchKeys();
+  absl::Status UseKeys(const absl::StatusOr<kube::ApiAnswer>& answer);
+  absl::Status LoadKeys(const std::string& path);
+  absl::Status SaveKeys();
+  void SaveKeysAndWarn();
+
+  Runtime* const runtime_;
+  const auth::Settings* const settings_;
+  Platform* const platform_;
+  std::optional<auth::JwtKeys> jwt_;
+  std::unique_ptr<auth::ServiceAccounts> service_accounts_;
+
+  // Only the worker uses these fields.
+  absl::Status password_result_;
+  absl::Status keys_result_;
+  absl::Duration keys_fetched_ = -absl::InfiniteDuration();
+  std::string keys_path_;     // Empty until the data directory is locked.
+  std::string fetched_keys_;  // The last key set that this process has fetched, if any.
+  std::string saved_keys_;    // The last key set that this process has found or put in the file.
+
+  mutable Mutex mutex_;
+  std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

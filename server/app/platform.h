@@ -1,0 +1,38 @@
+// The connections of a member to its platform, as configured: the sources of the desired number of
+// members and of the pod names, and the store of the cluster marker (cluster/platform.h).
+#pragma once
+
+#include <memory>
+#include <string_view>
+
+#include "absl/status/status.h"
+#include "base/runtime/runtime.h"
+#include "server/app/config/config.h"
+#include "server/member/cluster/platform.h"
+#include "server/member/kube/api_client.h"
+#include "server/member/kube/secret.h"
+
+namespace kv {
+
+// Each pointer is null outside Kubernetes, or if no setting needs it.
+struct Platform {
+  // Sends no requests yet. `runtime` must outlive the platform.
+  Platform(Runtime* runtime, const Config& config);
+  ~Platform() { worker.Stop(); }
+
+  absl::Status status;  // An error if the API server is needed, but its address is unknown.
+  kube::Worker worker;
+  std::unique_ptr<kube::ApiClient> client;
+  std::unique_ptr<cluster::DesiredSource> desired;
+  std::unique_ptr<cluster::NamesSource> names;
+  std::unique_ptr<cluster::MarkerStore> marker;
+  std::unique_ptr<kube::Secret> peer_secret;  // The keys that authenticate peers.
+  std::unique_ptr<kube::Secret> root_secret;  // The password of root.
+  std::unique_ptr<kube::Secret> ca_secret;    // The CA of the client ports.
+};
+
+// Sends the state of this process, READY=1 or STOPPING=1, to systemd, which waits for it if the
+// unit has Type=notify. Does nothing without NOTIFY_SOCKET. May block. Logs a failure.
+void NotifySystemd(std::string_view state);
+
+}  // namespace kv

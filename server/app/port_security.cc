@@ -1,0 +1,272 @@
+#include "server/app/port_security.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/time/clock.h"
+#include "base/status.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kFilePoll = absl::Seconds(1);
+constexpr absl::Duration kSecretPoll = absl::Seconds(5);
+constexpr std::string_view kTlsRequiredFile = "tls-required";
+constexpr std::string_view kSecretCopy = "peer-secret";
+constexpr char kKeysEntry[] = "keys";
+
+std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const std::string& port,
+                                                  tls::Settings settings,
+                                                  const std::vector<Url>& advertised) {
+  if (!settings.has_certificate() && settings.secret_file.empty()) return nullptr;
+  if (settings.auto_tls) {
+    settings.cert_file = settings.key_file = fmt::format("{}/{}.pem", config.data_dir, port);
+  }
+  tls::Credentials::Options options{
+      .port = port, .settings = std::move(settings), .protocol = config.tls_protocol};
+  if (port == "client" && options.settings.auto_tls) {
+    options.hosts = config.auto_tls_hosts;
+    options.settings.auto_tls = config.discovery.ca_secret_name.empty();  // Or GeneratedCa signs.
+  }
+  for (const Url& url : advertised) {
+    if (url.has_tls()) options.hosts.push_back(url.TlsName());
+  }
+  return std::make_unique<tls::Credentials>(std::move(options));
+}
+
+tls::Settings PeerSettings(const Config& config) {
+  tls::Settings settings = config.peer_tls;
+  if (!config.discovery.peer_secret_name.empty()) {
+    settings.secret_file = fmt::format("{}/{}", config.data_dir, kSecretCopy);
+  }
+  return settings;
+}
+
+}  // namespace
+
+PortSecurity::PortSecurity(Runtime* runtime, const Config& config, const Platform& platform,
+                           ReportExpiry report_expiry)
+    : config_(config),
+      platform_(platform),
+      report_expiry_(std::move(report_expiry)),
+      client_(MakeCredentials(config, "client", config.client_tls, config.advertise_client_urls)),
+      peer_(MakeCredentials(config, "peer", PeerSettings(config),
+                            config.initial_advertise_peer_urls)),
+      loop_(runtime->NewSequence("tls-files")) {
+  handle_->Open(loop_.get());
+}
+
+void PortSecurity::Stop() {
+  handle_->Close();
+  loop_->Stop();
+}
+
+std::vector<tls::Credentials*> PortSecurity::Ports() const {
+  std::vector<tls::Credentials*> ports = {client_.get(), peer_.get()};
+  std::erase(ports, nullptr);
+  return ports;
+}
+
+std::string PortSecurity::Path(std::string_view name) const {
+  return fmt::format("{}/{}", config_.data_dir, name);
+}
+
+bool PortSecurity::UsesSecretObject(const tls::Credentials& port) const {
+  return (&port == peer_.get() ? platform_.peer_secret : platform_.ca_secret) != nullptr;
+}
+
+bool PortSecurity::ReadsDataDirectory(const tls::Credentials& port) const {
+  return port.options().settings.auto_tls || UsesSecretObject(port);
+}
+
+absl::Status PortSecurity::LoadFiles() {
+  for (tls::Credentials* port : Ports()) {
+    if (!ReadsDataDirectory(*port)) RETURN_IF_ERROR(port->Load());
+  }
+  return absl::OkStatus();
+}
+
+absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid) {
+  RETURN_IF_ERROR(LoadTlsRequired());
+  if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
+  for (tls::Credentials* port : Ports()) {
+    if (!ReadsDataDirectory(*port)) continue;
+    const absl::Status loaded = port->Load();
+    // Ignore a missing or damaged file if the Secret will replace it.
+    if (!UsesSecretObject(*port)) RETURN_IF_ERROR(loaded);
+  }
+  for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
+    if (!warning.empty()) spdlog::warn("{}", warning);
+  }
+  if (platform_.ca_secret != nullptr) ca_.emplace(GeneratedCa::Parts{platform_, *client_, handle_});
+  if (platform_.peer_secret != nullptr) loop_->Post([this] { ReadSecret(); });
+  loop_->Post([this] { Tick(); });
+  return absl::OkStatus();
+}
+
+absl::Status PortSecurity::LoadTlsRequired() {
+  ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
+  if (!has_data) {
+    awaits_keys_ = platform_.marker != nullptr;
+    return WriteTlsRequired(config_.HasPeerSecret());
+  }
+  ASSIGN_OR_RETURN(const bool required, FileExists(WatchedDisk(), Path(kTlsRequiredFile)));
+  if (!required) return absl::OkStatus();
+  const bool by_certificates = !config_.peer_tls.trusted_ca_file.empty() &&
+                               std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
+  if (!config_.HasPeerSecret() && !by_certificates) {
+    return InvalidArgument(
+        "{} says that the members of this cluster authenticate each other, but this process has no "
+        "peer secret; set --peer-secret-file again",
+        Path(kTlsRequiredFile));
+  }
+  peer_->SetTlsRequired(true);
+  return absl::OkStatus();
+}
+
+absl::Status PortSecurity::WriteTlsRequired(bool required) {
+  const std::string path = Path(kTlsRequiredFile);
+  RETURN_IF_ERROR(required ? WriteFileAtomically(WatchedDisk(), path, "")
+                           : RemoveFile(WatchedDisk(), path));
+  if (peer_ != nullptr) peer_->SetTlsRequired(required);
+  return absl::OkStatus();
+}
+
+void PortSecurity::RequireTls() {
+  if (peer_->tls_required()) return;
+  const absl::Status written = WriteTlsRequired(true);
+  if (!written.ok()) return spdlog::warn("cannot require TLS of peers: {}", Message(written));
+  spdlog::info(
+      "TLS required: all members have the peer secret; peers without TLS are refused from now on");
+}
+
+void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine* machine) {
+  if (!config_.HasPeerSecret()) return;
+  loop_->Post([this, network, replica, machine] {
+    enforcer_.emplace(TlsEnforcer::Parts{.network = network,
+                                         .loop = handle_,
+                                         .replica = replica,
+                                         .machine = machine,
+                                         .tls_required = [this] { return peer_->tls_required(); },
+                                         .require_tls = [this] { RequireTls(); }});
+  });
+}
+
+void PortSecurity::Tick() {
+  if (enforcer_) enforcer_->Tick();
+  if (ca_) ca_->Tick();
+  std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_,
+                                       ca_ ? ca_->warning() : ""};
+  std::erase(warnings, "");
+  for (tls::Credentials* port : Ports()) {
+    port->Reload();
+    for (const std::string& warning : port->warnings()) warnings.push_back(warning);
+    const std::shared_ptr<const tls::Context> context = port->context();
+    if (context == nullptr || context->certificate() == nullptr) continue;
+    report_expiry_(port->options().port, context->certificates_expire() - absl::Now());
+  }
+  if (!Ports().empty()) loop_->PostAfter(kFilePoll, [this] { Tick(); });
+  const MutexLock lock(mutex_);
+  warnings_ = std::move(warnings);
+}
+
+std::vector<std::string> PortSecurity::warnings() const {
+  const MutexLock lock(mutex_);
+  return warnings_;
+}
+
+// Returns a warning if unauthenticated callers can use the peer port.
+std::string PortSecurity::DescribeOpenPeerPort() const {
+  for (const Url& url : config_.listen_peer_urls) {
+    if (config_.HasPeerSecret()) {
+      if (peer_->tls_required() || url.has_tls()) continue;
+      const std::string missing = enforcer_ ? enforcer_->missing() : "";
+      return "the peer port still accepts connections without TLS, until all members have the peer "
+             "secret" +
+             (missing.empty() ? "" : "; waiting for " + missing);
+    }
+    if (url.IsLocal() || (url.has_tls() && !config_.peer_tls.trusted_ca_file.empty())) continue;
+    return fmt::format(
+        "the peer port {} does not authenticate callers: anybody who reaches it can read and "
+        "destroy all data; set --peer-secret-file on all members",
+        url.Text());
+  }
+  return {};
+}
+
+// Returns a warning if a client's certificate may let a process join.
+std::string PortSecurity::DescribeSharedCa() const {
+  const tls::Settings& settings = config_.peer_tls;
+  if (!config_.discovery.on() || client_ == nullptr || peer_ == nullptr ||
+      !settings.allowed_common_names.empty() || !settings.allowed_hostnames.empty()) {
+    return {};
+  }
+  const auto of_peers = peer_->context();
+  const auto of_clients = client_->context();
+  if (!of_peers || !of_clients || !of_peers->MayShareCaWith(*of_clients)) return {};
+  return "the peer port and the client port may share a CA: then anybody with a client certificate "
+         "can join the cluster and read all data; set --peer-cert-allowed-cn to the members' "
+         "common names";
+}
+
+void PortSecurity::ReadSecret() {
+  platform_.peer_secret->Read(OnLoop(handle_, [this](const auto& read) { OnSecret(read); }));
+}
+
+void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
+  if (absl::IsAborted(content.status())) return ReadSecret();
+  if (!content.ok()) return ReadSecretLater(content.status());
+  kube::Secret::Content wanted = *content;
+  std::string& keys = wanted.data[kKeysEntry];
+  if (!keys.empty()) return ReadSecretLater(UseKeys(keys));
+  keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
+  if (!ParsePeerSecret(keys).ok()) {
+    if (awaits_keys_) {
+      return platform_.marker->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
+    }
+    keys = NewSecretKey();
+  }
+  platform_.peer_secret->Write(wanted,
+                               OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
+}
+
+// Called when a blank disk finds the Secret empty. If a cluster exists, gives its members time to
+// write their keys back before generating a new key, which would lock them out.
+void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
+  if (!marker.ok()) return ReadSecretLater(marker.status());
+  const bool formed = marker->phase == cluster::Marker::Phase::kFormed;
+  if (formed && ++empty_polls_ * kFilePoll <= 2 * kSecretPoll) {
+    return ReadSecretLater(absl::OkStatus());
+  }
+  awaits_keys_ = false;
+  ReadSecret();
+}
+
+absl::Status PortSecurity::UseKeys(const std::string& keys) {
+  RETURN_IF_ERROR(ParsePeerSecret(keys).status());
+  const tls::File copy{Path(kSecretCopy), keys};
+  if (peer_->context() != nullptr && tls::ReadKeyFile(copy.path).value_or(tls::File()) == copy) {
+    return absl::OkStatus();
+  }
+  RETURN_IF_ERROR(tls::WriteKeyFile(copy));
+  return peer_->Load();
+}
+
+void PortSecurity::ReadSecretLater(const absl::Status& result) {
+  const bool has_keys = peer_->context() != nullptr;
+  std::string failure;
+  if (!result.ok()) {
+    failure = fmt::format("cannot use the Secret {}: {}; this member {}",
+                          platform_.peer_secret->name(), Message(result),
+                          has_keys ? "keeps the keys on its volume" : "waits for its keys");
+    if (failure != secret_failure_) spdlog::warn("{}", failure);
+  }
+  secret_failure_ = std::move(failure);
+  loop_->PostAfter(has_keys ? kSecretPoll : kFilePoll, [this] { ReadSecret(); });
+}
+
+}  // namespace kv

@@ -1,0 +1,87 @@
+// The TLS credentials of the client port and the peer port, and the loop that keeps them current.
+// At startup, call LoadFiles, OnDiskTaken and OnMember, in this order.
+//
+//   <data>/tls-required            this member refuses peers without TLS (tls_enforcer.h)
+//   <data>/peer-secret             on Kubernetes: a copy of the Secret's keys
+//   <data>/client.pem, peer.pem    the certificates that kvd has made, with their keys
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "base/mutex.h"
+#include "base/runtime/loop_handle.h"
+#include "server/app/config/config.h"
+#include "server/app/generated_ca.h"
+#include "server/app/platform.h"
+#include "server/app/tls_enforcer.h"
+#include "server/net/tls/credentials.h"
+
+namespace kv {
+
+class PortSecurity {
+ public:
+  // Called once a second for each port with a certificate.
+  using ReportExpiry = std::function<void(const std::string& port, absl::Duration left)>;
+
+  PortSecurity(Runtime* runtime, const Config& config, const Platform& platform,
+               ReportExpiry report_expiry);
+  ~PortSecurity() { Stop(); }
+
+  // Loads the files that the operator has named. Changes nothing on the disk.
+  absl::Status LoadFiles();
+  // Loads credentials from the locked data directory. Call it before the peer port opens.
+  absl::Status OnDiskTaken(std::string disk_uuid);
+  // Starts the TlsEnforcer if there is a peer secret. Call it once the process runs as a member.
+  void OnMember(Network* network, Replica* replica, const KvMachine* machine);
+  void Stop();  // Afterwards, the arguments of OnMember are no longer used.
+
+  // These return null if the port does not use TLS. They are thread-safe.
+  const tls::Credentials* client() const { return client_.get(); }
+  const tls::Credentials* peer() const { return peer_.get(); }
+  std::vector<std::string> warnings() const;  // Thread-safe.
+
+ private:
+  std::vector<tls::Credentials*> Ports() const;
+  bool UsesSecretObject(const tls::Credentials& port) const;
+  bool ReadsDataDirectory(const tls::Credentials& port) const;
+  std::string Path(std::string_view name) const;
+  absl::Status LoadTlsRequired();
+  absl::Status WriteTlsRequired(bool required);
+  void RequireTls();
+  void Tick();
+  std::string DescribeOpenPeerPort() const;
+  std::string DescribeSharedCa() const;
+
+  // The steps of one poll of the Kubernetes Secret.
+  void ReadSecret();
+  void OnSecret(const absl::StatusOr<kube::Secret::Content>& content);
+  void OnMarker(const absl::StatusOr<cluster::Marker>& marker);
+  absl::Status UseKeys(const std::string& keys);
+  void ReadSecretLater(const absl::Status& result);
+
+  const Config& config_;
+  const Platform& platform_;
+  const ReportExpiry report_expiry_;
+  const std::unique_ptr<tls::Credentials> client_;
+  const std::unique_ptr<tls::Credentials> peer_;
+
+  // After OnDiskTaken, only the loop uses these fields.
+  bool awaits_keys_ = false;  // The disk is blank, and must not fill an empty Secret yet.
+  int empty_polls_ = 0;       // How often the Secret was empty although a cluster exists.
+  std::string secret_failure_;
+  std::optional<TlsEnforcer> enforcer_;
+  std::optional<GeneratedCa> ca_;
+
+  mutable Mutex mutex_;
+  std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv

@@ -1,0 +1,523 @@
+#include "server/app/server.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <spdlog/spdlog.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <filesystem>
+#include <functional>
+#include <future>
+#include <utility>
+
+#include "base/descriptors.h"
+#include "base/quoting.h"
+#include "base/status.h"
+#include "base/user_name.h"
+#include "base/version.h"
+#include "proto/internal/parse.h"
+#include "server/app/admin_handlers.h"
+#include "server/app/process_log.h"
+#include "server/app/restart.h"
+#include "server/member/refusal.h"
+#include "server/net/http/listen_url.h"
+#include "server/ops/monitor/diagnosis.h"
+#include "server/ops/monitor/monitor.h"
+#include "server/replica/peers/tcp_transport.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/disk_watch.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kDrainGrace = absl::Seconds(5);  // The timeout of Node::Stop.
+constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
+// If startup takes longer than this, the client port opens early to report the reason.
+constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
+// The space that a message between members needs in addition to a client's request.
+constexpr size_t kEnvelopeBytes = size_t{4} << 20;
+constexpr int kFewDescriptors = 1024;
+constexpr absl::Duration kDiskCheckInterval = absl::Seconds(1);
+constexpr absl::Duration kDiskReportInterval = absl::Seconds(10);
+
+// Formats the flag that defines the members as "flag=value", for the startup log line.
+std::string MembersSetting(const Config& config) {
+  if (!config.discovery.statefulset.empty()) {
+    return fmt::format("kubernetes-statefulset={}", config.discovery.statefulset);
+  }
+  const bool joins = !config.discovery.join.empty();
+  std::vector<std::string_view> names;
+  for (const ListedMember& listed : joins ? config.discovery.join : config.initial_cluster) {
+    names.push_back(listed.name);
+  }
+  return fmt::format("{}={}", joins ? "join" : "initial-cluster", fmt::join(names, ","));
+}
+
+// Raises the limit of open files to the hard limit, because the default allows few connections.
+void RaiseFileLimit() {
+  rlimit limit{};
+  if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur != limit.rlim_max) {
+    limit.rlim_cur = limit.rlim_max;
+    setrlimit(RLIMIT_NOFILE, &limit);
+  }
+  KeepDescriptors();
+  const DescriptorShares shares = ShareDescriptors();
+  if (shares.limit >= kFewDescriptors) return;
+  spdlog::warn(
+      "the process may open only {} files and connections; raise the limit to {} or more (ulimit "
+      "-n, or LimitNOFILE in a systemd unit)",
+      shares.limit, kFewDescriptors);
+}
+
+// Returns 1/16 of the disk's capacity. The WAL grows to the memtable's size and must fit easily.
+uint64_t MostLogMemtableBytes(const std::string& data_dir) {
+  constexpr uint64_t kShareOfDisk = 16;
+  std::error_code error;
+  std::filesystem::path path = std::filesystem::absolute(data_dir, error);
+  while (path.has_relative_path() && !std::filesystem::exists(path, error)) {
+    path = path.parent_path();  // The first start has not created the directory yet.
+  }
+  // On error, space() reports the maximum capacity, so no limit applies.
+  const uint64_t disk = std::filesystem::space(path, error).capacity;
+  return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
+}
+
+// Warns if other users of the machine can reach the data or a secret. tls::Credentials does the
+// same for the keys of the ports.
+void WarnAboutOpenFiles(const Config& config) {
+  const auto check = [](std::string_view what, const std::string& path) {
+    struct stat about{};
+    if (path.empty() || stat(path.c_str(), &about) != 0) return;
+    // Tolerate group access to files and setgid directories, because Kubernetes sets up every
+    // volume that way for the pod's fsGroup.
+    const bool group_is_meant = !S_ISDIR(about.st_mode) || (about.st_mode & S_ISGID) != 0;
+    if ((about.st_mode & (group_is_meant ? S_IRWXO : S_IRWXO | S_IRWXG)) == 0) return;
+    spdlog::warn("other users have access to {0} {1} (mode {2:04o}); run: chmod go= {1}", what,
+                 path, about.st_mode & 0777);
+  };
+  check("the data directory", config.data_dir);
+  if (struct stat about{};
+      geteuid() == 0 && stat(config.data_dir.c_str(), &about) == 0 && about.st_uid != 0) {
+    spdlog::warn(
+        "kvd runs as root, but user {} owns the data directory and can redirect its writes; run: "
+        "chown root {}",
+        UserName(about.st_uid), ShellQuoted(config.data_dir));
+  }
+  check("the key file", config.backup.key_file);
+  check("the password file", config.services.auth.root_password_file);
+  if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
+}
+
+// Fails if the data belongs to another user and is inaccessible, as after a restore by root.
+// Without this check, RocksDB would report such files as missing, which looks like data loss.
+absl::Status CheckOwnerOfData(const std::string& data_dir) {
+  for (const char* part : {"", "/LOCK", "/identity", "/member", "/restore"}) {
+    const std::string path = data_dir + part;
+    struct stat about{};
+    if (stat(path.c_str(), &about) != 0 || about.st_uid == geteuid()) continue;
+    if (access(path.c_str(), R_OK | W_OK) == 0 || errno != EACCES) continue;
+    return PermissionDenied(
+        "permission denied: {0} belongs to user {1}, but kvd runs as user {2}; run as root: chown "
+        "-R {2} {3}",
+        path, UserName(about.st_uid), UserName(geteuid()), ShellQuoted(data_dir));
+  }
+  return absl::OkStatus();
+}
+
+[[noreturn]] void EndAfterDiskError(std::string_view error) {
+  RestartIfDirectoryIsLost();
+  EndProcess(error);
+}
+
+// Prepares the process before any part of the server exists, and logs the settings.
+Config PrepareProcess(Config config) {
+  SilenceProtobuf();  // kvd rejects, counts and logs malformed messages.
+  RaiseFileLimit();
+  for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
+  WarnAboutOpenFiles(config);
+  if (!config.etcd_variables.empty()) {
+    spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
+  }
+  spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,
+               config.name, config.data_dir, fmt::join(Texts(config.listen_client_urls), ","),
+               fmt::join(Texts(config.listen_peer_urls), ","),
+               config.listen_metrics_urls.empty()
+                   ? "off"
+                   : fmt::format("{}", fmt::join(Texts(config.listen_metrics_urls), ",")),
+               MembersSetting(config));
+  return config;
+}
+
+}  // namespace
+
+Server::Server(Config config, std::function<void(int exit_status)> ended)
+    : config_(PrepareProcess(std::move(config))),
+      ended_(std::move(ended)),
+      security_(&runtime_, config_, platform_,
+                std::bind_front(&api::Metrics::SetCertificateExpiry, &metrics_)),
+      admin_(&runtime_, MakeAdminOptions(), &metrics_),
+      network_(&runtime_, std::make_unique<TcpTransport>(&runtime_, security_.peer()),
+               MakeNetworkOptions()),
+      node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
+      loop_(runtime_.NewSequence("server")) {}
+
+Server::~Server() {
+  metrics_.WatchDisk(nullptr);
+  backup_store_.Cancel();
+  security_.Stop();
+  network_.Stop();
+}
+
+// Called before `node_` is constructed. That is safe because the callbacks run only later.
+api::AdminOptions Server::MakeAdminOptions() {
+  api::AdminOptions options;
+  options.urls = Texts(config_.listen_metrics_urls);
+  options.tls = security_.client();
+  options.budget = client_memory_;
+  options.idle = [this] { return !node_.membership_status().waits.empty(); };
+  options.waits_for = [this] { return Waits(); };
+  options.stopping = [this] {
+    return phase_ == Phase::kWaiting ? shutdown_driver_->waits_for() : "";
+  };
+  if (config_.services.console) options.console = std::bind_front(&Server::ReadClusterJson, this);
+  options.console_read_only = config_.console_read_only;
+  return options;
+}
+
+api::AdminHandlers Server::MakeHandlers() {
+  api::AdminHandlers handlers = MakeAdminHandlers(&node_, &security_, config_);
+  handlers.describe = [this, describe = handlers.describe](kvd::v1::MemberStatus& status) {
+    describe(status);
+    for (const std::string& warning : logins_.warnings()) status.add_warnings(warning);
+  };
+  // The route has its own thread and a bounded queue. A scrape must not block the client port.
+  handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
+                            api::Done<kvd::v1::DebugInfoResponse> done) {
+    scrape({}, [this, done = std::move(done)](api::HttpResponse page) mutable {
+      kvd::v1::DebugInfoResponse info;
+      info.set_metrics(std::move(page.body));
+      info.mutable_settings()->insert(config_.shown_fixed.begin(), config_.shown_fixed.end());
+      {
+        const MutexLock lock(mutex_);
+        info.mutable_settings()->insert(shown_reloadable_.begin(), shown_reloadable_.end());
+      }
+      std::move(done)(std::move(info));
+    });
+  };
+  return handlers;
+}
+
+PeerNetworkOptions Server::MakeNetworkOptions() {
+  PeerNetworkOptions options;
+  options.listen_urls = Texts(config_.listen_peer_urls);
+  options.data_dir = config_.data_dir + "/member";
+  options.env = WatchedDisk();
+  options.outbox_bytes_max =
+      config_.node.replica.raft.max_log_bytes;  // Room for all in-flight entries.
+  options.message_bytes_max =
+      std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
+  if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
+    options.memory_bytes_max =
+        std::max(std::min(options.memory_bytes_max, limit / 4), 2 * options.message_bytes_max);
+  }
+  options.version = std::string(api::kKvdVersion);
+  options.sent = std::bind_front(&api::Metrics::PeerSent, &metrics_);
+  options.received = std::bind_front(&api::Metrics::PeerReceived, &metrics_);
+  options.send_failed = std::bind_front(&api::Metrics::PeerSendFailed, &metrics_);
+  options.receive_failed = std::bind_front(&api::Metrics::PeerReceiveFailed, &metrics_);
+  options.round_trip = std::bind_front(&api::Metrics::PeerRoundTrip, &metrics_);
+  options.connected = std::bind_front(&api::Metrics::PeerConnected, &metrics_);
+  return options;
+}
+
+NodeConfig Server::MakeNodeConfig() {
+  NodeConfig node = config_.node;
+  node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
+  node.desired = platform_.desired.get();
+  node.names = platform_.names.get();
+  node.marker = platform_.marker.get();
+  node.disk_taken = [this] {
+    RememberDataDirectory(config_);
+    RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
+    logins_.OnDiskTaken(config_.data_dir);
+    return network_.Listen();
+  };
+  node.log = [](LineLevel level, std::string_view line) {
+    spdlog::log(level == LineLevel::kInfo ? spdlog::level::info : spdlog::level::warn, "{}", line);
+  };
+  backup_store_.AddTo(node);
+  node.now = absl::Now;
+  node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
+  node.processor_load = [this] { return processor_.load(); };
+  node.disk_was_full = RestartedForFullDisk();
+  node.fatal = EndAfterDiskError;
+  node.disk_full = [this](std::string_view error) {
+    RestartForFullDisk(error);
+    EndAfterDiskError(error);
+  };
+  TheDiskErrorHook() = [this](const absl::Status& error) {
+    const auto text =
+        fmt::format("disk error: the state cannot be read or written: {}", Message(error));
+    if (IsOutOfDiskSpace(error)) RestartForFullDisk(text);
+    EndAfterDiskError(text);
+  };
+  node.restart = [](std::string_view reason) { RestartProcess(reason, /*disk_full=*/false); };
+  node.removed = [this](std::string_view message) {
+    spdlog::warn("{}", message);
+    removed_ = true;
+    ended_(0);
+  };
+  node.superseded = [this] { loop_->Post([this] { StopServing(); }); };
+  node.metrics = metrics_.ForReplica();
+  node.lease_metrics = metrics_.ForLeases();
+  return node;
+}
+
+// After a failed write, only a new start knows what the disk has. That start waits for free space.
+// Returns if the process is already shutting down.
+void Server::RestartForFullDisk(std::string_view error) const {
+  if (phase_ != Phase::kRunning) return;
+  RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
+                 /*disk_full=*/true);
+}
+
+// Periodically logs any hanging disk operation, because the blocked thread cannot log it.
+void Server::WatchDisk() {
+  KeepDescriptors();
+  const std::optional<DiskHang> hang = FindDiskHang();
+  const absl::Duration now = runtime_.Uptime();
+  processor_.Measure(now);  // It shares this timer, which saves an idle member a wake-up.
+  if (hang && now - disk_reported_ >= kDiskReportInterval) {
+    disk_reported_ = now;
+    spdlog::warn("slow disk: {}{}", hang->text,
+                 phase_ == Phase::kShuttingDown
+                     ? "; the shutdown waits for it, and another signal ends kvd at once"
+                     : "");
+  }
+  directory_loop_->Post([this] { directory_.Check(serving_); });
+  disk_loop_->PostAfter(kDiskCheckInterval, [this] { WatchDisk(); });
+}
+
+absl::Status Server::Start() {
+  options_.http.tls = security_.client();
+  options_.http.budget = client_memory_;
+  disk_loop_->Post([this] { WatchDisk(); });
+  RETURN_IF_ERROR(platform_.status);
+  RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
+  RETURN_IF_ERROR(security_.LoadFiles());
+  RETURN_IF_ERROR(backup_store_.CheckKeys());
+  RETURN_IF_ERROR(logins_.Start());
+  // The ports open later. Check them now, because the process must neither create a cluster nor
+  // convert the data of etcd if one is not available.
+  RETURN_IF_ERROR(api::CheckListenUrls(options_.http.listen_http_urls));
+  RETURN_IF_ERROR(api::ReserveListenUrls(options_.http.listen_urls));
+  RETURN_IF_ERROR(admin_.Start());
+  if (const absl::Status peer = api::CheckListenUrls(Texts(config_.listen_peer_urls)); !peer.ok())
+    return MakeStatus(peer.code(), "the peer port: {}", Message(peer));
+  if (config_.tracing.enabled && config_.tracing.collector) {
+    spans_ = std::make_unique<tracing::SpanExporter>(
+        tracing::SpanExporter::Parts{&runtime_, &metrics_, std::make_unique<TcpTransport>(),
+                                     absl::Now},
+        config_.tracing);
+  }
+  const auto disk_health = [this] { return DiskHealthOf(node_); };
+  api::ServeDamageReports(network_, disk_health);
+  metrics_.WatchDisk(disk_health);
+  if (MustAwaitData()) {
+    const std::string wait = directory_.DescribeWait();
+    spdlog::warn("{}", wait);
+    node_.ReportHalted(wait);
+  } else {
+    node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
+  }
+  loop_->PostAfter(kWaitingPortDelay, [this] { OpenWaitingPort(); });
+  return absl::OkStatus();
+}
+
+std::string Server::Waits() const {
+  return fmt::format("{}", fmt::join(node_.membership_status().waits, "; "));
+}
+
+void Server::ReadClusterJson(api::Done<std::string> done) {
+  // When not serving, answer directly, because a shutdown blocks `loop_`.
+  if (!serving_) {
+    return std::move(done)(
+        api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitsOf(node_), "; ")))));
+  }
+  loop_->Post([this, done = std::move(done)]() mutable {
+    if (!serving_) return ReadClusterJson(std::move(done));
+    services_->monitor().ClusterStatus(api::Monitor::Encoding::kJson, std::move(done));
+  });
+}
+
+void Server::OpenWaitingPort() {
+  if (phase_ == Phase::kShuttingDown || serving_ || waiting_port_) return;
+  waiting_port_ = std::make_unique<api::WaitingPort>(
+      &runtime_, &metrics_, MakeHandlers(), [this] { return Waits(); }, config_.services.auth,
+      config_.services.audit);
+  const absl::Status status = waiting_port_->Start(options_.http);
+  if (!status.ok())
+    spdlog::warn("cannot answer status requests during startup: {}", Message(status));
+}
+
+void Server::OnStarted(absl::Status status) {
+  if (IsOutOfDiskSpace(status) && node_.identity().initialized) RestartForFullDisk(Message(status));
+  if (!status.ok()) return End(status);
+  security_.OnMember(&network_, &node_.replica(), &node_.machine());
+  // Run Serve on `loop_`, because it would deadlock on the node's loop: it closes `waiting_port_`,
+  // which waits for requests that need the node's loop.
+  node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
+}
+
+void Server::Serve() {
+  waiting_port_.reset();
+  if (phase_ == Phase::kShuttingDown) return;
+  options_.routes = admin_.RoutesForClientPort();
+  options_.measure_disk = [directory = config_.data_dir,
+                           last = std::optional<DiskSpace>()]() mutable {
+    return last = MeasureDiskSpace(directory, last);
+  };
+  const auto journal_keeps = [uploader = node_.uploader()](Index index) {
+    return uploader != nullptr && uploader->JournalKeeps(index);
+  };
+  services_ = std::make_unique<api::Services>(
+      options_, api::Services::Parts{.runtime = &runtime_,
+                                     .replica = &node_.replica(),
+                                     .machine = &node_.machine(),
+                                     .metrics = &metrics_,
+                                     .probes = &admin_.probes(),
+                                     .leases = &node_.leases(),
+                                     .admin = MakeHandlers(),
+                                     .jwt = logins_.jwt(),
+                                     .service_accounts = logins_.service_accounts(),
+                                     .network = &network_,
+                                     .spans = spans_.get(),
+                                     .journal_keeps = journal_keeps});
+  serving_ = true;
+  if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
+  admin_.SetStarted();
+  AwaitLeader();
+}
+
+// Stops the client services. The process stays up and reports the reason to clients and probes.
+void Server::StopServing() {
+  if (serving_.exchange(false)) {
+    services_->Stop(absl::ZeroDuration());
+    admin_.probes().Close("");
+  }
+  OpenWaitingPort();
+}
+
+// Repeats a linearizable read until it succeeds, which shows that the cluster has a leader.
+void Server::AwaitLeader() {
+  node_.replica().Read(kReadyAttempt, [this](ReadResult result) {
+    if (result.error == ReplicaError::kStopped) return;
+    if (result.error != ReplicaError::kNone) {
+      spdlog::info("waiting for a leader; only serializable reads are served");
+      AwaitLeader();
+      return;
+    }
+    spdlog::info("ready to serve client requests: name={} client-urls={}", config_.name,
+                 fmt::join(config_.node.client_urls, ","));
+    loop_->Post([] { NotifySystemd("READY=1"); });
+  });
+}
+
+void Server::End(const absl::Status& status) {
+  RestartIfDirectoryIsLost();
+  failed_ = true;
+  spdlog::critical("cannot start: {}", Message(status));
+  ended_(ExitStatusOf(status));
+}
+
+void Server::Reload(const Config& now) {
+  for (const std::string& warning : now.warnings) {
+    if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
+  }
+  warnings_ = now.warnings;
+  const spdlog::level::level_enum level = now.logging.level;
+  if (const auto before = spdlog::default_logger()->level(); level != before) {
+    spdlog::info("log-level changed from {} to {}", spdlog::level::to_string_view(before),
+                 spdlog::level::to_string_view(level));
+    spdlog::default_logger()->set_level(level);
+  }
+  loop_->Post([this, bytes = now.services.quota_bytes] {
+    if (bytes == options_.quota_bytes) return;
+    if (services_) services_->SetQuota(bytes);
+    spdlog::info("quota-backend-bytes changed from {} to {}", options_.quota_bytes, bytes);
+    options_.quota_bytes = bytes;
+  });
+  loop_->Post([this, quotas = now.services.quotas] {
+    if (quotas == options_.quotas) return;
+    if (services_) services_->DeclareQuotas(quotas);
+    spdlog::info("quotas changed: the settings now declare {}", quotas.size());
+    options_.quotas = quotas;
+  });
+  const MutexLock lock(mutex_);
+  shown_reloadable_ = now.shown_reloadable;
+}
+
+void Server::Stop(std::function<void()> stopped) {
+  NotifySystemd("STOPPING=1");
+  if (serving_) node_.replica().AnnounceStop();
+  if (!config_.stop.waits() || !platform_.status.ok()) return ShutDown(std::move(stopped));
+  cluster::ShutdownDriver::Parts parts{
+      .runtime = &runtime_,
+      .desired = config_.stop.slot ? platform_.desired.get() : nullptr,
+      .facts = [this]() -> cluster::ShutdownPolicy::Facts {
+        if (!serving_ || removed_) return {};
+        return {.member = true, .leaderless = node_.replica().leaderless()};
+      },
+      .ask_permit = std::bind_front(&Node::AskPermit, &node_),
+      .log = [](std::string_view line) { spdlog::info("{}", line); },
+      .stop_being_ready =
+          [this] {
+            loop_->Post([this] {
+              if (services_) services_->Drain();
+            });
+          },
+      .shut_down = [this, stopped] { ShutDown(stopped); }};
+  shutdown_driver_ = std::make_unique<cluster::ShutdownDriver>(std::move(parts), config_.stop);
+  phase_ = Phase::kWaiting;
+  shutdown_driver_->Start();
+}
+
+void Server::ShutDown(std::function<void()> stopped) {
+  phase_ = Phase::kShuttingDown;
+  disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Log a hang again.
+  loop_->Post([this, stopped = std::move(stopped)] {
+    StopAll();
+    stopped();
+  });
+}
+
+bool Server::SkipWaits() {
+  if (phase_ != Phase::kWaiting) return false;
+  shutdown_driver_->SkipWaits();
+  return true;
+}
+
+void Server::StopAll() {
+  if (!services_) backup_store_.Cancel();  // Abort any restore, which would block Node::Stop.
+  waiting_port_.reset();
+  serving_ = false;
+  if (services_) {
+    services_->Drain();
+    services_->Stop(config_.drain_timeout);
+  }
+  std::promise<void> stopped;
+  const std::future<void> node_stopped = stopped.get_future();
+  node_.Stop(kDrainGrace, [done = std::move(stopped)]() mutable { done.set_value(); });
+  node_stopped.wait();
+  services_.reset();
+  network_.Stop();
+  admin_.Stop();
+  if (spans_) spans_->Drain();
+  if (!failed_) spdlog::info("stopped");  // After a failure, the error must be the last log line.
+}
+
+}  // namespace kv

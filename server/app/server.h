@@ -1,0 +1,126 @@
+// The kvd server process without its main function: a Node with its peer, client and admin ports,
+// and the log.
+//
+// The admin port opens at once, the peer port once the data directory is locked, and the client
+// port once the process is a member of a cluster. They close in the reverse order
+// (server/README.md, "Stopping").
+#pragma once
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "base/mutex.h"
+#include "base/runtime/thread_runtime.h"
+#include "server/api/admin/admin_server.h"
+#include "server/api/admin/metrics.h"
+#include "server/api/services/services.h"
+#include "server/api/services/waiting_port.h"
+#include "server/app/backup_store.h"
+#include "server/app/config/config.h"
+#include "server/app/directory_watch.h"
+#include "server/app/login_sources.h"
+#include "server/app/platform.h"
+#include "server/app/port_security.h"
+#include "server/app/processor_meter.h"
+#include "server/member/cluster/shutdown_driver.h"
+#include "server/member/node.h"
+#include "server/ops/tracing/span_exporter.h"
+#include "server/replica/peers/peer_network.h"
+
+namespace kv {
+
+class Server {
+ public:
+  // Calls `ended` at most once, from any thread, if the process must exit by itself. The exit
+  // status is 1 if it cannot start, 2 if the settings or the program do not fit the disk, and 0
+  // if the member was removed from its cluster. The reason is in the log. `ended` must not block.
+  // After a failed write to the disk, the process exits at once instead. The log must be open
+  // (process_log.h).
+  Server(Config config, std::function<void(int exit_status)> ended);
+  ~Server();
+  Server(const Server&) = delete;
+  Server& operator=(const Server&) = delete;
+
+  // Returns once the admin port is open and continues in the background. The log line "ready to
+  // serve client requests" marks the end of the startup.
+  absl::Status Start();
+
+  // Applies and logs changed settings that can change at run time (Flag::reloads). Do not call it
+  // after Stop.
+  void Reload(const Config& now);
+
+  // Shuts down in the background and then calls `stopped` from another thread. First it waits for
+  // the permit to stop or the removal from the cluster, if configured (ShutdownPolicy). Then it
+  // finishes requests in flight, transfers leadership and closes the log. Call it once, in any
+  // state. Acknowledged writes are safe even if the process is killed instead.
+  void Stop(std::function<void()> stopped);
+  // Makes Stop begin the shutdown now. Returns false unless Stop is waiting (Phase::kWaiting).
+  bool SkipWaits();
+
+ private:
+  enum class Phase {
+    kRunning,
+    kWaiting,  // Stop was called, and `shutdown_driver_` decides when the shutdown begins.
+    kShuttingDown,
+  };
+
+  api::AdminOptions MakeAdminOptions();
+  api::AdminHandlers MakeHandlers();
+  NodeConfig MakeNodeConfig();
+  PeerNetworkOptions MakeNetworkOptions();
+  void OpenWaitingPort();
+  std::string Waits() const;
+  void ReadClusterJson(api::Done<std::string> done);
+  void OnStarted(absl::Status status);
+  void Serve();
+  void StopServing();
+  void AwaitLeader();
+  void End(const absl::Status& status);
+  void RestartForFullDisk(std::string_view error) const;
+  void ShutDown(std::function<void()> stopped);
+  void StopAll();
+  void WatchDisk();
+
+  const Config config_;
+  const std::function<void(int exit_status)> ended_;
+  std::vector<std::string> warnings_ = config_.warnings;  // Reload does not log these again.
+  Mutex mutex_;
+  Variables shown_reloadable_ ABSL_GUARDED_BY(mutex_) = config_.shown_reloadable;
+  std::atomic<Phase> phase_ = Phase::kRunning;
+  std::atomic<bool> serving_ = false;
+  std::atomic<bool> failed_ = false;
+  ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
+  absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
+  ProcessorMeter processor_;
+  DirectoryWatch directory_{config_};  // Check runs on `directory_loop_`, because it may block.
+  const std::unique_ptr<Loop> directory_loop_ = runtime_.NewSequence("directory-watch");
+  // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.
+  const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
+  api::Metrics metrics_;
+  std::unique_ptr<tracing::SpanExporter> spans_;  // Start sets it, if distributed tracing is on.
+  Platform platform_{&runtime_, config_};
+  PortSecurity security_;
+  // The client port and the admin port share it. The peer port has its own.
+  const std::shared_ptr<api::MemoryBudget> client_memory_ =
+      std::make_shared<api::MemoryBudget>(config_.services.http.memory_bytes_max);
+  api::AdminServer admin_;
+  PeerNetwork network_;
+  LoginSources logins_{&runtime_, &config_.services.auth, &platform_};
+  BackupStore backup_store_{config_};
+  std::atomic<bool> removed_ = false;
+  Node node_;
+
+  // After Start, the next three fields are used only on `loop_`.
+  api::Options options_ = config_.services;  // A copy, because Reload changes the quota.
+  std::unique_ptr<api::Services> services_;
+  std::unique_ptr<api::WaitingPort> waiting_port_;
+
+  std::unique_ptr<Loop> loop_;
+  std::unique_ptr<cluster::ShutdownDriver> shutdown_driver_;  // Set before Phase::kWaiting begins.
+};
+
+}  // namespace kv

@@ -1,0 +1,760 @@
+#include "server/kv/watch/watch_hub.h"
+
+#include <algorithm>
+#include <map>
+#include <numeric>
+#include <utility>
+
+#include "base/mark.h"
+#include "server/kv/errors.h"
+
+namespace kv {
+namespace {
+
+// The memory of the unsynced watchers that share one page, which is enough for about 15 000 of
+// them. It bounds the copy of their keys, and how long SendPage runs.
+constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
+
+constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
+// A poll unblocks streams for this many bytes at most. More would only be blocked again.
+constexpr size_t kBytesPerPoll = size_t{16} << 20;
+
+size_t CostOf(const KeyRange& range) {
+  // Estimate the watcher's memory, including its entries in the stream and in the index.
+  return sizeof(Watcher) + 128 + 2 * (range.first.size() + range.end.size());
+}
+
+bool IsOneKey(const KeyRange& range) {
+  return range.end.size() == range.first.size() + 1 && range.end.back() == '\0' &&
+         range.end.starts_with(range.first);
+}
+
+// The events of a page, indexed by key, so that a watcher pays only for its own events.
+class PageIndex {
+ public:
+  // `events` must be in the order of the history, and must outlive the index.
+  explicit PageIndex(std::span<const SharedEvent* const> events)
+      : events_(events), by_key_(events.size()) {
+    std::iota(by_key_.begin(), by_key_.end(), 0);
+    std::ranges::sort(by_key_, {}, [events](size_t i) -> const auto& { return events[i]->key(); });
+  }
+
+  // Returns the events that the watcher lacks, in the order of the history.
+  std::vector<const SharedEvent*> EventsFor(const Watcher& watcher) const {
+    const auto begin = std::ranges::partition_point(
+        by_key_, [&](size_t i) { return events_[i]->key() < watcher.range.first; });
+    const auto end = std::partition_point(
+        begin, by_key_.end(), [&](size_t i) { return watcher.Covers(events_[i]->key()); });
+    std::vector<size_t> found(begin, end);
+    std::ranges::sort(found);
+    std::vector<const SharedEvent*> lacking;
+    for (const size_t i : found) {
+      const SharedEvent* const event = events_[i];
+      if (event->revision() >= watcher.next && watcher.Wants(event->deletion())) {
+        lacking.push_back(event);
+      }
+    }
+    return lacking;
+  }
+
+ private:
+  const std::span<const SharedEvent* const> events_;
+  std::vector<size_t> by_key_;  // Positions in `events_`.
+};
+
+}  // namespace
+
+// Only the hub's loop uses this struct.
+struct WatchStream {
+  // The revision for the header of a response without events. It never decreases within a stream.
+  Revision HeaderRevision(Revision revision) {
+    header_revision = std::max(header_revision, revision);
+    return header_revision;
+  }
+
+  WatchHub::StreamId id = 0;
+  std::shared_ptr<WatchSink> sink;
+  absl::Duration report_every;
+  std::optional<Principal> principal;
+  bool reports = false;  // Whether the timer for progress notifications runs.
+  int64_t next_id = 0;
+  // The newest revision in a response header. Only a response with events may have an older one.
+  Revision header_revision = 0;
+  // Watchers by id. Not a hash table, because clients choose the ids and could force collisions.
+  std::map<int64_t, std::unique_ptr<Watcher>> watchers;
+  WatcherList blocked;      // Watchers that wait until the sink accepts events.
+  size_t wanted_bytes = 0;  // The room that the stream waits for in WatchHub::without_room_, or 0.
+};
+
+// Passes events from the apply loop to the hub. May outlive the hub.
+class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_from_this<Inbox> {
+ public:
+  Inbox(WatchHub* hub, size_t bytes_max) : hub_(hub), bytes_max_(bytes_max) {}
+
+  bool WantsEvents() const override { return wanted.load(); }
+
+  void OnApplied(AppliedRevisions applied) override {
+    size_t bytes = 0;
+    size_t count = 0;
+    for (const RevisionEvents& revision : applied.events) {
+      count += revision.events.size();
+      for (const KeyEvent& event : revision.events) bytes += MemoryOf(event);
+    }
+    // If the inbox is full, drop the events. The hub will read them from the history.
+    if (bytes > 0 && bytes_ + bytes > bytes_max_) {
+      MARK("watch.hub_cannot_follow");
+      applied.complete = false;
+      applied.events.clear();
+      bytes = count = 0;
+    }
+    bytes_ += bytes;
+    unheard += count;
+    handle.Post([self = shared_from_this(), applied = std::move(applied), bytes, count]() mutable {
+      self->bytes_ -= bytes;
+      self->unheard -= count;
+      self->hub_->loop_->AssertCurrent();
+      self->hub_->OnApplied(std::move(applied));
+    });
+  }
+
+  std::atomic<bool> wanted = false;
+  std::atomic<size_t> unheard = 0;  // The number of events that the hub has not processed yet.
+  LoopHandle handle;
+
+ private:
+  WatchHub* const hub_;  // The hub is alive while `handle` is open.
+  const size_t bytes_max_;
+  std::atomic<size_t> bytes_ = 0;  // Memory for events that the hub has not processed yet.
+};
+
+WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Executor* work,
+                   const WatchHubOptions& options)
+    : machine_(machine),
+      work_(work),
+      options_(options),
+      inbox_(std::make_shared<Inbox>(this, options.inbox_bytes_max)),
+      synced_(KeyedHash{runtime->Random(), runtime->Random()}),
+      loop_(runtime->NewLoop("watch")) {
+  inbox_->handle.Open(loop_.get());
+  machine_->SetApplyListener(inbox_);
+}
+
+WatchHub::~WatchHub() { Stop(); }
+
+void WatchHub::Stop() {
+  if (!inbox_->handle.With([](Loop&) {})) return;  // Already stopped; machine_ may dangle.
+  machine_->SetApplyListener(nullptr);
+  inbox_->handle.Close();
+  loop_->Stop();
+}
+
+void WatchHub::Post(absl::AnyInvocable<void() &&> task) { inbox_->handle.Post(std::move(task)); }
+
+WatchHub::Counts WatchHub::counts() const {
+  return {.streams = streams_open_,
+          .watchers = watchers_open_,
+          .slow = watchers_slow_,
+          .unheard = inbox_->unheard,
+          .told = events_told_};
+}
+
+void WatchHub::FindLagging(size_t most,
+                           absl::AnyInvocable<void(std::vector<LaggingWatcher>) &&> done) {
+  Post([this, most, done = std::move(done)]() mutable {
+    loop_->AssertCurrent();
+    std::vector<const Watcher*> all;
+    const auto add = [&all, revision = revision_](const WatcherList& list) {
+      for (const Watcher* each = list.front(); each != nullptr; each = each->after) {
+        if (each->next <= revision) all.push_back(each);
+      }
+    };
+    add(unsynced_);
+    for (const auto& [id, stream] : streams_) add(stream->blocked);
+    std::vector<LaggingWatcher> worst(std::min(most, all.size()));
+    std::ranges::partial_sort(all, all.begin() + std::ssize(worst), {}, &Watcher::next);
+    for (size_t i = 0; i < worst.size(); ++i) {
+      worst[i] = {.key = all[i]->range.first,
+                  .behind = revision_ - all[i]->next + 1,
+                  .blocked = all[i]->state == Watcher::State::kBlocked};
+      all[i]->stream->sink->NameClient(worst[i]);
+    }
+    std::move(done)(std::move(worst));
+  });
+}
+
+// ---- Streams and their requests ----
+
+WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
+                                  std::optional<Principal> principal) {
+  const StreamId id = ++last_stream_;
+  Post(
+      [this, id, sink = std::move(sink), report_every, principal = std::move(principal)]() mutable {
+        loop_->AssertCurrent();
+        auto stream = std::make_unique<WatchStream>();
+        stream->id = id;
+        stream->sink = std::move(sink);
+        stream->report_every = report_every;
+        stream->principal = std::move(principal);
+        streams_.emplace(id, std::move(stream));
+        streams_open_ = streams_.size();
+      });
+  return id;
+}
+
+WatchStream* WatchHub::Find(StreamId id) {
+  const auto at = streams_.find(id);
+  return at == streams_.end() ? nullptr : at->second.get();
+}
+
+void WatchHub::PostFor(StreamId id, auto task) {
+  Post([this, id, run = std::move(task)]() mutable {
+    loop_->AssertCurrent();
+    if (WatchStream* stream = Find(id)) run(*stream);
+  });
+}
+
+void WatchHub::CreateWatcher(StreamId stream, WatchSpec spec) {
+  PostFor(stream, [this, spec = std::move(spec)](WatchStream& found) mutable {
+    loop_->AssertCurrent();
+    OnCreateWatcher(found, std::move(spec));
+  });
+}
+
+std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
+                                                const WatchSpec& spec) const {
+  if (spec.start < 0) return WatchRefusal::kCompacted;
+  if (spec.token_ended) return WatchRefusal::kInvalidToken;
+  if (stream.principal) {
+    const Permissions permissions(users_, *stream.principal);
+    if (!permissions.CheckLogin().ok()) {
+      return stream.principal->anonymous() ? WatchRefusal::kNoLogin : WatchRefusal::kInvalidToken;
+    }
+    if (!permissions.CheckRead(spec.range).ok()) return WatchRefusal::kPermissionDenied;
+  }
+  if (spec.range.empty()) return WatchRefusal::kEmptyRange;
+  if (spec.id != 0 && stream.watchers.contains(spec.id)) return WatchRefusal::kDuplicateId;
+  if (watcher_bytes_ + CostOf(spec.range) > options_.watcher_bytes_max) {
+    return WatchRefusal::kTooMany;
+  }
+  return std::nullopt;
+}
+
+void WatchHub::CheckPermissions() {
+  Post([this] {
+    loop_->AssertCurrent();
+    EndForbidden();
+  });
+}
+
+// Cancels watchers that have lost their read permission. Call it after reading events and before
+// sending them, so that no event written after a revocation is sent.
+void WatchHub::EndForbidden() {
+  std::shared_ptr<const Users> newest = machine_->users();
+  if (newest == users_) return;
+  users_ = std::move(newest);
+  for (const auto& [id, stream] : streams_) {
+    if (!stream->principal) continue;
+    const Permissions permissions(users_, *stream->principal);
+    if (permissions.unlimited()) continue;
+    for (auto next = stream->watchers.begin(); next != stream->watchers.end();) {
+      Watcher& watcher = *next++->second;
+      const absl::Status allowed =
+          watcher.one_key
+              ? permissions.CheckKeys(Permissions::Access::kRead, watcher.range.first, {})
+              : permissions.CheckRead(watcher.range);
+      if (allowed.ok()) continue;
+      stream->sink->Failed(watcher.id, PermissionDeniedError());
+      Erase(watcher);
+    }
+  }
+}
+
+void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
+  EndForbidden();
+  // Ask for events before reading the state, so that the hub is notified of every later revision.
+  SetWantsEvents(true);
+  const AppliedState state = machine_->applied_state();
+  if (watchers_open_ == 0 && state.revision > revision_) {
+    // This is the first watcher, so no other needs the skipped events. Jump to the newest revision.
+    SkipTo(state.revision);
+    applied_ = std::max(applied_, revision_);
+  }
+  if (const std::optional<WatchRefusal> refusal = CheckSpec(stream, spec)) {
+    if (watchers_open_ == 0) SetWantsEvents(false);
+    stream.sink->Refused(*refusal, stream.HeaderRevision(state.revision));
+    stream.sink->Handled();
+    return;
+  }
+
+  auto made = std::make_unique<Watcher>();
+  Watcher& watcher = *made;
+  watcher.one_key = IsOneKey(spec.range);
+  watcher.range = std::move(spec.range);
+  if (watcher.one_key) watcher.range.end = {};
+  watcher.stream = &stream;
+  watcher.hold = std::move(spec.hold);
+  watcher.begun = spec.start <= state.revision;
+  watcher.next = spec.start == 0 ? state.revision + 1 : spec.start;
+  watcher.previous = spec.previous;
+  watcher.puts = spec.puts;
+  watcher.deletions = spec.deletions;
+  watcher.fragments = spec.fragments;
+  watcher.reports = watcher.report_due = spec.reports;
+  watcher.id = spec.id;
+  if (watcher.id == 0) {
+    while (stream.watchers.contains(stream.next_id)) ++stream.next_id;
+    watcher.id = stream.next_id++;
+  }
+  stream.watchers.emplace(watcher.id, std::move(made));
+  watcher_bytes_ += CostOf(watcher.range);
+  ++watchers_open_;
+  ++watchers_slow_;
+  unsynced_.PushBack(watcher);
+
+  stream.sink->Created(watcher.id, stream.HeaderRevision(state.revision));
+  if (watcher.next < state.compacted) {
+    stream.sink->Compacted(watcher.id, state.compacted);
+    Erase(watcher);
+  } else if (watcher.next > revision_) {
+    Move(watcher, Watcher::State::kSynced);
+  } else {
+    StepLater();
+  }
+  if (spec.reports && !stream.reports) {
+    stream.reports = true;
+    ReportLater(stream.id, stream.report_every);
+  }
+  stream.sink->Handled();
+}
+
+void WatchHub::Cancel(StreamId stream, int64_t id) {
+  PostFor(stream, [this, id](WatchStream& found) {
+    loop_->AssertCurrent();
+    if (const auto at = found.watchers.find(id); at != found.watchers.end()) {
+      Erase(*at->second);
+      found.sink->Canceled(id, found.HeaderRevision(machine_->applied_state().revision));
+    }
+    found.sink->Handled();
+  });
+}
+
+// Whether the watcher has received everything up to revision_, and its start revision is reached.
+bool WatchHub::IsCurrent(const Watcher& watcher) const {
+  return watcher.state == Watcher::State::kSynced && (watcher.begun || watcher.next <= revision_);
+}
+
+void WatchHub::AskProgress(StreamId stream) {
+  PostFor(stream, [this](WatchStream& found) {
+    loop_->AssertCurrent();
+    bool current =
+        !found.watchers.empty() && !found.sink->full() && revision_ >= found.header_revision;
+    for (auto at = found.watchers.begin(); current && at != found.watchers.end(); ++at) {
+      current = IsCurrent(*at->second);
+    }
+    if (current) found.sink->Progress(std::nullopt, found.HeaderRevision(revision_));
+    found.sink->Handled();
+  });
+}
+
+void WatchHub::ReportLater(StreamId id, absl::Duration every) {
+  loop_->PostAfter(every, [this, id, every] {
+    loop_->AssertCurrent();
+    WatchStream* stream = Find(id);
+    if (stream == nullptr) return;
+    Report(*stream);
+    ReportLater(id, every);
+  });
+}
+
+void WatchHub::Report(WatchStream& stream) {
+  for (const auto& [id, watcher] : stream.watchers) {
+    if (!watcher->reports) continue;
+    if (watcher->report_due && IsCurrent(*watcher) && revision_ >= stream.header_revision &&
+        !stream.sink->full()) {
+      stream.sink->Progress(id, stream.HeaderRevision(revision_));
+    }
+    watcher->report_due = true;
+  }
+}
+
+void WatchHub::Resume(StreamId stream) {
+  PostFor(stream, [this](WatchStream& found) {
+    loop_->AssertCurrent();
+    Unblock(found);
+  });
+}
+
+void WatchHub::Close(StreamId stream) {
+  PostFor(stream, [this, stream](WatchStream& found) {
+    loop_->AssertCurrent();
+    while (!found.watchers.empty()) Erase(*found.watchers.begin()->second);
+    streams_.erase(stream);
+    streams_open_ = streams_.size();
+  });
+}
+
+// ---- States of a watcher ----
+
+void WatchHub::SetWantsEvents(bool events) {
+  inbox_->wanted = events;
+  if (!events) SkipTo(revision_);
+}
+
+// Sets revision_ without sending events. Clears recent_, which must not have a gap.
+void WatchHub::SkipTo(Revision revision) {
+  revision_ = recent_after_ = revision;
+  recent_.clear();
+  recent_bytes_ = 0;
+}
+
+// The list of a watcher that is not synced.
+WatcherList& WatchHub::ListOf(const Watcher& watcher) {
+  if (watcher.state == Watcher::State::kBlocked) return watcher.stream->blocked;
+  return unsynced_;
+}
+
+void WatchHub::Leave(Watcher& watcher) {
+  if (watcher.state == Watcher::State::kSynced) return synced_.Remove(watcher);
+  ListOf(watcher).Remove(watcher);
+  --watchers_slow_;
+}
+
+void WatchHub::Move(Watcher& watcher, Watcher::State state) {
+  Leave(watcher);
+  watcher.state = state;
+  if (state == Watcher::State::kSynced) return synced_.Add(watcher);
+  ListOf(watcher).PushBack(watcher);
+  ++watchers_slow_;
+}
+
+void WatchHub::Erase(Watcher& watcher) {
+  Leave(watcher);
+  watcher_bytes_ -= CostOf(watcher.range);
+  if (--watchers_open_ == 0) SetWantsEvents(false);
+  watcher.stream->watchers.erase(watcher.id);
+}
+
+// Whether the watcher's sink can take `events` now. If not, the caller must block the watcher.
+bool WatchHub::MaySend(const Watcher& watcher, std::span<const SharedEvent* const> events) {
+  WatchStream& stream = *watcher.stream;
+  if (stream.sink->full()) return false;
+  size_t bytes = 0;
+  for (const SharedEvent* event : events) bytes += event->EncodedBytesMax(watcher.previous);
+  if (bytes == 0 || stream.sink->HasRoom(bytes)) return true;
+  MARK("watch.waits_for_room");
+  if (without_room_.empty()) PollForRoom();
+  if (std::exchange(stream.wanted_bytes, bytes) == 0) without_room_.push_back(stream.id);
+  return false;
+}
+
+void WatchHub::Unblock(WatchStream& stream) {
+  while (Watcher* watcher = stream.blocked.front()) Move(*watcher, Watcher::State::kUnsynced);
+  StepLater();
+}
+
+void WatchHub::PollForRoom() {
+  loop_->PostAfter(kRoomPoll, [this] {
+    loop_->AssertCurrent();
+    size_t bytes = 0;
+    for (const StreamId id : std::exchange(without_room_, {})) {
+      WatchStream* const stream = Find(id);
+      if (stream == nullptr) continue;
+      if (bytes < kBytesPerPoll && stream->sink->HasRoom(stream->wanted_bytes)) {
+        bytes += std::exchange(stream->wanted_bytes, 0);
+        Unblock(*stream);
+      } else {
+        without_room_.push_back(id);
+      }
+    }
+    if (!without_room_.empty()) PollForRoom();
+  });
+}
+
+// ---- Revisions from the apply loop ----
+
+void WatchHub::OnApplied(AppliedRevisions applied) {
+  applied_ = std::max(applied_, applied.after);
+  if (applied.after <= revision_) return;
+  if (applied.complete && applied.before <= revision_) {
+    Advance(std::move(applied.events), applied.after);
+  } else {
+    CatchUp();
+  }
+}
+
+void WatchHub::CatchUp() {
+  if (hub_reads_ || applied_ <= revision_) return;
+  MARK("watch.hub_reads_history");
+  hub_reads_ = true;
+  ReadPage(WatchedKeys(), revision_ + 1, applied_, [this](Page page) {
+    loop_->AssertCurrent();
+    hub_reads_ = false;
+    if (!page.status.ok()) {
+      // Skip the unreadable page. Each watcher rereads its own keys, and fails if it cannot.
+      if (page.through > revision_) SkipBelow(page.through + 1);
+    } else if (page.compacted > revision_ + 1) {
+      MARK("watch.hub_meets_compaction");
+      SkipBelow(page.compacted);
+    } else if (page.compacted == 0 && page.through > revision_) {
+      Advance(std::move(page.revisions), page.through);
+    }
+    CatchUp();
+    StepLater();
+  });
+}
+
+// Skips the revisions below `next`, which the hub cannot read. Synced watchers that need any of
+// them become unsynced.
+void WatchHub::SkipBelow(Revision next) {
+  for (const auto& [id, stream] : streams_) {
+    for (const auto& [watcher_id, watcher] : stream->watchers) {
+      if (watcher->state != Watcher::State::kSynced) continue;
+      watcher->next = std::max(watcher->next, revision_ + 1);
+      if (watcher->next < next) Move(*watcher, Watcher::State::kUnsynced);
+    }
+  }
+  SkipTo(next - 1);
+}
+
+void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {
+  EndForbidden();
+  const Revision sent = revision_;
+  gathering_ = 0;
+  for (RevisionEvents& revision : revisions) {
+    if (revision.revision <= sent) continue;
+    for (KeyEvent& event : revision.events) {
+      recent_.emplace_back(revision.revision, std::move(event));
+      recent_bytes_ += recent_.back().memory();
+      Gather(recent_.back());
+    }
+  }
+  revision_ = through;
+  for (size_t i = 0; i < gathering_; ++i) {
+    Gathered& gathered = gathered_[i];
+    Watcher& watcher = *gathered.watcher;
+    watcher.gathered = 0;
+    if (const bool full = !MaySend(watcher, gathered.events); full || gathered.events.empty()) {
+      MARK("watch.stalls_in_step");
+      watcher.next = std::max(watcher.next, sent + 1);
+      watcher.begun = true;
+      Move(watcher, full ? Watcher::State::kBlocked : Watcher::State::kUnsynced);
+      if (!full) StepLater();
+    } else {
+      Send(watcher, gathered.events, through);
+    }
+    gathered.events.clear();
+    if (gathered.events.capacity() > 4 * options_.page_events) gathered.events.shrink_to_fit();
+  }
+  TrimRecent();
+}
+
+void WatchHub::Gather(const SharedEvent& event) {
+  synced_.ForEach(event.key(), [this, &event](Watcher& watcher) {
+    loop_->AssertCurrent();
+    if (event.revision() < watcher.next || !watcher.Wants(event.deletion())) return;
+    if (watcher.gathered == 0) {
+      if (gathering_ == gathered_.size()) gathered_.emplace_back();
+      gathered_[gathering_].watcher = &watcher;
+      watcher.gathered = static_cast<uint32_t>(++gathering_);
+    } else if (gathered_[watcher.gathered - 1].events.empty()) {
+      return;
+    }
+    std::vector<const SharedEvent*>& events = gathered_[watcher.gathered - 1].events;
+    events.push_back(&event);
+    // Drop a list that grows too long. Its watcher then catches up like one that is behind.
+    if (events.size() > options_.page_events &&
+        events.size() * gathering_ > options_.gathered_events_max) {
+      events = std::vector<const SharedEvent*>();
+    }
+  });
+}
+
+void WatchHub::TrimRecent() {
+  while (recent_bytes_ > options_.recent_bytes_max && !recent_.empty()) {
+    recent_after_ = recent_.front().revision();
+    while (!recent_.empty() && recent_.front().revision() == recent_after_) {
+      recent_bytes_ -= recent_.front().memory();
+      recent_.pop_front();
+    }
+  }
+}
+
+// ---- Unsynced watchers ----
+
+void WatchHub::StepLater() {
+  if (step_posted_ || watchers_read_ || unsynced_.empty()) return;
+  step_posted_ = true;
+  loop_->Post([this] {
+    loop_->AssertCurrent();
+    step_posted_ = false;
+    Step();
+  });
+}
+
+// Returns the unsynced watchers that have waited longest, as many as may share a page.
+std::vector<Watcher*> WatchHub::FirstUnsynced() const {
+  std::vector<Watcher*> first;
+  size_t bytes = 0;
+  for (Watcher* each = unsynced_.front(); each != nullptr && bytes < kWatcherBytesPerPage;
+       each = each->after) {
+    bytes += CostOf(each->range);
+    first.push_back(each);
+  }
+  return first;
+}
+
+// Handles one page, so that other tasks of the loop can run between steps.
+void WatchHub::Step() {
+  if (watchers_read_) return;
+  std::vector<const Watcher*> behind;
+  for (Watcher* watcher : FirstUnsynced()) {
+    if (watcher->next > revision_) {
+      Move(*watcher, Watcher::State::kSynced);
+    } else if (watcher->stream->sink->full()) {
+      Move(*watcher, Watcher::State::kBlocked);
+    } else {
+      behind.push_back(watcher);
+    }
+  }
+  if (behind.empty()) return StepLater();
+  // Every second page is for the watcher that is furthest behind, so that it reaches the others and
+  // shares their pages. The other pages go round, so that it cannot stall the others.
+  oldest_first_ = !oldest_first_;
+  const Watcher* const chosen =
+      oldest_first_ ? std::ranges::min(behind, {}, &Watcher::next) : behind.front();
+  const Revision first = chosen->next;
+  const auto reach = static_cast<Revision>(options_.page_events * View::kSkippedPerEvent);
+  std::erase_if(behind, [=](const Watcher* watcher) {
+    if (chosen->alone || watcher->alone) return watcher != chosen;
+    return watcher->next < first || watcher->next - first >= reach;
+  });
+  if (first > recent_after_) {
+    SendRecent(WatchedKeys(behind), first);
+    return StepLater();
+  }
+  watchers_read_ = true;
+  ReadPage(WatchedKeys(behind), first, revision_, [this, shared = behind.size() > 1](Page page) {
+    loop_->AssertCurrent();
+    watchers_read_ = false;
+    page.shared = shared;
+    SendHistory(std::move(page));
+    StepLater();
+  });
+}
+
+// Sends a page that begins at revision `first`, from the hub's memory.
+void WatchHub::SendRecent(WatchedKeys keys, Revision first) {
+  Page page{.keys = std::move(keys), .first = first, .through = revision_};
+  std::vector<const SharedEvent*> events;
+  size_t bytes = 0;
+  for (auto at = std::ranges::lower_bound(recent_, first, {}, &SharedEvent::revision);
+       at != recent_.end(); ++at) {
+    const bool enough = bytes >= options_.page_bytes || events.size() >= options_.page_events;
+    if (enough && at->revision() != events.back()->revision()) {
+      page.through = at->revision() - 1;
+      break;
+    }
+    if (!page.keys.Contains(at->key())) continue;
+    bytes += at->bytes();
+    events.push_back(&*at);
+  }
+  MARK("watch.told_from_recent");
+  SendPage(page, events);
+}
+
+// Sends a page that was read from the store.
+void WatchHub::SendHistory(Page page) {
+  EndForbidden();
+  std::deque<SharedEvent> shared;
+  std::vector<const SharedEvent*> events;
+  for (RevisionEvents& revision : page.revisions) {
+    for (KeyEvent& event : revision.events) {
+      events.push_back(&shared.emplace_back(revision.revision, std::move(event)));
+    }
+  }
+  SendPage(page, events);
+}
+
+// Sends the page's `events` to the unsynced watchers that need them next.
+void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> events) {
+  const PageIndex index(events);
+  for (Watcher* each : FirstUnsynced()) {
+    Watcher& watcher = *each;
+    if (page.compacted > watcher.next) {
+      MARK("watch.compacted_while_behind");
+      watcher.stream->sink->Compacted(watcher.id, page.compacted);
+      Erase(watcher);
+      continue;
+    }
+    // The page is empty because of a compaction. This watcher is past it and gets a later page.
+    if (page.compacted != 0) continue;
+    if (watcher.next < page.first || watcher.next > page.through) continue;
+    if (!page.keys.Includes(watcher)) continue;  // This watcher gets a later page.
+    // The damage that has failed a shared page may be in the keys of another watcher.
+    watcher.alone = !page.status.ok();
+    if (!page.status.ok()) {
+      if (page.shared) continue;
+      watcher.stream->sink->Failed(watcher.id, page.status);
+      Erase(watcher);
+      continue;
+    }
+    const std::vector<const SharedEvent*> lacking = index.EventsFor(watcher);
+    if (!MaySend(watcher, lacking)) {
+      Move(watcher, Watcher::State::kBlocked);
+      continue;
+    }
+    Send(watcher, lacking, page.through);
+    watcher.next = page.through + 1;
+    Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
+  }
+}
+
+// Sends `events` in responses of about page_bytes, never splitting a revision. `events` must be all
+// that the watcher lacks up to `through`, which becomes the last header's revision.
+void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events,
+                    Revision through) {
+  events_told_ += events.size();
+  size_t begin = 0;
+  size_t bytes = 0;
+  for (size_t i = 0; i < events.size(); ++i) {
+    bytes += events[i]->bytes();
+    if (i + 1 < events.size() &&
+        (bytes < options_.page_bytes || events[i + 1]->revision() == events[i]->revision())) {
+      continue;
+    }
+    watcher.report_due = false;
+    const Revision revision = i + 1 < events.size() ? events[i]->revision() : through;
+    watcher.stream->header_revision = std::max(watcher.stream->header_revision, revision);
+    watcher.stream->sink->OnEvents({.id = watcher.id,
+                                    .revision = revision,
+                                    .previous = watcher.previous,
+                                    .fragments = watcher.fragments,
+                                    .events = events.subspan(begin, i + 1 - begin)});
+    begin = i + 1;
+    bytes = 0;
+  }
+}
+
+void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) {
+  work_->Post([machine = machine_, options = options_, inbox = inbox_, keys = std::move(keys),
+               first, last, then = std::move(then)]() mutable {
+    Page page{.keys = std::move(keys), .first = first, .through = last};
+    View view = machine->Latest();
+    if (first < view.applied_state().compacted) {
+      page.compacted = view.applied_state().compacted;
+    } else {
+      if (last < view.revision()) view = view.AtRevision(last);
+      auto history = view.History(first, options.page_events, options.page_bytes,
+                                  std::bind_front(&WatchedKeys::Contains, &page.keys));
+      page.status = history.status();
+      if (history.ok()) page.revisions = *std::move(history);
+      if (!page.revisions.empty() && page.revisions.back().revision < last) {
+        MARK("watch.page_is_not_all");
+        page.through = page.revisions.back().revision;
+      }
+    }
+    inbox->handle.Post(std::bind_front(std::move(then), std::move(page)));
+  });
+}
+
+}  // namespace kv

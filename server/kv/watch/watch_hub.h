@@ -1,0 +1,249 @@
+// The watch hub: manages all watchers of this member and sends them their events.
+//
+// A synced watcher receives each revision as it is applied. A watcher is unsynced if it starts in
+// the past or if its client reads too slowly. It then receives older revisions, a page at a time,
+// until it is synced again. They come from the hub's memory of recent revisions or from the history
+// in the store. The unsynced watchers share each page, which has only the keys that they watch. If
+// the hub itself was not notified of some revisions, it reads them from the history, too.
+//
+// All functions may be called from any thread. The hub works on its own loop, and reads pages of
+// the history on other threads. Watchers never delay the apply loop, and a slow stream never delays
+// other streams.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/runtime.h"
+#include "server/kv/apply_listener.h"
+#include "server/kv/kv_machine.h"
+#include "server/kv/watch/shared_event.h"
+#include "server/kv/watch/watched_keys.h"
+#include "server/kv/watch/watcher.h"
+#include "server/kv/watch/watcher_index.h"
+
+namespace kv {
+
+// Describes a watcher that a stream wants to create.
+struct WatchSpec {
+  KeyRange range;
+  Revision start = 0;  // The first revision to receive, or 0 for the next revision.
+  int64_t id = 0;      // If the id is 0, the hub chooses one.
+  bool previous = false;
+  bool puts = true;
+  bool deletions = true;
+  bool fragments = false;
+  bool reports = false;
+  bool token_ended = false;  // The stream's token has expired, so the watcher is refused.
+  std::shared_ptr<void> hold = nullptr;  // Freed with the watcher, e.g. its memory charge.
+};
+
+enum class WatchRefusal : uint8_t {
+  kCompacted,
+  kEmptyRange,
+  kDuplicateId,
+  kTooMany,
+  kNoLogin,
+  kInvalidToken,
+  kPermissionDenied
+};
+
+// Events for one watcher: complete revisions, in order.
+struct WatchEvents {
+  int64_t id = 0;
+  // The revision for the response header. The watcher has now received all events up to it. The
+  // store's newest revision would be unsafe here, because some clients resume from the header.
+  Revision revision = 0;
+  bool previous = false;
+  bool fragments = false;
+  std::span<const SharedEvent* const> events;
+};
+
+// A watcher that has not received all applied revisions.
+struct LaggingWatcher {
+  std::string address = {};  // The address of the watcher's client.
+  uint16_t port = 0;
+  std::string user = {};
+  std::string key = {};  // The first key of the watched range.
+  Revision behind = 0;
+  bool blocked = false;  // The client does not read fast enough.
+};
+
+// Receives the responses for one stream, in order. Called on the hub's loop; must not block.
+class WatchSink {
+ public:
+  virtual ~WatchSink() = default;
+  // Whether the sink accepts no more events for now. It must call Resume once it has space again.
+  virtual bool full() const = 0;
+  // Whether there is memory for events of this size. If not, the hub asks again a little later.
+  virtual bool HasRoom(size_t /*bytes*/) const { return true; }
+  virtual void Created(int64_t id, Revision revision) = 0;
+  virtual void Refused(WatchRefusal refusal, Revision revision) = 0;
+  virtual void Canceled(int64_t id, Revision revision) = 0;
+  virtual void Compacted(int64_t id, Revision compacted) = 0;
+  virtual void Failed(int64_t id, const absl::Status& status) = 0;
+  virtual void OnEvents(const WatchEvents& events) = 0;
+  // The watcher `id` has received everything up to `revision`. Without an id, all watchers have.
+  virtual void Progress(std::optional<int64_t> id, Revision revision) = 0;
+  // Called after each create, cancel or progress request. The stream may then read the next one.
+  virtual void Handled() = 0;
+  virtual void NameClient(LaggingWatcher&) const {}
+};
+
+struct WatchHubOptions {
+  size_t recent_bytes_max = size_t{16} << 20;    // Memory for recent revisions.
+  size_t inbox_bytes_max = size_t{16} << 20;     // Memory for events that wait for the hub.
+  size_t page_events = 1000;                     // Events per page of the history.
+  size_t page_bytes = size_t{1} << 20;           // Bytes per page of the history, and per response.
+  size_t watcher_bytes_max = size_t{512} << 20;  // Memory for all watchers together.
+  // The events that the hub lists for all watchers at a time, beyond one page for each.
+  size_t gathered_events_max = size_t{8} << 20;
+};
+
+class WatchHub {
+ public:
+  using StreamId = uint64_t;
+
+  // `machine` and `work` must outlive the hub. `work` may run tasks in any order.
+  WatchHub(Runtime* runtime, KvMachine* machine, Executor* work, const WatchHubOptions& options);
+  ~WatchHub();
+
+  // Opens a stream. Watchers with progress notifications get one every `report_every`, unless they
+  // had events. With a `principal`, a watcher needs the permission to read its keys, and fails when
+  // that is revoked.
+  StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
+                std::optional<Principal> principal = std::nullopt);
+  void CreateWatcher(StreamId stream, WatchSpec spec);
+  void Cancel(StreamId stream, int64_t id);
+  void AskProgress(StreamId stream);
+  void Resume(StreamId stream);  // The sink accepts events again.
+  // Removes the stream and its watchers. The sink may still get a few calls.
+  void Close(StreamId stream);
+
+  // Cancels the watchers that have lost their permission. Call it after the users have changed.
+  void CheckPermissions();
+
+  // Stops all notifications. A page of the history may still be read in the background.
+  void Stop();
+
+  struct Counts {
+    size_t streams = 0;
+    size_t watchers = 0;
+    size_t slow = 0;     // Watchers that are not synced.
+    size_t unheard = 0;  // Applied events that the hub has not processed yet.
+    uint64_t told = 0;   // Events sent, counted once per watcher.
+  };
+  Counts counts() const;
+  // Passes the `most` slowest watchers to `done`, on the hub's loop. After Stop, drops `done`.
+  void FindLagging(size_t most, absl::AnyInvocable<void(std::vector<LaggingWatcher>) &&> done);
+
+ private:
+  class Inbox;
+  // The events of `keys` in the revisions [first, through].
+  struct Page {
+    absl::Status status = absl::OkStatus();
+    WatchedKeys keys;
+    Revision first = 0;
+    Revision through = 0;
+    Revision compacted = 0;  // The compacted revision if it is above `first`, or else 0.
+    bool shared = false;     // The page was read for more than one watcher.
+    std::vector<RevisionEvents> revisions = {};
+  };
+  using WithPage = absl::AnyInvocable<void(Page) &&>;
+  struct Gathered {
+    Watcher* watcher = nullptr;
+    std::vector<const SharedEvent*> events;
+  };
+
+#define KV_HUB_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
+  void Post(absl::AnyInvocable<void() &&> task);
+  void PostFor(StreamId id, auto task);  // Drops `task` if the stream is closed by then.
+  WatchStream* Find(StreamId id) KV_HUB_LOOP;
+  void OnCreateWatcher(WatchStream& stream, WatchSpec spec) KV_HUB_LOOP;
+  std::optional<WatchRefusal> CheckSpec(const WatchStream& stream,
+                                        const WatchSpec& spec) const KV_HUB_LOOP;
+  void EndForbidden() KV_HUB_LOOP;
+  void ReportLater(StreamId id, absl::Duration every) KV_HUB_LOOP;
+  void Report(WatchStream& stream) KV_HUB_LOOP;
+  bool IsCurrent(const Watcher& watcher) const KV_HUB_LOOP;
+
+  void OnApplied(AppliedRevisions applied) KV_HUB_LOOP;
+  void CatchUp() KV_HUB_LOOP;
+  void SkipBelow(Revision next) KV_HUB_LOOP;
+  void Advance(std::vector<RevisionEvents> revisions, Revision through) KV_HUB_LOOP;
+  void Gather(const SharedEvent& event) KV_HUB_LOOP;
+  void TrimRecent() KV_HUB_LOOP;
+
+  void SetWantsEvents(bool events) KV_HUB_LOOP;
+  void SkipTo(Revision revision) KV_HUB_LOOP;
+  WatcherList& ListOf(const Watcher& watcher) KV_HUB_LOOP;
+  void Move(Watcher& watcher, Watcher::State state) KV_HUB_LOOP;
+  void Leave(Watcher& watcher) KV_HUB_LOOP;
+  void Erase(Watcher& watcher) KV_HUB_LOOP;
+  bool MaySend(const Watcher& watcher, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
+  void Unblock(WatchStream& stream) KV_HUB_LOOP;
+  void PollForRoom() KV_HUB_LOOP;
+  void StepLater() KV_HUB_LOOP;
+  void Step() KV_HUB_LOOP;
+  std::vector<Watcher*> FirstUnsynced() const KV_HUB_LOOP;
+  void SendRecent(WatchedKeys keys, Revision first) KV_HUB_LOOP;
+  void SendHistory(Page page) KV_HUB_LOOP;
+  void SendPage(const Page& page, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
+  void Send(Watcher& watcher, std::span<const SharedEvent* const> events,
+            Revision through) KV_HUB_LOOP;
+  void ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
+#undef KV_HUB_LOOP
+
+  KvMachine* const machine_;
+  Executor* const work_;
+  const WatchHubOptions options_;
+  const std::shared_ptr<Inbox> inbox_;
+
+  std::atomic<StreamId> last_stream_ = 0;
+  std::atomic<size_t> streams_open_ = 0;
+  std::atomic<size_t> watchers_open_ = 0;
+  std::atomic<size_t> watchers_slow_ = 0;
+  std::atomic<uint64_t> events_told_ = 0;
+
+  Revision revision_ ABSL_GUARDED_BY(*loop_) = 0;  // Synced watchers have everything up to it.
+  Revision applied_ ABSL_GUARDED_BY(*loop_) = 0;  // The newest applied revision that the hub knows.
+  std::unordered_map<StreamId, std::unique_ptr<WatchStream>> streams_ ABSL_GUARDED_BY(*loop_);
+  WatcherIndex synced_ ABSL_GUARDED_BY(*loop_);
+  WatcherList unsynced_ ABSL_GUARDED_BY(*loop_);
+  // The streams that wait for memory, the oldest first. PollForRoom's timer runs while there are
+  // any.
+  std::vector<StreamId> without_room_ ABSL_GUARDED_BY(*loop_);
+  size_t watcher_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
+  // All events of the revisions (recent_after_, revision_], in order.
+  std::deque<SharedEvent> recent_ ABSL_GUARDED_BY(*loop_);
+  Revision recent_after_ ABSL_GUARDED_BY(*loop_) = 0;
+  size_t recent_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
+  // The events that Advance is about to send, by watcher. Kept between calls to save allocations.
+  std::vector<Gathered> gathered_ ABSL_GUARDED_BY(*loop_);
+  size_t gathering_ ABSL_GUARDED_BY(*loop_) = 0;
+  bool hub_reads_ ABSL_GUARDED_BY(*loop_) = false;  // A page is being read for the hub itself.
+  // A page is being read for the unsynced watchers.
+  bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;
+  bool step_posted_ ABSL_GUARDED_BY(*loop_) = false;
+  bool oldest_first_ ABSL_GUARDED_BY(*loop_) = false;  // Where the last page began; see Step.
+  // The users and roles against which all watchers were last checked.
+  std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);
+
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv

@@ -1,0 +1,29 @@
+// The keys of several watchers together, as sorted ranges that do not overlap. Watchers that are
+// behind share one pass over the history, and this set selects the events that the pass reads.
+#pragma once
+
+#include <span>
+#include <string_view>
+#include <vector>
+
+#include "server/kv/watch/watcher.h"
+#include "storage/mvcc/keys.h"
+
+namespace kv {
+
+// A value. It has its own copy of the keys, so another thread may use it.
+class WatchedKeys {
+ public:
+  WatchedKeys() = default;  // Contains all keys.
+  explicit WatchedKeys(std::span<const Watcher* const> watchers);
+
+  bool Contains(std::string_view key) const { return Find(key) != nullptr; }
+  bool Includes(const Watcher& watcher) const;  // Whether the set has all keys of the watcher.
+
+ private:
+  const KeyRange* Find(std::string_view key) const;  // Returns the range with the key, or null.
+
+  std::vector<KeyRange> ranges_ = {KeyRange::Everything()};
+};
+
+}  // namespace kv

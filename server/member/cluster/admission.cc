@@ -1,0 +1,262 @@
+#include "server/member/cluster/admission.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "base/status.h"
+
+namespace kv::cluster {
+namespace {
+
+JoinDecision Refused(std::string reason) {
+  return {.kind = JoinAnswer::REFUSED, .reason = std::move(reason), .member_id = 0, .change = {}};
+}
+
+JoinDecision Retry(std::string reason) {
+  return {.kind = JoinAnswer::RETRY, .reason = std::move(reason), .member_id = 0, .change = {}};
+}
+
+JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
+  return {.kind = JoinAnswer::GRANTED, .reason = {}, .member_id = id, .change = std::move(change)};
+}
+
+// Requires a prior `member add`, unless the cluster was created with discovery and still uses it.
+// TLS alone is not enough: with a shared CA, a client certificate also opens the peer port.
+absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& request,
+                             const JoinFacts& facts) {
+  if (request.added()) return absl::OkStatus();
+  const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    return record && record->managed;
+  });
+  if (discovered && facts.discovers) return absl::OkStatus();
+  return FailedPrecondition(
+      "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
+      "member add {} --peer-urls={}\", and start this member with the settings that it prints",
+      request.name(), fmt::join(request.peer_urls(), ","));
+}
+
+absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts) {
+  // As in etcd, a member that was added needs no token.
+  if (!request.added() && request.token_hash() != facts.token_hash) {
+    return FailedPrecondition(
+        "its --initial-cluster-token differs from that of the cluster; use the same token");
+  }
+  if (request.machine_version() < facts.cluster_version) {
+    return FailedPrecondition(
+        "its release ({}) only supports machine version {}, but the cluster uses {}; install a "
+        "newer release",
+        request.version(), request.machine_version(), facts.cluster_version);
+  }
+  if (request.oldest_machine_version() > facts.cluster_version) {
+    return FailedPrecondition(
+        "its release ({}) supports no machine version below {}, but the cluster uses {}; install "
+        "the release of the other members",
+        request.version(), request.oldest_machine_version(), facts.cluster_version);
+  }
+  return absl::OkStatus();
+}
+
+// The answer to a process that collides with a connected member, which must not be removed. The
+// process asks again, because that member may have just died.
+JoinDecision RetryBesideConnected(const raft::Members& members, MemberId id) {
+  return Retry(fmt::format(
+      "{} is still connected, and has the same name, address or disk as this process; if both keep "
+      "running, give this one its own name, peer URL and empty data directory",
+      NameOf(members, id)));
+}
+
+// Grants `id` again to a blank disk that repeats its join request. Refuses if that member is a
+// voter or has acknowledged entries, because then the disk has lost data.
+JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
+                        const JoinFacts& facts) {
+  const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
+  if (!relied_on) return Granted(id, {});
+  if (request.added() && ActivityOf(facts.activities, id).active)
+    return RetryBesideConnected(members, id);
+  return Refused(fmt::format(
+      "this disk belongs to {}, but its data is gone: an old copy of the disk was "
+      "restored; {}move the data directory away to join as a new member",
+      NameOf(members, id),
+      request.added() ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
+}
+
+absl::Status CheckSlotDesired(const ReconcilerOptions& options, const JoinRequest& request,
+                              const JoinFacts& facts) {
+  if (options.slot_prefix.empty() || !facts.counted) return absl::OkStatus();
+  if (!SlotNumber(options.slot_prefix, request.name())) {
+    return FailedPrecondition("the name \"{}\" is not {}-0, {}-1 and so on", request.name(),
+                              options.slot_prefix, options.slot_prefix);
+  }
+  if (!facts.desired) return FailedPrecondition("the desired number of members is not known yet");
+  if (facts.desired->count == 0)
+    return FailedPrecondition("the desired number of members is 0 (suspended)");
+  if (IsWanted(options, *facts.desired, request.name())) return absl::OkStatus();
+  return FailedPrecondition("the desired number of members is {}, which excludes {}",
+                            facts.desired->count, request.name());
+}
+
+// Fails if the address or the name belongs to a member that the leader must not replace.
+absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& request,
+                           const JoinFacts& facts) {
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || (record->managed && record->name == request.name())) continue;
+    const bool shares = ShareAny(ManagedRecord(request).peer_urls, record->peer_urls);
+    if (!shares && record->name != request.name()) continue;
+    if (ActivityOf(facts.activities, id).active)
+      return absl::FailedPreconditionError(RetryBesideConnected(members, id).reason);
+    return FailedPrecondition(
+        "the {} belongs to {}, which was not added automatically; if that member is lost, run "
+        "\"kvctl member remove {:x}\"",
+        shares ? "address" : "name", NameOf(members, id), id);
+  }
+  return absl::OkStatus();
+}
+
+// Fails unless `holder`, the member in the slot, is lost and can be replaced now.
+absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Members& members,
+                              MemberId holder, const JoinFacts& facts) {
+  const MemberActivity& activity = ActivityOf(facts.activities, holder);
+  const std::optional<MemberRecord> record = RecordOf(members, holder);
+  const bool answers = record && facts.answering.contains(record->node_uuid);
+  if (activity.active || answers) {
+    return FailedPrecondition("SLOT_IN_USE: {} still runs with another disk; stop that process",
+                              NameOf(members, holder));
+  }
+  if (activity.silent_for < options.membership_timeout) {
+    return FailedPrecondition("waiting until {} has been unreachable for {}",
+                              NameOf(members, holder),
+                              absl::FormatDuration(options.membership_timeout));
+  }
+  if (!members.IsVoter(holder)) return absl::OkStatus();
+  std::vector<MemberId> rest = members.voters;
+  std::erase(rest, holder);
+  const size_t reachable = CountActive(rest, facts.activities);
+  if (IsMajority(reachable, members.voters)) return absl::OkStatus();
+  return FailedPrecondition(
+      "{} is lost, but only {} of {} voters are reachable, and a replacement needs a majority; "
+      "start the others, or run \"kvctl recover plan\"",
+      NameOf(members, holder), reachable, members.voters.size());
+}
+
+size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& members,
+                       const MemberActivities& activities) {
+  return static_cast<size_t>(std::ranges::count_if(members.learners, [&](MemberId id) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    const MemberActivity& activity = ActivityOf(activities, id);
+    // Do not count unreachable learners, because they would block other joins forever.
+    return record && record->managed && !record->standby && !activity.caught_up &&
+           activity.silent_for < options.membership_timeout;
+  }));
+}
+
+absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Members& members,
+                               const MemberRecord& record, const JoinFacts& facts) {
+  const std::vector<MemberId> holders = SlotHolders(members, record.name);
+  const VoterLimit limit = LimitFor(options, members, record);
+  const size_t catching_up = CountCatchingUp(options, members, facts.activities);
+  // Future standbys may be slow, and must not delay the replacement of a lost voter.
+  const bool urgent =
+      limit.standbys &&
+      std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
+  if (catching_up >= kCatchingUpMax && !urgent) {
+    return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
+  }
+  const size_t others = members.voters.size() + catching_up;
+  if (holders.empty() && others >= limit.max_voters && !limit.standbys) {
+    return FailedPrecondition(
+        "the cluster has {} voters, and --max-voters is {} on the new member or on most voters; "
+        "raise it, set --standby-learners, or scale down",
+        members.voters.size(), limit.max_voters);
+  }
+  return absl::OkStatus();
+}
+
+// Admits a disk under discovery: adds it as a learner with a new id, or tells it to retry.
+JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
+                              const JoinRequest& request, const JoinFacts& facts) {
+  const std::vector<MemberId> holders = SlotHolders(members, request.name());
+  const MemberRecord record = ManagedRecord(request);
+  absl::Status status = CheckSlotDesired(options, request, facts);
+  if (status.ok()) status = CheckNotTaken(members, request, facts);
+  for (const MemberId holder : holders) {
+    if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
+  }
+  if (status.ok()) status = CheckMemberLimits(options, members, record, facts);
+  if (!status.ok()) return Retry(std::string(Message(status)));
+  const MemberId id = facts.fresh_id;
+  if (id == 0 || members.IsMember(id) || members.IsRemoved(id))
+    return Retry("retrying with another id");
+  raft::MemberChange change;
+  change.targets.push_back(
+      {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
+  // A lost learner is removed at once, a lost voter only when its replacement can vote.
+  for (const MemberId holder : holders) {
+    if (members.IsVoter(holder)) continue;
+    change.targets.push_back({.id = holder, .role = raft::TargetRole::kRemoved, .record = {}});
+  }
+  change.from = members;
+  return Granted(id, std::move(change));
+}
+
+// Binds the disk to the record that `member add` created for one of its peer URLs.
+JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request,
+                             const JoinFacts& facts) {
+  const std::string urls = fmt::format("{}", fmt::join(request.peer_urls(), ","));
+  std::string refusal = fmt::format(
+      "no member with the peer URL {0} was added to the cluster; \"kvctl member add {1} "
+      "--peer-urls={0}\" first",
+      urls, request.name());
+  for (const MemberId id : members.All()) {
+    std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || !ShareAny(record->peer_urls, ManagedRecord(request).peer_urls)) continue;
+    if (!record->node_uuid.empty()) {
+      if (ActivityOf(facts.activities, id).active) return RetryBesideConnected(members, id);
+      refusal = fmt::format(
+          "the record of {} belongs to another disk, that of {}; a disk that was emptied cannot "
+          "come back under its old id: \"kvctl member remove {:x}\", then \"kvctl member add {}\"",
+          urls, NameOf(members, id), id, request.name());
+      continue;
+    }
+    record->node_uuid = request.node_uuid();
+    record->name = request.name();
+    record->client_urls = ManagedRecord(request).client_urls;
+    return Granted(id, RecordChange(members, id, *record));
+  }
+  return Refused(std::move(refusal));
+}
+
+}  // namespace
+
+JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
+                             const JoinRequest& request, const JoinFacts& facts) {
+  if (members.IsJoint()) return Retry("a membership change is in progress");
+  absl::Status status = CheckOpenToJoin(members, request, facts);
+  if (status.ok()) status = CheckCompatible(request, facts);
+  if (!status.ok()) return Refused(std::string(Message(status)));
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (record && record->node_uuid == request.node_uuid())
+      return GrantAgain(members, id, request, facts);
+  }
+  return request.added() ? BindAddedMember(members, request, facts)
+                         : AddManagedMember(options, members, request, facts);
+}
+
+std::vector<MemberRecord> HoldersToReplace(const raft::Members& members,
+                                           const JoinRequest& request) {
+  std::vector<MemberRecord> replaced;
+  if (request.added()) return replaced;
+  for (const MemberId id : SlotHolders(members, request.name())) {
+    std::optional<MemberRecord> record = RecordOf(members, id);
+    if (record->node_uuid != request.node_uuid()) replaced.push_back(*std::move(record));
+  }
+  return replaced;
+}
+
+}  // namespace kv::cluster

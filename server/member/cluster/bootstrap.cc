@@ -1,0 +1,731 @@
+#include "server/member/cluster/bootstrap.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "proto/internal/protocol.h"
+#include "server/kv/machine_version.h"
+#include "server/member/cluster/hello.h"
+
+namespace kv::cluster {
+namespace {
+
+// Responses to Hello expire after this many rounds (calls of Tick).
+constexpr uint64_t kRoundsKept = 4;
+
+std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
+
+// Compares founders without their member ids, because each proposal has new random ids.
+bool SameFounders(const Founders& left, const Founders& right) {
+  return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
+    return a.name() == b.name() && a.node_uuid() == b.node_uuid() &&
+           std::ranges::equal(a.peer_urls(), b.peer_urls()) &&
+           std::ranges::equal(a.client_urls(), b.client_urls()) && a.backup() == b.backup() &&
+           a.machine_version() == b.machine_version();
+  });
+}
+
+// Extends the advice "empty the data directory" if that would delete a restored backup.
+std::string_view RestoreAgain(std::string_view backup) {
+  return backup.empty() ? "" : " and restore the backup there again";
+}
+
+// Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
+Founders ChooseFounders(Founders disks, size_t count) {
+  const bool restores = HoldsBackup(disks);
+  Founders founders;
+  size_t voters = 0;
+  for (Founder& disk : disks) {
+    if (std::cmp_greater_equal(founders.size(), count) && disk.backup().empty()) continue;
+    disk.set_learner(voters == count || (restores && disk.backup().empty()));
+    if (!disk.learner()) ++voters;
+    founders.Add(std::move(disk));
+  }
+  return founders;
+}
+
+}  // namespace
+
+ListedMember Discovery::Slot(const std::string& name) const {
+  return {.name = name, .peer_urls = slot_urls(name)};
+}
+
+std::vector<ListedMember> Discovery::Slots(uint64_t first, uint64_t count) const {
+  std::vector<ListedMember> counted;
+  for (uint64_t ordinal = first; ordinal < first + count; ++ordinal) {
+    counted.push_back(Slot(fmt::format("{}-{}", slot_prefix, ordinal)));
+  }
+  return counted;
+}
+
+NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
+  NodeStatus status = BlankStatus();
+  status.set_name(options.name);
+  status.set_node_uuid(identity.uuid());
+  status.set_state(ToWire(identity.state));
+  status.set_cluster_id(identity.cluster_id);
+  status.set_member_id(identity.member_id);
+  status.set_boot_epoch(identity.boot_epoch);
+  if (identity.record) *status.mutable_promise() = *identity.record;
+  status.set_token_hash(options.token_hash);
+  status.set_version(options.version);
+  status.mutable_peer_urls()->Assign(options.peer_urls.begin(), options.peer_urls.end());
+  status.mutable_client_urls()->Assign(options.client_urls.begin(), options.client_urls.end());
+  if (identity.cluster_id == 0) status.set_backup(options.backup);
+  status.set_machine_version(options.machine_version);
+  return status;
+}
+
+Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer_urls) {
+  Founder founder;
+  founder.set_name(status.name());
+  founder.set_node_uuid(status.node_uuid());
+  founder.mutable_peer_urls()->Assign(peer_urls.begin(), peer_urls.end());
+  *founder.mutable_client_urls() = status.client_urls();
+  founder.set_backup(status.backup());
+  founder.set_machine_version(status.machine_version());
+  return founder;
+}
+
+Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed)
+    : options_(std::move(options)), identity_(*identity), random_(seed) {
+  if (discovery_) {
+    StartDiscovery();
+    return;
+  }
+  KV_CHECK(std::ranges::is_sorted(options_.list, {}, &ListedMember::name));
+  KV_CHECK(std::ranges::find(options_.list, options_.name, &ListedMember::name) !=
+           options_.list.end());
+  SetRequired(options_.list, options_.list.size(), options_.config_hash, options_.list);
+}
+
+void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t founders,
+                            std::string config_hash, const std::vector<ListedMember>& candidates) {
+  required_ = std::move(required);
+  founders_ = founders;
+  config_hash_ = std::move(config_hash);
+  // Rebuild `peers_`. Keep Peer::member, but drop responses checked against the old slots.
+  std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
+  for (const ListedMember& listed : candidates) {
+    if (listed.name == options_.name || peers_.contains(listed.name)) continue;
+    Peer& peer = peers_[listed.name];
+    if (const auto at = known.find(listed.name); at != known.end()) peer = std::move(at->second);
+    peer.answers.clear();
+    peer.listed = listed;
+    peer.required = IsRequired(listed.name);
+  }
+  proposal_.reset();
+}
+
+bool Bootstrap::IsRequired(std::string_view name) const {
+  return std::ranges::find(required_, name, &ListedMember::name) != required_.end();
+}
+
+std::string_view Bootstrap::Source() const {
+  if (!discovery_) return "--initial-cluster";
+  return discovery_->counts_slots() ? "the names of the peer Service" : "--join";
+}
+
+// Returns false for a disk that was admitted, but crashed before creating its log and state. That
+// disk has lost the member list, so it must ask to join again.
+bool Bootstrap::IsMember() const {
+  return identity_.state == State::kMember &&
+         (identity_.record || identity_.initialized || joined_);
+}
+
+bool Bootstrap::JoinsAsAdded() const {
+  return !discovery_ && !IsMember() && options_.backup.empty() &&
+         (options_.cluster_exists || identity_.state == State::kMember);
+}
+
+std::vector<ListedMember> Bootstrap::peers() const {
+  std::vector<ListedMember> peers;
+  for (const auto& [name, peer] : peers_) peers.push_back(peer.listed);
+  return peers;
+}
+
+Bootstrap::Output Bootstrap::Tick() {
+  Output output;
+  if (IsMember() || (!halt_error_.ok() && !lost_)) return output;
+  ++round_;
+  if (discovery_) {
+    TickDiscovery(output);
+  } else if (!JoinsAsAdded()) {
+    SayHello(output);
+    ContinueFounding(output);
+  } else if (peers_.empty()) {
+    output.halt = FailedPrecondition(
+        "--initial-cluster-state=existing, but --initial-cluster lists no other member. Next: list "
+        "at least one running member");
+  } else {
+    std::vector<std::string> names;
+    for (const auto& [name, peer] : peers_) names.push_back(name);
+    AskToJoin(names, output);
+  }
+  return output;
+}
+
+void Bootstrap::SayHello(Output& output) {
+  for (auto& [name, peer] : peers_) {
+    std::erase_if(peer.answers,
+                  [this](const auto& answer) { return answer.first + kRoundsKept <= round_; });
+    if (peer.member && peer.member_round + kRoundsKept <= round_) peer.member.reset();
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = name, .round = round_});
+  }
+}
+
+// Joining.
+
+// Sends a join request to one of `names`, round-robin, unless a request is outstanding.
+void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output) {
+  if (std::exchange(joining_, true)) return;
+  output.requests.push_back(
+      {.kind = Request::Kind::kJoin, .to = names[join_requests_++ % names.size()]});
+}
+
+JoinRequest Bootstrap::MakeJoinRequest() const {
+  JoinRequest request;
+  request.set_protocol_min(kProtocolMin);
+  request.set_protocol_max(kProtocolMax);
+  request.set_name(options_.name);
+  request.set_node_uuid(identity_.uuid());
+  request.mutable_peer_urls()->Assign(options_.peer_urls.begin(), options_.peer_urls.end());
+  request.mutable_client_urls()->Assign(options_.client_urls.begin(), options_.client_urls.end());
+  request.set_version(options_.version);
+  request.set_machine_version(options_.machine_version);
+  request.set_oldest_machine_version(kOldestVersionToJoin);
+  request.set_token_hash(options_.token_hash);
+  request.set_added(!discovery_);
+  if (!discovery_) return request;
+  request.set_max_voters(static_cast<uint32_t>(discovery_->limit.max_voters));
+  request.set_standby_learners(discovery_->limit.standbys);
+  return request;
+}
+
+Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
+                                            const absl::StatusOr<JoinAnswer>& response) {
+  Output output;
+  joining_ = false;
+  if (IsMember() || !halt_error_.ok()) return output;
+  if (!response.ok() || response->kind() != JoinAnswer::GRANTED) {
+    const std::string reason(response.ok() ? response->reason() : Message(response.status()));
+    join_wait_ = fmt::format("\"{}\": {}", name, reason);
+    if (!JoinsAsAdded()) return output;
+    peers_.at(name).reason = reason;
+    if (response.ok() && response->kind() == JoinAnswer::REFUSED)
+      output.halt = absl::FailedPreconditionError(reason);
+    return output;
+  }
+  if (identity_.state == State::kMember && (identity_.cluster_id != response->cluster_id() ||
+                                            identity_.member_id != response->member_id())) {
+    absl::Status& error = discovery_ ? halt_error_ : output.halt;
+    error = FailedPrecondition(
+        "this disk was granted member {} of cluster {}, and now member {} of cluster {}. Next: "
+        "check {}; if the first cluster is gone, empty this data directory",
+        Id(identity_.member_id), Id(identity_.cluster_id), Id(response->member_id()),
+        Id(response->cluster_id()), Source());
+    return output;
+  }
+  if (identity_.state == State::kStale) {
+    // The leader has admitted this disk as `next_uuid`. Make the disk blank, then join again.
+    output.begin_anew = true;
+    return output;
+  }
+  joined_ = MembersIn(*response);
+  output.persist = identity_.Joined(options_.name, response->cluster_id(), response->member_id());
+  return output;
+}
+
+// Founding: collecting the responses to Hello.
+
+Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t round,
+                                             const absl::StatusOr<NodeStatus>& response) {
+  Output output;
+  const auto at = peers_.find(name);
+  if (IsMember() || at == peers_.end()) return output;
+  Peer& peer = at->second;
+  if (!response.ok()) {
+    peer.reason = std::string(Message(response.status()));
+    return output;
+  }
+  if (StateOf(*response) == State::kMember && response->name() == name) {
+    OnMemberMet(*response, output);
+    return output;
+  }
+  peer.member.reset();
+  const absl::Status usable = CheckPeer(peer, *response);
+  peer.reason = Message(usable);
+  if (!usable.ok()) {
+    peer.answers.clear();
+    return output;
+  }
+  if (round + kRoundsKept > round_) peer.answers[round] = *response;
+  const std::optional<Founders> founders = AnsweringFounders();
+  if (!proposal_ || (founders && !SameFounders(*founders, proposal_->record.founders()))) {
+    ProposeIfAllAnswered(output);
+  }
+  return output;
+}
+
+Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
+  Output output;
+  if (!halt_error_.ok() && !lost_) return output;
+  if (!IsMember() && !JoinsAsAdded() && StateOf(from) == State::kMember &&
+      peers_.contains(from.name())) {
+    OnMemberMet(from, output);
+  }
+  if (!from.backup().empty() && from.token_hash() == options_.token_hash && !required_.empty() &&
+      !IsRequired(from.name())) {
+    unlisted_ = from;
+    unlisted_round_ = round_;
+  }
+  return output;
+}
+
+void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
+  Peer& peer = peers_.at(member.name());
+  const bool missed_commit = identity_.state == State::kPromised &&
+                             identity_.record->cluster_id() == member.cluster_id() &&
+                             (halt_error_.ok() || lost_);
+  if (discovery_ && member.token_hash() != options_.token_hash) {
+    peer.answers.clear();
+    peer.reason = "has a different --initial-cluster-token";
+  } else if (missed_commit) {
+    BecomeFounder(*identity_.record, output);
+  } else if (discovery_ || !options_.backup.empty()) {
+    // Under discovery, the next Tick decides whether to join (JoinMembers).
+    peer.answers.clear();
+    peer.reason.clear();
+    peer.member = member;
+    peer.member_round = round_;
+  } else {
+    output.halt = ContradictionWith(member);
+  }
+}
+
+absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
+  if (identity_.state == State::kPromised) {
+    return FailedPrecondition(
+        "this disk has promised to found cluster {}, but \"{}\" is a member of cluster {}; a disk "
+        "of one of the founders was replaced. Next: empty this data directory, then \"kvctl member "
+        "add {}\" on a live member of the cluster that is to stay",
+        Id(identity_.record->cluster_id()), member.name(), Id(member.cluster_id()), options_.name);
+  }
+  const Founder* lost = FindFounder(member.promise(), options_.name);
+  return FailedPrecondition(
+      "this disk is blank, but \"{0}\" is a member of cluster {1}: this member's data is lost, or "
+      "it never belonged there; a disk that was emptied cannot come back under its old id. Next: "
+      "check the mount of the data directory; otherwise on a live member \"kvctl member remove "
+      "{2}\" if \"kvctl status\" shows \"{3}\" as down, then \"kvctl member add {3}\"",
+      member.name(), Id(member.cluster_id()),
+      lost != nullptr ? Id(lost->member_id()) : options_.name, options_.name);
+}
+
+absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_status) const {
+  if (node_status.name() != peer.listed.name) {
+    return FailedPrecondition("the address belongs to \"{}\"; check {}", node_status.name(),
+                              Source());
+  }
+  RETURN_IF_ERROR(CheckProtocol(node_status.protocol_min(), node_status.protocol_max()));
+  if (StateOf(node_status) == State::kHalted)
+    return FailedPrecondition("is HALTED; its log has the reason");
+  if (StateOf(node_status) == State::kRemoved) {
+    return FailedPrecondition(
+        "was removed from cluster {}{}", Id(node_status.cluster_id()),
+        discovery_ ? " and has not begun anew" : "; empty its data directory to use it again");
+  }
+  if (node_status.token_hash() != options_.token_hash)
+    return FailedPrecondition("has a different --initial-cluster-token");
+  if (peer.required) RETURN_IF_ERROR(CheckPeerConfig(node_status));
+  if (node_status.node_uuid() == identity_.node_uuid) {
+    return FailedPrecondition("its data directory is a copy of this member's; empty one of them");
+  }
+  for (const auto& [name, other] : peers_) {
+    if (name != node_status.name() && !other.answers.empty() &&
+        other.answers.rbegin()->second.node_uuid() == node_status.node_uuid()) {
+      return FailedPrecondition("its data directory is a copy of that of \"{}\"; empty one of them",
+                                name);
+    }
+  }
+  if (IsCoordinator() && node_status.has_promise() && !IsMarkedAsFormed()) {
+    const Founder& proposer = node_status.promise().founders(0);
+    if (proposer.node_uuid() != identity_.node_uuid &&
+        proposer.node_uuid() != node_status.node_uuid()) {
+      return FailedPrecondition(
+          "has promised to found cluster {} with disk {} of \"{}\", which is not this one; if that "
+          "disk is gone and the cluster never served, empty the data directory of \"{}\"{}",
+          Id(node_status.promise().cluster_id()), proposer.node_uuid(), proposer.name(),
+          node_status.name(), RestoreAgain(node_status.backup()));
+    }
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
+  if (node_status.config_hash() == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
+  const bool counts_slots = discovery_ && discovery_->counts_slots();
+  if (!counts_slots && !node_status.list().empty()) {
+    if (const std::string own = ListText(required_); node_status.list() != own) {
+      return FailedPrecondition(
+          "has a different {}: it lists {}, but this member lists {}; make them equal", Source(),
+          node_status.list(), own);
+    }
+    return absl::FailedPreconditionError(
+        discovery_ ? "lists the same members, but in --initial-cluster, or with a different "
+                     "--max-voters or --restore-from"
+                   : "lists the same members, but not in --initial-cluster");
+  }
+  if (!discovery_) return FailedPrecondition("has a different --initial-cluster");
+  if (node_status.config_hash().empty())
+    return FailedPrecondition("does not know yet how many members are wanted");
+  return absl::FailedPreconditionError(
+      counts_slots ? "has a different number of wanted members or of founders"
+                   : "has a different --join, --max-voters or --restore-from");
+}
+
+std::optional<Founders> Bootstrap::AnsweringFounders() const {
+  // A Hello leaves out the backup of an admitted disk, and the present uuid of a stale one.
+  NodeStatus self = StatusOf(options_, identity_);
+  self.set_node_uuid(identity_.node_uuid);
+  self.set_backup(options_.backup);
+  for (const uint64_t round : {round_, round_ - 1}) {
+    const bool good = std::ranges::all_of(peers_, [round](const auto& entry) {
+      const Peer& peer = entry.second;
+      if (!peer.required && !peer.named) return true;
+      const auto now = peer.answers.find(round);
+      const auto before = peer.answers.find(round - 1);
+      return now != peer.answers.end() && before != peer.answers.end() &&
+             now->second.node_uuid() == before->second.node_uuid();
+    });
+    if (!good || required_.empty()) continue;
+    Founders founders;
+    std::set<std::string> uuids;
+    std::set<std::string> backups;
+    for (const ListedMember& listed : required_) {
+      const Peer* peer = listed.name == options_.name ? nullptr : &peers_.at(listed.name);
+      if (peer != nullptr && !peer->answers.contains(round)) continue;
+      Founder& founder = *founders.Add();
+      founder = FounderOf(peer == nullptr ? self : peer->answers.at(round), listed.peer_urls);
+      uuids.insert(founder.node_uuid());
+      if (!founder.backup().empty()) backups.insert(founder.backup());
+    }
+    if (std::ssize(uuids) != founders.size() || backups.size() > 1) continue;
+    return ChooseFounders(std::move(founders), founders_);
+  }
+  return std::nullopt;
+}
+
+// Founding: backups.
+
+Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
+  Output output;
+  backup_ = std::move(verdict);
+  if (options_.automatic_restore && backup_.restore == 0) proposal_.reset();
+  if (!proposal_ && !JoinsAsAdded()) ProposeIfAllAnswered(output);
+  return output;
+}
+
+// Requires a backup on this disk.
+bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
+  return std::ranges::count(member.promise().founders(), options_.backup, &Founder::backup) > 0;
+}
+
+bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
+  if (options_.backup.empty()) return false;
+  const bool unlisted = !required_.empty() && !IsRequired(options_.name);
+  return !unlisted || !BeganWithOwnBackup(member);
+}
+
+absl::Status Bootstrap::CheckRestore() const {
+  if (IsMember()) return absl::OkStatus();
+  absl::Status conflict;
+  for (const auto& [name, peer] : peers_) {
+    if (!peer.member) continue;
+    if (!KeepsBackupFrom(*peer.member)) return absl::OkStatus();
+    conflict.Update(BackupBesideCluster(*peer.member));
+  }
+  conflict.Update(CheckNoUnlistedBackup());
+  return conflict.ok() ? CheckBackupsEqual() : conflict;
+}
+
+absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
+  return FailedPrecondition(
+      "this disk holds a restored backup ({}), but \"{}\" is a member of cluster {}{}. Next: to "
+      "keep that cluster and its data, {}start this member with an empty data directory. To "
+      "replace that cluster by the backup, stop all its members first; then restore the backup on "
+      "them or empty their data directories, and start them with the same list as this member",
+      options_.backup, member.name(), Id(member.cluster_id()),
+      BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
+      discovery_ ? ""
+                 : "run \"kvctl member remove\" if \"kvctl status\" shows this member as "
+                   "down, run \"kvctl member add\", and ");
+}
+
+std::map<std::string, std::vector<std::string>> Bootstrap::RequiredBackups() const {
+  std::map<std::string, std::vector<std::string>> backups = {{options_.backup, {options_.name}}};
+  for (const auto& [name, peer] : peers_) {
+    if (!peer.required || peer.answers.empty()) continue;
+    backups[peer.answers.rbegin()->second.backup()].push_back(name);
+  }
+  backups.erase("");
+  return backups;
+}
+
+absl::Status Bootstrap::CheckNoUnlistedBackup() const {
+  if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
+  if (RequiredBackups().contains(unlisted_->backup())) return absl::OkStatus();
+  return FailedPrecondition(
+      "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
+      "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
+      unlisted_->name(), unlisted_->backup(), options_.name);
+}
+
+absl::Status Bootstrap::CheckBackupsEqual() const {
+  const auto backups = RequiredBackups();
+  if (backups.size() < 2) return absl::OkStatus();
+  std::vector<std::string> held;
+  for (const auto& [backup, names] : backups) {
+    held.push_back(fmt::format("\"{}\" ({})", fmt::join(names, "\" and \""), backup));
+  }
+  return FailedPrecondition(
+      "the disks hold different backups: {}. Next: stop the members with the wrong backup, empty "
+      "their data directories, and start them again",
+      fmt::join(held, "; "));
+}
+
+// Founding: the coordinator.
+
+void Bootstrap::ContinueFounding(Output& output) {
+  if (!proposal_) return ProposeIfAllAnswered(output);
+  AskPromises(output);
+  FoundIfAllPromised(output);
+}
+
+void Bootstrap::ProposeIfAllAnswered(Output& output) {
+  const bool may_found = identity_.state == State::kBlank || identity_.state == State::kPromised;
+  if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
+  std::optional<Founders> founders = AnsweringFounders();
+  if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
+  if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*founders)) {
+    const bool restores_own = backup_.restore != 0 && identity_.state == State::kBlank;
+    if (backup_.wait.empty() || restores_own) output.restore = backup_.restore;
+    return;
+  }
+  if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;
+  // Reuse the record that this disk has stored, for example before a crash, if it still applies.
+  const bool again = identity_.state == State::kPromised &&
+                     identity_.record->token_hash() == options_.token_hash &&
+                     SameFounders(identity_.record->founders(), *founders) && !IsMarkedAsFormed();
+  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders))};
+  if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
+  AskPromises(output);
+  FoundIfAllPromised(output);
+}
+
+FoundingRecord Bootstrap::MakeRecord(Founders founders) {
+  const auto draw = [this](const std::set<uint64_t>& taken) {
+    uint64_t id = random_.Next();
+    while (id == 0 || taken.contains(id)) id = random_.Next();
+    return id;
+  };
+  FoundingRecord record;
+  record.set_cluster_id(draw({}));
+  record.set_attempt(identity_.record ? identity_.record->attempt() + 1 : 1);
+  record.set_token_hash(options_.token_hash);
+  std::set<uint64_t> taken;
+  for (Founder& founder : founders) {
+    founder.set_member_id(draw(taken));
+    taken.insert(founder.member_id());
+  }
+  *record.mutable_founders() = std::move(founders);
+  return record;
+}
+
+void Bootstrap::AskPromises(Output& output) {
+  for (const Founder& founder : proposal_->record.founders()) {
+    if (founder.name() == options_.name || proposal_->promised.contains(founder.name())) continue;
+    output.requests.push_back(
+        {.kind = Request::Kind::kPrepare, .to = founder.name(), .record = proposal_->record});
+  }
+}
+
+Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
+                                               const FoundingRecord& record,
+                                               const absl::Status& verdict) {
+  Output output;
+  const auto at = peers_.find(name);
+  if (IsMember() || !proposal_ || proposal_->record != record || at == peers_.end()) return output;
+  if (!verdict.ok()) {
+    at->second.reason = Message(verdict);
+    if (!absl::IsFailedPrecondition(verdict)) return output;
+    // The founder refused, so its Hello responses are outdated. Drop them and the proposal.
+    at->second.answers.clear();
+    proposal_.reset();
+    return output;
+  }
+  proposal_->promised.insert(name);
+  FoundIfAllPromised(output);
+  return output;
+}
+
+void Bootstrap::FoundIfAllPromised(Output& output) {
+  const auto others = static_cast<size_t>(proposal_->record.founders_size() - 1);
+  if (proposal_->promised.size() >= others) OnAllPromised(output);
+}
+
+void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
+  output.persist = identity_.Founded(options_.name, record);
+  output.requests.clear();
+  if (!proposal_) return;
+  for (const Founder& founder : record.founders()) {
+    if (founder.name() == options_.name) continue;
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name()});
+  }
+  proposal_.reset();
+}
+
+// Founding: the other founders.
+
+Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
+  Output output;
+  output.verdict = CheckRecord(record);
+  if (output.verdict.ok() && identity_.record != record)
+    output.persist = identity_.Promised(options_.name, record);
+  return output;
+}
+
+absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
+  if (identity_.cluster_id != 0) {
+    const std::string_view is = identity_.state == State::kMember    ? "a member"
+                                : identity_.state == State::kRemoved ? "a removed member"
+                                                                     : "on an old disk of a member";
+    return FailedPrecondition("\"{}\" is {} of cluster {}", options_.name, is,
+                              Id(identity_.cluster_id));
+  }
+  if (!halt_error_.ok())
+    return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
+  if (JoinsAsAdded()) {
+    return FailedPrecondition("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
+                              options_.name);
+  }
+  if (discovery_ && (joining_ || !Members().empty()))
+    return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
+  if (required_.empty())
+    return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
+  if (!backup_.wait.empty() && !HoldsBackup(record.founders()))
+    return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_.wait);
+  if (record.token_hash() != options_.token_hash)
+    return FailedPrecondition("a different --initial-cluster-token");
+  if (!HasExpectedFounders(record)) {
+    if (!discovery_) return FailedPrecondition("a different --initial-cluster");
+    return FailedPrecondition("the founders are not those that \"{}\" expects", options_.name);
+  }
+  std::set<uint64_t> ids;
+  std::set<std::string> uuids;
+  for (const Founder& founder : record.founders()) {
+    ids.insert(founder.member_id());
+    uuids.insert(founder.node_uuid());
+  }
+  if (record.cluster_id() == 0 || ids.contains(0) || std::ssize(ids) != record.founders_size() ||
+      std::ssize(uuids) != record.founders_size()) {
+    return FailedPrecondition("the founding record has an id or a disk twice, or an id of 0");
+  }
+  const Founder& self = *FindFounder(record, options_.name);
+  if (self.node_uuid() != identity_.node_uuid || self.backup() != options_.backup) {
+    return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
+  }
+  const Founder& proposer = record.founders(0);
+  RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid()));
+  if (identity_.state == State::kPromised && *identity_.record != record &&
+      identity_.record->founders(0).node_uuid() == proposer.node_uuid() &&
+      record.attempt() <= identity_.record->attempt()) {
+    return FailedPrecondition("a newer founding record was promised");
+  }
+  return absl::OkStatus();
+}
+
+// Whether `record` includes this process, and matches the local result of ChooseFounders.
+bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
+  Founders disks;
+  for (const ListedMember& listed : required_) {
+    const Founder* founder = FindFounder(record, listed.name);
+    Founder& disk = *disks.Add();
+    if (founder != nullptr) disk = *founder;
+    disk.set_name(listed.name);
+    disk.mutable_peer_urls()->Assign(listed.peer_urls.begin(), listed.peer_urls.end());
+  }
+  return FindFounder(record, options_.name) != nullptr &&
+         std::ranges::equal(record.founders(), ChooseFounders(std::move(disks), founders_));
+}
+
+absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
+  if (identity_.state != State::kPromised) return absl::OkStatus();
+  const Founder& promised = identity_.record->founders(0);
+  // A proposer may replace or abandon its own record, because it knows that it never committed.
+  if (promised.node_uuid() == proposer_uuid || promised.node_uuid() == identity_.node_uuid)
+    return absl::OkStatus();
+  return FailedPrecondition(
+      "\"{}\" has promised to found cluster {} with disk {} of \"{}\"; if that disk is gone and "
+      "the cluster never served, empty the data directory of \"{}\"{}",
+      options_.name, Id(identity_.record->cluster_id()), promised.node_uuid(), promised.name(),
+      options_.name, RestoreAgain(options_.backup));
+}
+
+// Requests and status for operators.
+
+Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
+  Output output;
+  output.verdict = IsMember()
+                       ? FailedPrecondition("\"{}\" is a member of cluster {} and holds its data",
+                                            options_.name, Id(identity_.cluster_id))
+                       : Forget(cluster_id, output);
+  return output;
+}
+
+NodeStatus Bootstrap::node_status() const {
+  NodeStatus node_status = StatusOf(options_, identity_);
+  // Do not report HALTED if `lost_` is set, because the process still looks for members.
+  if (!halt_error_.ok() && !lost_) node_status.set_state(ToWire(State::kHalted));
+  node_status.set_config_hash(config_hash_);
+  node_status.set_list(ListText(required_));
+  return node_status;
+}
+
+std::vector<std::string> Bootstrap::Missing() const {
+  if (lost_ && !backup_.wait.empty()) return {std::string(Message(halt_error_)), backup_.wait};
+  if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
+  if (IsMember()) return {};
+  if (discovery_ && identity_.state == State::kRemoved) return {WhyRemoved()};
+  if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
+  return discovery_ ? MissingUnderDiscovery() : MissingToFound();
+}
+
+std::vector<std::string> Bootstrap::MissingToFound() const {
+  std::vector<std::string> missing;
+  if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
+      (options_.automatic_restore || RequiredBackups().empty()))
+    missing.push_back(backup_.wait);
+  for (const auto& [name, peer] : peers_) {
+    if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;
+    missing.push_back(
+        fmt::format("{} ({}): {}", name, fmt::join(peer.listed.peer_urls, ","), peer.reason));
+  }
+  if (!IsCoordinator()) {
+    if (missing.empty() && !options_.backup.empty() && !discovery_) {
+      missing.push_back(fmt::format(
+          "\"{}\" to found the cluster; empty disks need --initial-cluster-state=new for that",
+          required_.front().name));
+    }
+    return missing;
+  }
+  const absl::Status unbound = CheckNotBound(identity_.node_uuid);
+  if (!unbound.ok()) missing.emplace_back(Message(unbound));
+  return missing;
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,411 @@
+// The part of Bootstrap that decides what a blank disk does when nobody lists the members: it joins
+// the cluster that it finds, or it founds one with the other blank disks.
+//
+// It asks the process of every wanted slot. If any is a member, that member is asked to admit this
+// disk. If all are blank, the first few slots found a cluster by the protocol of bootstrap.h, and
+// the others join it. A slot that does not answer is waited for. A contradiction never ends the
+// process: it becomes HALTED, does nothing more, and says why.
+//
+// A marker (platform.h), if there is one, survives the loss of all disks. The coordinator sets
+// it to "forming F" before it becomes a member of F. If it says "formed", no other cluster is
+// founded beside the one that it names. Without a marker, or if the marker is to be ignored, the
+// number of wanted slots could be too low to find every member. Then every process that has a name
+// at the platform must answer too, wanted or not.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/status.h"
+#include "server/member/cluster/bootstrap.h"
+#include "server/member/cluster/fork.h"
+#include "server/member/cluster/hello.h"
+#include "storage/mvcc/lineage.h"
+
+namespace kv::cluster {
+namespace {
+
+// The marker, the names and the desired count are read once in this many rounds.
+constexpr uint64_t kPlatformRounds = 5;
+// A desired count above this limit must be a mistake.
+constexpr uint64_t kSlotsMax = raft::kMembersMax;
+
+// Drops the members of a cluster that was given up (force.h), because they will soon stop. If any
+// member has a leader, also drops the members that have none.
+std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members) {
+  std::erase_if(members, [all = members](const NodeStatus* member) {
+    return std::ranges::any_of(
+        all, [member](const NodeStatus* other) { return Replaces(*other, member->cluster_id()); });
+  });
+  const auto leaderless = [](const NodeStatus* member) { return member->leader_id() == 0; };
+  if (!std::ranges::all_of(members, leaderless)) std::erase_if(members, leaderless);
+  return members;
+}
+
+absl::Status CheckCount(const DesiredCount& desired) {
+  switch (desired.kind) {
+    case DesiredCount::Kind::kUnknown:
+      return FailedPrecondition("the number of wanted members is not known: {}", desired.reason);
+    case DesiredCount::Kind::kDenied:
+      return FailedPrecondition("the number of wanted members cannot be read, access is denied: {}",
+                                desired.reason);
+    case DesiredCount::Kind::kEnding:
+      return FailedPrecondition("the platform is deleting all members");
+    case DesiredCount::Kind::kCount:
+      break;
+  }
+  if (desired.count == 0) return FailedPrecondition("suspended: 0 members are wanted");
+  if (desired.count <= kSlotsMax && desired.first <= UINT32_MAX) return absl::OkStatus();
+  return FailedPrecondition(
+      "{} members are wanted, which is more than the {} that a cluster can have", desired.count,
+      kSlotsMax);
+}
+
+}  // namespace
+
+void Bootstrap::StartDiscovery() {
+  if (discovery_->counts_slots()) waits_.desired = "the number of wanted members was not read yet";
+  if (discovery_->has_marker) waits_.marker = "the marker was not read yet";
+  waits_.names = "the names of the peer Service were not read yet";
+  SetSlots(discovery_->slots, discovery_->counts_slots()
+                                  ? discovery_->Slots(0, discovery_->founders_max)
+                                  : discovery_->slots);
+}
+
+void Bootstrap::SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates) {
+  const size_t founders = std::min(required.size(), discovery_->founders_max);
+  std::string hash = required.empty() ? "" : HashSlots(options_.token_hash, required, founders);
+  for (const std::string& name : names_.value_or(std::vector<std::string>())) {
+    candidates.push_back(discovery_->Slot(name));
+  }
+  SetRequired(std::move(required), founders, std::move(hash), candidates);
+  for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
+}
+
+void Bootstrap::TickDiscovery(Output& output) {
+  ReadPlatform(output);
+  if (identity_.state == State::kRemoved) {
+    // Become blank and rejoin if the StatefulSet wants this slot again. --join needs an operator.
+    output.begin_anew = discovery_->counts_slots() && IsRequired(options_.name);
+    return;
+  }
+  SayHello(output);
+  if (!JoinMembers(output) && identity_.state != State::kStale && !IsTotalLoss()) {
+    ContinueFounding(output);
+  }
+}
+
+// The platform: wanted slots, names, marker.
+
+void Bootstrap::ReadPlatform(Output& output) {
+  const bool due = (round_ - 1) % kPlatformRounds == 0;
+  output.read_names = MustKnowNames() && (due || !names_);
+  output.read_desired = due && discovery_->counts_slots();
+  output.read_marker = due && discovery_->has_marker;
+}
+
+Bootstrap::Output Bootstrap::OnDesiredCount(const DesiredCount& desired) {
+  if (IsMember() || !discovery_ || !discovery_->counts_slots()) return {};
+  const absl::Status counted = CheckCount(desired);
+  waits_.desired = Message(counted);
+  waits_.finish_update = desired.finish_update;
+  std::vector<ListedMember> required;
+  if (counted.ok()) required = discovery_->Slots(desired.first, desired.count);
+  if (required == required_) return {};
+  const uint64_t asked = std::max<uint64_t>(desired.count, discovery_->founders_max);
+  SetSlots(std::move(required), counted.ok() ? discovery_->Slots(desired.first, asked) : peers());
+  return {};
+}
+
+bool Bootstrap::IsNamed(std::string_view name) const {
+  return names_ && std::ranges::find(*names_, name) != names_->end();
+}
+
+// Whether founding must wait for the pod names from DNS. If the marker is absent or ignored, only
+// those names reveal members of an existing cluster in slots beyond the desired count.
+bool Bootstrap::MustKnowNames() const {
+  if (!discovery_->counts_slots() || !IsCoordinator()) return false;
+  return !discovery_->has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
+}
+
+Bootstrap::Output Bootstrap::OnNames(const absl::StatusOr<std::vector<std::string>>& names) {
+  if (IsMember() || !discovery_) return {};
+  names_.reset();
+  if (names.ok()) names_ = *names;
+  if (!names.ok()) {
+    waits_.names =
+        fmt::format("the names of the peer Service are not known: {}", Message(names.status()));
+  } else if (!IsNamed(options_.name)) {
+    // Discard a list that lacks this process: it is outdated or belongs to another Service.
+    names_.reset();
+    waits_.names = fmt::format("\"{}\" is not among {} yet", options_.name, Source());
+  }
+  for (const std::string& name : names_.value_or(std::vector<std::string>())) {
+    if (name == options_.name) continue;
+    peers_.try_emplace(name).first->second.listed = discovery_->Slot(name);
+  }
+  for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
+  return {};
+}
+
+// Joining.
+
+std::vector<const NodeStatus*> Bootstrap::Members() const {
+  std::vector<const NodeStatus*> members;
+  for (const auto& [name, peer] : peers_) {
+    if (peer.member) members.push_back(&*peer.member);
+  }
+  return members;
+}
+
+bool Bootstrap::JoinMembers(Output& output) {
+  const std::vector<const NodeStatus*> members = WithLeader(Members());
+  if (members.empty()) {
+    join_wait_.clear();
+    return false;
+  }
+  lost_ = false;
+  halt_error_ = absl::OkStatus();
+  if (!options_.backup.empty() && !CheckRestore().ok()) return true;
+  halt_error_ = CheckMembersAgree(members);
+  if (!halt_error_.ok() || joining_) return true;
+  if (const absl::Status allowed = CheckMayJoin(*members.front()); !allowed.ok()) {
+    join_wait_ = Message(allowed);
+    return true;
+  }
+  std::vector<std::string> names;
+  for (const NodeStatus* member : members) names.push_back(member->name());
+  AskToJoin(names, output);
+  if (join_wait_.empty()) {
+    join_wait_ = fmt::format("\"{}\" to admit this disk", output.requests.back().to);
+  }
+  return true;
+}
+
+absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& members) const {
+  const NodeStatus& first = *members.front();
+  for (const NodeStatus* member : members) {
+    if (member->cluster_id() != first.cluster_id()) {
+      return FailedPrecondition(
+          "\"{}\" is a member of cluster {:x} and \"{}\" of cluster {:x}: two clusters have these "
+          "names. Next: find out which one holds the data, stop the other one's members, and start "
+          "this member again",
+          first.name(), first.cluster_id(), member->name(), member->cluster_id());
+    }
+    if (member->node_uuid() == identity_.uuid()) {
+      return FailedPrecondition(
+          "the data directory of \"{}\" is a copy of this member's; empty this one",
+          member->name());
+    }
+  }
+  if (identity_.state == State::kMember && identity_.cluster_id != first.cluster_id()) {
+    return FailedPrecondition(
+        "this disk was admitted to cluster {:x}, but \"{}\" is a member of cluster {:x}; if the "
+        "first is gone, empty this data directory",
+        identity_.cluster_id, first.name(), first.cluster_id());
+  }
+  if (identity_.state != State::kPromised) return absl::OkStatus();
+  // This disk has promised to found a different cluster. It may join only if the proposer of that
+  // cluster is among `members`, because then the promised cluster can never form.
+  const std::string& proposer = identity_.record->founders(0).node_uuid();
+  const bool is_void = std::ranges::any_of(
+      members, [&proposer](const NodeStatus* member) { return member->node_uuid() == proposer; });
+  return is_void ? absl::OkStatus() : ContradictionWith(first);
+}
+
+absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
+  const bool is_damaged = identity_.state == State::kStale && options_.log_damaged;
+  if (is_damaged && identity_.superseded_by == 0 && member.cluster_id() != identity_.cluster_id) {
+    return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
+                              member.name(), member.cluster_id());
+  }
+  if (discovery_->counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
+    return FailedPrecondition("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
+                              options_.name, required_.size(), required_.front().name,
+                              required_.back().name);
+  }
+  if (IsMarkedAsFormed() && marker_->cluster_id != member.cluster_id()) {
+    return FailedPrecondition(
+        "\"{}\" is a member of cluster {:x}, but the marker names cluster {:x}; correct the "
+        "marker, or stop the members of the wrong one",
+        member.name(), member.cluster_id(), marker_->cluster_id);
+  }
+  return absl::OkStatus();
+}
+
+// Founding.
+
+bool Bootstrap::MayPropose(const Founders& founders) {
+  if (!discovery_) return true;
+  if (!halt_error_.ok() || !Members().empty() || joining_) return false;
+  if (MustKnowNames() && !names_) return false;
+  if (discovery_->has_marker) return MarkerAllowsFounding();
+  // A single founder needs the operator's consent: --initial-cluster-state=new, or a backup.
+  if (founders_ > 1 || discovery_->may_found_alone || HoldsBackup(founders) || backup_.restore != 0)
+    return true;
+  waits_.alone = fmt::format(
+      "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
+      "none, start it once with --initial-cluster-state=new",
+      options_.name);
+  return false;
+}
+
+bool Bootstrap::MayReplaceMarked() const {
+  if (!marker_) return false;
+  if (marker_->ephemeral && discovery_->replaces_ephemeral) return true;
+  return backup_.restore != 0 && IsSameCluster(marker_->cluster_id, backup_.restore);
+}
+
+bool Bootstrap::MarkerAllowsFounding() const {
+  if (!marker_) return false;
+  return !IsMarkedAsFormed() || MayReplaceMarked();
+}
+
+// Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
+bool Bootstrap::IsTotalLoss() {
+  if (!halt_error_.ok() && !lost_) return true;
+  const std::optional<Founders> founders = AnsweringFounders();
+  lost_ = discovery_->has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
+          IsRequired(options_.name) && founders;
+  halt_error_ = absl::OkStatus();
+  if (lost_ && HoldsBackup(*founders)) {
+    halt_error_ = FailedPrecondition(
+        "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl cluster "
+        "forget {:x}\" to found a new cluster with the backup",
+        marker_->cluster_id, marker_->cluster_id);
+  } else if (lost_) {
+    halt_error_ = FailedPrecondition(
+        "no disk holds data, but cluster {:x} existed: it is lost. Next: restore a backup, or "
+        "\"kvctl cluster forget {:x}\" to found a new cluster",
+        marker_->cluster_id, marker_->cluster_id);
+  }
+  return lost_;
+}
+
+void Bootstrap::OnAllPromised(Output& output) {
+  const FoundingRecord& record = proposal_->record;
+  if (!HasMarker()) return BecomeFounder(record, output);
+  if (writing_marker_ || !marker_) return;
+  const bool is_named = marker_->cluster_id == record.cluster_id();
+  if (is_named && marker_->phase == Marker::Phase::kForming) return BecomeFounder(record, output);
+  if (!MarkerAllowsFounding() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
+  if (IsMarkedAsFormed() && !HoldsBackup(record.founders())) {
+    output.warning = fmt::format(
+        "all pods have lost their data, so a new cluster replaces cluster {:x}; to keep the "
+        "data next time, use persistent volumes or set --backup-url",
+        marker_->cluster_id);
+  }
+  writing_marker_ = marker_->Naming(record.cluster_id(), Marker::Phase::kForming);
+  output.write_marker = writing_marker_;
+}
+
+Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
+  Output output;
+  if (IsMember() || !discovery_ || writing_marker_) return output;
+  if (!marker.ok()) {
+    marker_.reset();
+    waits_.marker = fmt::format("the marker cannot be read: {}", Message(marker.status()));
+    return output;
+  }
+  marker_ = *marker;
+  waits_.marker.clear();
+  if (proposal_) FoundIfAllPromised(output);
+  return output;
+}
+
+Bootstrap::Output Bootstrap::OnMarkerWritten(const absl::Status& status) {
+  Output output;
+  const std::optional<Marker> written = std::exchange(writing_marker_, std::nullopt);
+  if (IsMember() || !written) return output;
+  if (status.ok()) {
+    marker_ = written;
+    if (proposal_) FoundIfAllPromised(output);
+    if (output.persist) return output;
+  } else {
+    waits_.marker = fmt::format("the marker was not written: {}", Message(status));
+  }
+  // Read the marker again, because the write may have changed its version.
+  marker_.reset();
+  output.read_marker = true;
+  return output;
+}
+
+// Requests and status for operators.
+
+absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
+  if (!HasMarker()) {
+    return FailedPrecondition(
+        "there is no marker here, so nothing keeps blank disks from founding a cluster");
+  }
+  if (writing_marker_ || !marker_)
+    return FailedPrecondition("the marker is being read or written; try again");
+  if (!lost_) {
+    if (!IsMarkedAsFormed()) return FailedPrecondition("the marker names no cluster that was lost");
+    return FailedPrecondition(
+        "cluster {:x} may still have data: it can be forgotten only after every wanted slot has "
+        "answered and none has data",
+        marker_->cluster_id);
+  }
+  // Also accept a backup timeline's id, because the recovery plan may know no other id.
+  if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
+    return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
+                              cluster_id);
+  }
+  writing_marker_ = marker_->Naming(0, Marker::Phase::kNone);
+  output.write_marker = writing_marker_;
+  return absl::OkStatus();
+}
+
+std::string Bootstrap::WhyRemoved() const {
+  const std::string was = fmt::format("member {:x} was removed from cluster {:x}",
+                                      identity_.member_id, identity_.cluster_id);
+  if (!discovery_->counts_slots()) {
+    return fmt::format("{}; to join again, start with an empty data directory", was);
+  }
+  if (!waits_.desired.empty()) return fmt::format("{}; {}", was, waits_.desired);
+  return fmt::format("{}; \"{}\" is wanted again when there are more than {} members", was,
+                     options_.name, required_.size());
+}
+
+std::string Bootstrap::WhyStale() const {
+  if (identity_.superseded_by != 0) {
+    return fmt::format(
+        "a leader of cluster {:x}, which replaces cluster {:x}, to admit this disk; the data of "
+        "member {:x} stays in place until then",
+        identity_.superseded_by, identity_.cluster_id, identity_.member_id);
+  }
+  return fmt::format(
+      "a leader with a quorum to admit this disk as a new one: it may lack what member {:x} of "
+      "cluster {:x} acknowledged; its data stays in place until then",
+      identity_.member_id, identity_.cluster_id);
+}
+
+std::vector<std::string> Bootstrap::MissingUnderDiscovery() const {
+  std::vector<std::string> missing;
+  const auto add = [&missing](const std::string& wait) {
+    if (!wait.empty()) missing.push_back(wait);
+  };
+  if (identity_.state == State::kStale) add(WhyStale());
+  add(waits_.desired);
+  add(join_wait_);
+  if (!Members().empty()) return missing;
+  add(waits_.marker);
+  add(waits_.alone);
+  if (MustKnowNames() && !names_) add(waits_.names);
+  for (const std::string& wait : MissingToFound()) add(wait);
+  if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
+    add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that create it",
+                    options_.name));
+  }
+  if (!missing.empty() && !waits_.finish_update.empty()) {
+    add("the update of the other pods, which Kubernetes does not continue while no pod is ready; "
+        "run: " +
+        waits_.finish_update);
+  }
+  if (!IsCoordinator() && missing.empty()) {
+    add(fmt::format("\"{}\" to found the cluster", required_.front().name));
+  }
+  return missing;
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,129 @@
+#include "server/member/cluster/force.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <set>
+
+#include "base/text.h"
+#include "server/member/cluster/fork.h"
+
+namespace kv::cluster {
+namespace {
+
+using ForceKind = ForceDecision::Kind;
+
+ForceDecision Over(const ForceFacts& facts, std::string_view evidence, uint64_t now) {
+  return {.kind = ForceKind::kOver,
+          .reason = fmt::format("cluster {:x} was given up before: {} cluster {:x}. "
+                                "--force-new-cluster has no effect",
+                                facts.given_up, evidence, now)};
+}
+
+ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
+  return {.kind = ForceKind::kRefused,
+          .reason = fmt::format("cluster {:x} is not lost: {}. Next: remove "
+                                "--force-new-cluster and start this member again",
+                                facts.given_up, why)};
+}
+
+ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
+  return {
+      .kind = ForceKind::kRefused,
+      .reason = fmt::format(
+          "--force-new-cluster would lose writes: {}. Next: start this member without the flag, "
+          "and follow "
+          "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={}",
+          why, facts.self.name(), NewOrder(facts.self, facts.given_up, kDiscardNewer))};
+}
+
+ForceDecision DecideByData(const ForceFacts& facts) {
+  if (facts.discards_newer) return {};
+  if (const BackupEnd* backup = BackupOfSuccessor(facts.others, facts.given_up)) {
+    return WouldLoseWrites(
+        facts,
+        fmt::format("the backup {} has cluster {:x}, which has already replaced cluster {:x}",
+                    backup->url, backup->cluster_id, facts.given_up));
+  }
+  if (facts.self.holds().log_damaged()) {
+    return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
+  }
+  for (const auto& [who, status] : facts.others.processes) {
+    if (!status.ok() || !status->unreadable() || status->has_holds()) continue;
+    return WouldLoseWrites(facts,
+                           "the disk of " + who.name + " cannot be read now, and may be newer");
+  }
+  const Position own = LastOf(facts.self);
+  const auto refuse = [&](const std::string& source, Position last) {
+    return WouldLoseWrites(
+        facts,
+        fmt::format(
+            "{} reaches entry {} of term {}, but the log on this disk ends at entry {} of term {}",
+            source, last.index, last.term, own.index, own.term));
+  };
+  if (const BackupEnd* backup = NewerBackup(facts.others, facts.self)) {
+    return refuse("the backup " + backup->url, backup->last);
+  }
+  // If the backup has forked, refuse if any timeline is newer: each may continue this disk's log.
+  for (const BackupEnd& backup : facts.others.backups) {
+    if (IsNewerTimeline(facts.others, backup, facts.self)) {
+      return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id), backup.last);
+    }
+  }
+  const NodeStatus* other = NewestDisk(facts.others, facts.self.cluster_id());
+  if (other == nullptr || !IsNewer(LastOf(*other), own)) return {};
+  return refuse("the disk of " + other->name(), LastOf(*other));
+}
+
+}  // namespace
+
+std::optional<uint16_t> NumberOfOrder(std::string_view order) {
+  const size_t colon = order.rfind(':');
+  return colon == order.npos ? std::nullopt : ParseNumber<uint16_t>(order.substr(colon + 1));
+}
+
+uint32_t NextOrder(const std::vector<std::string>& refused) {
+  uint32_t next = 0;
+  for (const auto& order : refused) next = std::max(next, NumberOfOrder(order).value_or(1) + 1U);
+  return next;
+}
+
+std::string NewOrder(const NodeStatus& disk, uint64_t given_up, std::string_view suffix) {
+  const std::string order = fmt::format("{:x}{}", given_up, suffix);
+  return disk.next_order() == 0 ? order : fmt::format("{}:{}", order, disk.next_order());
+}
+
+ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
+  const std::optional<Marker>& marker = facts.marker;
+  const bool replaced =
+      marker && marker->phase != Marker::Phase::kNone && marker->cluster_id != facts.given_up;
+  if (replaced) return Over(facts, "the marker names", marker->cluster_id);
+  const NodeStatus& self = facts.self;
+  const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
+  if (successor != 0) return Over(facts, "another process knows its successor,", successor);
+  if (facts.given_up != self.cluster_id()) return DecideByData(facts);
+  std::set<MemberId> answering;
+  if (!self.holds().log_damaged() && !self.holds().stale()) answering.insert(self.member_id());
+  for (const PeerStatus& other : facts.others.processes) {
+    if (!other.node_status.ok() || StateOf(*other.node_status) != State::kMember) continue;
+    const NodeStatus& node_status = *other.node_status;
+    if (Replaces(self, node_status.cluster_id())) continue;
+    if (node_status.cluster_id() != self.cluster_id()) {
+      return Over(facts, fmt::format("\"{}\" is a member of", node_status.name()),
+                  node_status.cluster_id());
+    }
+    if (node_status.leader_id() != 0 && node_status.leader_id() != self.member_id()) {
+      return Refused(facts, fmt::format("\"{}\" has a leader", node_status.name()));
+    }
+    answering.insert(node_status.member_id());
+  }
+  const auto answers = [&answering](MemberId id) { return answering.contains(id); };
+  if (raft::IsQuorum(MembersOf(self), answers)) {
+    return Refused(facts, fmt::format("{} of its {} voters run, which can elect a leader",
+                                      std::ranges::count_if(MembersOf(self).voters, answers),
+                                      MembersOf(self).voters.size()));
+  }
+  return DecideByData(facts);
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,193 @@
+#include "server/member/cluster/identity.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "server/member/cluster/hello.h"
+#include "storage/disk/files.h"
+
+namespace kv::cluster {
+namespace {
+
+constexpr char kKind[] = "identity";
+// Formats 1 and 2, which 0.3.0 writes, end after `published_urls`. That release ignores the fields
+// that follow in format 3, so a rollback can still read the file.
+constexpr uint32_t kNewestFormat = 3;
+
+void PutUrls(std::string& body, const std::vector<std::string>& urls) {
+  PutU32(body, static_cast<uint32_t>(urls.size()));
+  for (const std::string& url : urls) PutBytes(body, url);
+}
+
+std::vector<std::string> GetUrls(ByteReader& reader) {
+  std::vector<std::string> urls;
+  for (uint32_t left = reader.U32(); left > 0 && reader.ok(); --left)
+    urls.emplace_back(reader.Bytes());
+  return urls;
+}
+
+bool IsUuid(std::string_view text) {
+  return text.size() == 32 && std::ranges::all_of(text, [](char c) {
+           return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+         });
+}
+
+// Fails if the fields contradict each other.
+absl::Status CheckFields(const Identity& identity) {
+  if (!IsUuid(identity.node_uuid))
+    return absl::DataLossError("the disk's uuid is not 32 hexadecimal digits");
+  const bool has_ids = identity.cluster_id != 0 && identity.member_id != 0;
+  const bool no_ids = identity.cluster_id == 0 && identity.member_id == 0;
+  if (identity.record && identity.record->founders().empty())
+    return absl::DataLossError("a record without founders");
+  if (identity.formed && identity.state != State::kMember)
+    return absl::DataLossError("only a member's cluster is formed");
+  const bool begins_anew = identity.state == State::kRemoved || identity.state == State::kStale;
+  if (!identity.next_uuid.empty() && (!begins_anew || !IsUuid(identity.next_uuid))) {
+    return absl::DataLossError("a next uuid that cannot be");
+  }
+  switch (identity.state) {
+    case State::kBlank:
+      return no_ids && !identity.record && !identity.initialized
+                 ? absl::OkStatus()
+                 : absl::DataLossError("a blank disk has no ids");
+    case State::kPromised:
+      return no_ids && identity.record && !identity.initialized
+                 ? absl::OkStatus()
+                 : absl::DataLossError("a promise without a record");
+    case State::kMember:
+    case State::kRemoved:
+    case State::kStale:
+      return has_ids ? absl::OkStatus() : absl::DataLossError("a member without ids");
+    case State::kHalted:
+      break;
+  }
+  return absl::DataLossError("an unknown state");
+}
+
+}  // namespace
+
+const Founder* FindFounder(const FoundingRecord& record, std::string_view name) {
+  const auto at = std::ranges::find(record.founders(), name, &Founder::name);
+  return at == record.founders().end() ? nullptr : &*at;
+}
+
+bool HoldsBackup(const Founders& founders) {
+  return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup().empty(); });
+}
+
+Identity Identity::Promised(const std::string& as, const FoundingRecord& promise) const {
+  Identity next = *this;
+  next.state = State::kPromised;
+  next.name = as;
+  next.record = promise;
+  return next;
+}
+
+Identity Identity::Founded(const std::string& as, const FoundingRecord& founding) const {
+  const Founder* self = FindFounder(founding, as);
+  KV_CHECK(self != nullptr && self->node_uuid() == node_uuid);
+  Identity next = Joined(as, founding.cluster_id(), self->member_id());
+  next.record = founding;
+  return next;
+}
+
+Identity Identity::Joined(const std::string& as, uint64_t cluster, MemberId member) const {
+  Identity next = *this;
+  next.state = State::kMember;
+  next.record.reset();
+  next.cluster_id = cluster;
+  next.member_id = member;
+  next.name = as;
+  return next;
+}
+
+Identity Identity::Retired(State end) const {
+  Identity next = *this;
+  next.state = end;
+  next.formed = false;
+  return next;
+}
+
+std::string EncodeIdentity(const Identity& identity) {
+  Record record{.kind = kKind, .format = kNewestFormat};
+  std::string& body = record.body;
+  PutU8(body, static_cast<uint8_t>(identity.state));
+  PutBytes(body, identity.node_uuid);
+  PutU64(body, identity.boot_epoch);
+  PutU64(body, identity.cluster_id);
+  PutU64(body, identity.member_id);
+  PutBytes(body, identity.name);
+  PutU8(body, identity.initialized ? 1 : 0);
+  PutBytes(body, identity.record ? EncodeRecordRequest(*identity.record) : "");
+  PutU8(body, identity.formed ? 1 : 0);
+  PutBytes(body, identity.next_uuid);
+  PutU64(body, identity.supersedes);
+  PutU64(body, identity.superseded_by);
+  PutUrls(body, identity.published_urls);
+  PutUrls(body, identity.listed_urls);
+  PutUrls(body, identity.replaced_urls);
+  PutU8(body, identity.on_probation ? 1 : 0);
+  PutU64(body, identity.claimed_by);
+  PutU64(body, identity.claimed_as);
+  return EncodeRecord(record);
+}
+
+absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin) {
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin, kNewestFormat));
+  ByteReader reader(record.body);
+  Identity identity;
+  identity.state = static_cast<State>(reader.U8());
+  identity.node_uuid = std::string(reader.Bytes());
+  identity.boot_epoch = reader.U64();
+  identity.cluster_id = reader.U64();
+  identity.member_id = reader.U64();
+  identity.name = std::string(reader.Bytes());
+  identity.initialized = reader.U8() != 0;
+  if (const std::string_view founding = reader.Bytes(); !founding.empty()) {
+    // A malformed record becomes an empty one, which CheckFields refuses.
+    identity.record = DecodeRecordRequest(founding).value_or(FoundingRecord());
+  }
+  identity.formed = reader.U8() != 0;
+  identity.next_uuid = std::string(reader.Bytes());
+  identity.supersedes = reader.U64();
+  identity.superseded_by = reader.U64();
+  identity.published_urls = GetUrls(reader);
+  if (record.format >= kNewestFormat) {
+    identity.listed_urls = GetUrls(reader);
+    identity.replaced_urls = GetUrls(reader);
+    identity.on_probation = reader.U8() != 0;
+    identity.claimed_by = reader.U64();
+    identity.claimed_as = reader.U64();
+  }
+  const absl::Status valid = record.WasReadBy(reader)
+                                 ? CheckFields(identity)
+                                 : absl::DataLossError("its fields end too early or too late");
+  if (!valid.ok()) {
+    return DataLoss(
+        "{} is not a valid identity: {}; restore the file from this disk's own copy, or replace "
+        "the member: move its data directory away, then \"member remove\" and \"member add\" on a "
+        "live member",
+        origin, Message(valid));
+  }
+  return identity;
+}
+
+absl::StatusOr<std::optional<Identity>> ReadIdentity(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
+  if (!bytes) return std::optional<Identity>();
+  ASSIGN_OR_RETURN(Identity identity, DecodeIdentity(*bytes, path));
+  return std::optional<Identity>(std::move(identity));
+}
+
+absl::Status WriteIdentity(rocksdb::Env* env, const std::string& path, const Identity& identity) {
+  return WriteFileAtomically(env, path, EncodeIdentity(identity));
+}
+
+std::string MakeNodeUuid(uint64_t high, uint64_t low) {
+  return fmt::format("{:016x}{:016x}", high, low);
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,144 @@
+#include "server/member/cluster/lone_voter.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/replica/forward.h"
+
+namespace kv::cluster {
+namespace {
+
+using LoneKind = LoneDecision::Kind;
+
+constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // Timeout for Others::doubtful.
+constexpr VoterLimit kOneVoter{.max_voters = 1, .standbys = true};
+
+// The limit also covers pods that are not standbys yet, or were removed while they were down.
+bool RunsWithStandbys(const raft::Members& members) {
+  return std::ranges::any_of(members.All(), [&members](MemberId id) {
+    const VoterLimit limit = RecordOf(members, id).value_or(MemberRecord()).limit;
+    return IsStandby(members, id) || (members.IsVoter(id) && limit == kOneVoter);
+  });
+}
+
+// Decides from one answer whether this disk is an old copy, or whether that is not known yet.
+LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
+  const bool gone = StateOf(other) == State::kRemoved || self.members.IsRemoved(other.member_id());
+  if (other.cluster_id() != self.cluster_id || gone) return {};
+  const bool known = self.members.IsMember(other.member_id());
+  if (StateOf(other) != State::kMember) {
+    // Do not wait for a halted member that this disk knows, because it may be waiting for us.
+    if (known) return {};
+    return {.kind = LoneKind::kWaits, .reason = "is HALTED; its log has the reason"};
+  }
+  if (!known) {
+    return {.kind = LoneKind::kStale,
+            .reason = fmt::format("it does not know member {:x} (\"{}\") of its own cluster",
+                                  other.member_id(), other.name())};
+  }
+  if (!other.has_holds()) return {.kind = LoneKind::kWaits, .reason = "has not opened its log yet"};
+  return {};
+}
+
+}  // namespace
+
+std::string Unconfirmed::Check(const std::vector<PeerStatus>& seen) {
+  for (const auto& [who, other] : seen) {
+    if (!other.ok() || StateOf(*other) != State::kMember || !other->has_holds()) continue;
+    if (!members.contains(other->member_id())) continue;
+    if (other->holds().commit() > last_index) {
+      return fmt::format(
+          "its log ended at entry {} when kvd started, but \"{}\" knows that entry {} is committed",
+          last_index, other->name(), other->holds().commit());
+    }
+    members.erase(other->member_id());
+  }
+  return {};
+}
+
+Others FindOthers(const Discovery& discovery, const std::string& name,
+                  const std::optional<DesiredCount>& desired,
+                  const absl::StatusOr<std::vector<std::string>>& names) {
+  Others others;
+  const auto add = [&](const ListedMember& listed, bool exists) {
+    if (listed.name == name ||
+        std::ranges::find(others.listed, listed.name, &ListedMember::name) != others.listed.end()) {
+      return;
+    }
+    others.listed.push_back(listed);
+    if (!exists) others.doubtful.insert(listed.name);
+  };
+  if (!discovery.counts_slots()) {
+    for (const ListedMember& slot : discovery.slots) add(slot, false);
+    return others;
+  }
+  // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
+  const bool named = names.ok() && std::ranges::find(*names, name) != names->end();
+  const bool counted = desired && desired->kind == DesiredCount::Kind::kCount &&
+                       desired->count > 0 && desired->count <= raft::kMembersMax;
+  if (names.ok()) {
+    for (const std::string& each : *names) add(discovery.Slot(each), true);
+  }
+  if (counted) {
+    for (const ListedMember& slot : discovery.Slots(desired->first, desired->count))
+      add(slot, !named);
+  }
+  if (counted) return others;
+  const std::string reason = desired && !desired->reason.empty() ? ": " + desired->reason : "";
+  if (!named) {
+    others.unknown = "neither the number of wanted members nor their names are known" + reason;
+  } else if (desired) {
+    others.uncounted = "the number of wanted members is not known" + reason;
+  }
+  return others;
+}
+
+LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
+                                const std::vector<PeerStatus>& seen, absl::Duration waited) {
+  std::vector<std::string> open;
+  bool bounded = RunsWithStandbys(self.members);
+  bool lost = false;  // A known process does not answer; its machine may be lost.
+  if (!others.unknown.empty()) open.push_back(others.unknown);
+  if (!others.uncounted.empty() && waited < kDoubtfulWaitMax) open.push_back(others.uncounted);
+  for (const auto& [who, node_status] : seen) {
+    std::string reason;
+    if (node_status.ok() && node_status->unreadable() && node_status->cluster_id() == 0) {
+      reason = "its disk cannot be read";
+    } else if (node_status.ok()) {
+      LoneDecision heard = Hear(self, *node_status);
+      if (heard.kind == LoneKind::kStale) {
+        MARK("lone_voter.is_told");
+        return heard;
+      }
+      reason = std::move(heard.reason);
+      // A halted member that this disk doesn't know suggests an old copy, unlike mere silence.
+      if (!reason.empty() && !self.members.IsMember(node_status->member_id())) bounded = false;
+    } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
+      reason = Message(node_status.status());
+      lost |= !others.doubtful.contains(who.name);
+    }
+    if (reason.empty()) continue;
+    open.push_back(fmt::format("{} ({}): {}", who.name, fmt::join(who.peer_urls, ","), reason));
+  }
+  Unconfirmed unconfirmed{.members = {self.members.learners.begin(), self.members.learners.end()},
+                          .last_index = self.last_index};
+  if (std::string evidence = unconfirmed.Check(seen); !evidence.empty())
+    return {.kind = LoneKind::kStale, .reason = std::move(evidence)};
+  if (open.empty() || (bounded && waited >= kDoubtfulWaitMax))
+    return {.unconfirmed = std::move(unconfirmed)};
+  MARK("lone_voter.waits");
+  const char* outlook = lost ? "; if a machine is permanently lost, delete its pod" : "";
+  if (bounded) outlook = "; it stops waiting two minutes after its start";
+  return {
+      .kind = LoneKind::kWaits,
+      .reason = fmt::format(
+          "to confirm that cluster {:x} has no other leader: its member is the only voter on this "
+          "disk, which may be an old copy; no answer yet: {}{}",
+          self.cluster_id, fmt::join(open, "; "), outlook)};
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,73 @@
+#include "server/member/cluster/marker_protocol.h"
+
+#include <fmt/format.h>
+
+#include <utility>
+
+#include "base/status.h"
+
+namespace kv::cluster {
+namespace {
+
+// Members of a formed cluster read the marker at startup, and then once in this many ticks.
+constexpr uint64_t kFormedTicks = 60;
+
+}  // namespace
+
+MarkerProtocol::Output MarkerProtocol::Tick(bool leads) {
+  leads_ = leads;
+  const uint64_t tick = ticks_++;
+  if (asking_ || (formed_ && tick % kFormedTicks != 0)) return {};
+  asking_ = true;
+  return {.read = true};
+}
+
+MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
+  asking_ = false;
+  if (!marker.ok()) {
+    reason_ = fmt::format("the marker cannot be read: {}", Message(marker.status()));
+    return {};
+  }
+  const bool own = marker->phase != Marker::Phase::kNone && marker->cluster_id == cluster_id_;
+  if (own && marker->phase == Marker::Phase::kFormed)
+    return {.formed = !std::exchange(formed_, true)};
+  if (IsSupersededIn(*marker)) return {.superseded_by = marker->cluster_id};
+  const bool takes_over = supersedes_ != 0 && marker->phase == Marker::Phase::kFormed &&
+                          marker->cluster_id == supersedes_;
+  if (marker->phase != Marker::Phase::kNone && !own && !takes_over) {
+    const std::string names =
+        fmt::format("the marker names cluster {:x}, and this is a member of {:x}",
+                    marker->cluster_id, cluster_id_);
+    if (formed_) {
+      if (warned_of_ == marker->cluster_id) return {};
+      warned_of_ = marker->cluster_id;
+      return {.warning = names};
+    }
+    return {.halt = FailedPrecondition("{}, which never served: two clusters were founded. Next: "
+                                       "empty this data directory and start again",
+                                       names)};
+  }
+  // The marker is empty, names this cluster as forming, or names the cluster that it replaces.
+  reason_ = "the leader to commit an entry and to write the marker";
+  if (!leads_) return {};
+  asking_ = true;
+  return {.write = marker->Naming(cluster_id_, Marker::Phase::kFormed)};
+}
+
+// Whether `marker` names another cluster that replaced `cluster_id_` or its predecessor.
+bool MarkerProtocol::IsSupersededIn(const Marker& marker) const {
+  return marker.phase != Marker::Phase::kNone && marker.cluster_id != cluster_id_ &&
+         (marker.Supersedes(cluster_id_) || (supersedes_ != 0 && marker.Supersedes(supersedes_)));
+}
+
+MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& status) {
+  asking_ = false;
+  if (status.ok()) return {.formed = !std::exchange(formed_, true)};
+  // The write may still have succeeded. The next read of the marker will tell.
+  reason_ = fmt::format("the marker was not written: {}", Message(status));
+  return {};
+}
+
+std::string MarkerProtocol::Waits() const { return formed_ ? "" : reason_; }
+
+}  // namespace kv::cluster

@@ -1,0 +1,63 @@
+// MarkerProtocol decides when a new member may serve clients: once the marker (platform.h) says
+// that its cluster is formed. The leader writes that after its first commit by a quorum.
+//
+// Two clusters may be created with the same marker by mistake. Then only one of them can ever
+// acknowledge writes, because only one compare-and-swap from "forming" succeeds. The members
+// of the other cluster find another id in the marker and halt. After that, a member does not need
+// the marker any more. If it was deleted, the leader writes it again.
+//
+// A cluster that replaces a lost one (force.h) takes over its marker. Members of the lost cluster
+// that come back read it and stop, even if they have a leader.
+//
+// Pure: each input returns one Output. Owned by the node's loop.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "server/member/cluster/platform.h"
+
+namespace kv::cluster {
+
+class MarkerProtocol {
+ public:
+  struct Output {
+    bool read = false;              // Answered by OnMarkerRead.
+    std::optional<Marker> write{};  // Answered by OnMarkerWritten.
+    bool formed = false;            // Identity::formed must be stored now, before serving.
+    std::string warning{};          // A line to log, unless it is empty.
+    absl::Status halt{};            // If this is an error, the member must stop.
+    // If this is not 0, that cluster has replaced the member's cluster, and the member must stop.
+    uint64_t superseded_by = 0;
+  };
+
+  // The arguments are the fields of the member's Identity.
+  MarkerProtocol(uint64_t cluster_id, bool formed, uint64_t supersedes = 0)
+      : cluster_id_(cluster_id), supersedes_(supersedes), formed_(formed) {}
+
+  // Call it periodically. `leads` is true on a leader that has committed an entry of its term.
+  Output Tick(bool leads);
+  Output OnMarkerRead(const absl::StatusOr<Marker>& marker);
+  Output OnMarkerWritten(const absl::Status& status);
+
+  bool formed() const { return formed_; }
+  // Describes what the member waits for. Empty once the cluster is formed.
+  std::string Waits() const;
+
+ private:
+  bool IsSupersededIn(const Marker& marker) const;
+
+  const uint64_t cluster_id_;
+  const uint64_t supersedes_;
+  bool formed_ = false;
+  bool leads_ = false;
+  bool asking_ = false;  // A read or a write is outstanding.
+  uint64_t ticks_ = 0;
+  uint64_t warned_of_ = 0;  // The foreign cluster id last logged, to avoid repeated warnings.
+  std::string reason_ = "the marker was not read yet";
+};
+
+}  // namespace kv::cluster

@@ -1,0 +1,68 @@
+// NodeStatus is what a process says about itself in a Hello: who it is, whether its disk belongs to
+// a cluster, and what a running member holds. proto/internal/peer.proto describes its fields.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "server/member/cluster/identity.h"
+#include "server/raft/members.h"
+
+namespace kv::cluster {
+
+// Whether a log that ends at `last` is more up-to-date, as Raft defines it, than one at `other`.
+inline bool IsNewer(Position last, Position other) {
+  return last.term != other.term ? last.term > other.term : last.index > other.index;
+}
+
+using NodeStatus = kvd::internal::NodeStatus;
+using Holding = kvd::internal::Holding;      // A summary of a member's log and state.
+using Ancestors = kvd::internal::Ancestors;  // The clusters that were given up (fork.h).
+using Ancestor = Ancestors::Cluster;
+
+// Returns the status of a process that says nothing about itself. Every status begins as this one.
+NodeStatus BlankStatus();
+Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members);
+Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
+// Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
+Ancestors DecodeAncestors(std::string_view bytes);
+
+// Decodes the `members` of a Holding, an Ancestor or a JoinAnswer. Empty if they are not known.
+template <typename Message>
+raft::Members MembersIn(const Message& message) {
+  return raft::DecodeMembers(message.members()).value_or(raft::Members());
+}
+inline Position ToPosition(const kvd::internal::Position& at) { return {at.index(), at.term()}; }
+inline std::vector<std::string> ToVector(
+    const google::protobuf::RepeatedPtrField<std::string>& urls) {
+  return {urls.begin(), urls.end()};
+}
+
+inline State StateOf(const NodeStatus& status) { return static_cast<State>(status.state() - 1); }
+// The last entry and the newest configuration in the log of a process that has `holds`.
+inline Position LastOf(const NodeStatus& disk) { return ToPosition(disk.holds().last()); }
+inline raft::Members MembersOf(const NodeStatus& disk) { return MembersIn(disk.holds()); }
+
+// A process and its addresses: one entry of --initial-cluster or --join, or one pod.
+struct ListedMember {
+  std::string name;
+  std::vector<std::string> peer_urls;
+  friend bool operator==(const ListedMember&, const ListedMember&) = default;
+};
+inline ListedMember ListingOf(const NodeStatus& of) {
+  return {of.name(), ToVector(of.peer_urls())};
+}
+
+// The members without `self`, with the addresses in their records.
+std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self);
+
+struct PeerStatus {
+  ListedMember who;
+  absl::StatusOr<NodeStatus> node_status;  // An error if the process has not responded.
+};
+// Returns the responses that describe a log (`holds`), from running or halted processes. Stale
+// disks of a superseded cluster are left out, unless there are no other disks.
+std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen);
+
+}  // namespace kv::cluster

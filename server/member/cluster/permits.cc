@@ -1,0 +1,79 @@
+#include "server/member/cluster/permits.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+namespace kv::cluster {
+namespace {
+
+constexpr absl::Duration kPermitLifetime = absl::Seconds(60);
+constexpr absl::Duration kPermitRequestLifetime = absl::Seconds(10);
+
+}  // namespace
+
+// If every voter asks to stop and none knows the reason, it is a shutdown of the whole cluster.
+// Then all may stop at once, because nobody would be left to wait for.
+bool Permits::AllStopForUnknownReason(const Facts& facts) const {
+  return std::ranges::all_of(facts.members.voters, [&](MemberId id) {
+    if (facts.held && facts.held->member == id) return facts.held->unknown_reason;
+    const auto at = requests_.find(id);
+    return at != requests_.end() && at->second.unknown_reason &&
+           facts.now - at->second.at <= kPermitRequestLifetime;
+  });
+}
+
+void Permits::Update(const Facts& facts) {
+  std::erase_if(requests_, [&facts](const auto& entry) {
+    return facts.now - entry.second.at > kPermitRequestLifetime ||
+           !facts.members.IsMember(entry.first);
+  });
+  if (!facts.held) {
+    tracked_.reset();
+  } else if (!tracked_ || tracked_->permit != *facts.held) {
+    tracked_ = Tracked{.permit = *facts.held, .since = facts.now};
+  }
+}
+
+Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& facts) {
+  Update(facts);
+  const MemberId id = wanted.member;
+  // A learner may always stop, because it does not count for the quorum.
+  if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted};
+  requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
+  const bool has_it =
+      facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
+  if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted};
+  if (facts.held && facts.held->member != id) {
+    return {.verdict = Verdict::kWait,
+            .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
+                                  NameOf(facts.members, facts.held->member))};
+  }
+  if (facts.members.IsJoint()) {
+    return {.verdict = Verdict::kWait, .reason = "a membership change is in progress"};
+  }
+  std::vector<MemberId> rest = facts.members.voters;
+  std::erase(rest, id);
+  std::erase_if(rest,
+                [&facts](MemberId other) { return ActivityOf(facts.activities, other).leaving; });
+  const size_t active = CountActive(rest, facts.activities);
+  // With one or two voters, skip the quorum check, because it could never pass.
+  const bool few = facts.members.voters.size() <= 2;
+  if (few || IsMajority(active, facts.members.voters)) {
+    return {.verdict = Verdict::kRecord};
+  }
+  return {
+      .verdict = Verdict::kWait,
+      .reason = fmt::format("without this member only {} of {} voters would be active: no quorum",
+                            active, facts.members.voters.size())};
+}
+
+std::optional<StopPermit> Permits::Overdue(const Facts& facts) {
+  Update(facts);
+  if (!tracked_) return std::nullopt;
+  const bool gone = !facts.members.IsMember(tracked_->permit.member);
+  if (!gone && facts.now - tracked_->since < kPermitLifetime) return std::nullopt;
+  return tracked_->permit;
+}
+
+}  // namespace kv::cluster

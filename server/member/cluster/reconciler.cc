@@ -1,0 +1,457 @@
+#include "server/member/cluster/reconciler.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <tuple>
+#include <utility>
+
+namespace kv::cluster {
+namespace {
+
+// A learner can be promoted if it lags by at most min(kLagMax, commit index / 100) entries.
+constexpr Index kLagMax = 1000;
+constexpr absl::Duration kKeepsUpFor = absl::Seconds(3);
+// Promotions wait this long for another learner, because an odd number of voters is better.
+constexpr absl::Duration kGatherCandidates = absl::Seconds(5);
+// Removals wait this long, so that members that are scaled down together leave in one change.
+constexpr absl::Duration kGatherRequests = absl::Seconds(2);
+constexpr absl::Duration kLeaveRequestLifetime = absl::Seconds(10);
+constexpr int kSameReadings = 3;
+
+bool KeepsUp(const raft::FollowerStatus& follower, Index commit) {
+  return follower.match + kLagMax >= commit && follower.match >= commit - commit / 100;
+}
+
+std::string Names(const raft::Members& members, const std::vector<MemberId>& ids) {
+  std::vector<std::string> names;
+  for (const MemberId id : ids) names.push_back(NameOf(members, id));
+  return fmt::format("{}", fmt::join(names, ", "));
+}
+
+// A sort key that orders members by their claim to a vote: the leader first, weak members last, and
+// otherwise by slot number, so kvd-2 comes before kvd-10.
+auto VoteRank(const ReconcilerOptions& options, const Reconciler::Facts& facts, MemberId id) {
+  const std::string name = RecordOf(facts.members, id)->name;
+  return std::tuple(id != facts.self, facts.weak.contains(id),
+                    SlotNumber(options.slot_prefix, name).value_or(UINT64_MAX), name);
+}
+
+}  // namespace
+
+Reconciler::Reconciler(ReconcilerOptions options) : options_(std::move(options)) {}
+
+void Reconciler::CountRead(absl::Duration now, const DesiredCount& desired) {
+  if (desired.kind != DesiredCount::Kind::kCount) {
+    reading_.reset();
+    return;
+  }
+  const bool same = reading_ && reading_->desired.count == desired.count &&
+                    reading_->desired.first == desired.first;
+  if (!same) reading_ = Reading{.desired = desired, .first = now, .last = now, .times = 0};
+  reading_->last = now;
+  ++reading_->times;
+  desired_ = desired;
+}
+
+void Reconciler::RequestLeave(absl::Duration now, MemberId id) {
+  Request& request =
+      leave_requests_.try_emplace(id, Request{.first = now, .last = now}).first->second;
+  request.last = now;
+}
+
+bool Reconciler::WantsCount() const {
+  return std::ranges::any_of(leave_requests_, [this](const auto& entry) {
+    return !reading_ || reading_->last < entry.second.first;
+  });
+}
+
+std::string Reconciler::WhyNotRemoved(MemberId id) const {
+  const auto at = why_not_removed_.find(id);
+  return at == why_not_removed_.end() ? "waiting for the leader to check" : at->second;
+}
+
+Reconciler::Output Reconciler::Tick(const Facts& facts) {
+  Output output;
+  ForgetOldRequests(facts);
+  Track(facts);
+  why_not_removed_.clear();
+  Warn(facts, output);
+  if (!facts.settled) {
+    for (const auto& [id, request] : leave_requests_)
+      why_not_removed_[id] = "a membership change is in progress";
+    return output;
+  }
+  const std::vector<MemberId> removable = FindRemovable(facts);
+  Promote(facts, removable, output);
+  if (!output.change) RemoveSurplus(facts, removable, output);
+  if (!output.change) RemoveUnusedLearner(facts, output);
+  if (!output.change && output.successors.empty()) AddStandby(facts, output);
+  if (!output.change && removable.empty()) DemoteSurplus(facts, output);
+  return output;
+}
+
+void Reconciler::ForgetOldRequests(const Facts& facts) {
+  std::erase_if(leave_requests_, [&facts](const auto& entry) {
+    return facts.now - entry.second.last > kLeaveRequestLifetime ||
+           !facts.members.IsMember(entry.first);
+  });
+}
+
+void Reconciler::Track(const Facts& facts) {
+  std::erase_if(tracked_,
+                [&facts](const auto& entry) { return !facts.members.IsMember(entry.first); });
+  activities_.clear();
+  for (const raft::FollowerStatus& follower : facts.followers) {
+    if (facts.members.IsMember(follower.id)) TrackFollower(facts, follower);
+  }
+  last_commit_ = facts.commit;
+  activities_[facts.self] = {.active = true, .acknowledged = true, .caught_up = true};
+  for (auto& [id, activity] : activities_) {
+    activity.stopping = id == facts.permitted;
+    activity.leaving = leave_requests_.contains(id);
+  }
+}
+
+void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& follower) {
+  Tracked& tracked =
+      tracked_.try_emplace(follower.id, Tracked{.last_active = facts.now, .keeps_up_since = {}})
+          .first->second;
+  const bool active = follower.active && follower.state == raft::Progress::State::kReplicate;
+  if (active) tracked.last_active = facts.now;
+  // Compare with the previous commit index, because under load a follower's status always lags.
+  if (!active || !KeepsUp(follower, last_commit_.value_or(facts.commit))) {
+    tracked.keeps_up_since.reset();
+  } else if (!tracked.keeps_up_since) {
+    tracked.keeps_up_since = facts.now;
+  }
+  activities_[follower.id] = {
+      .active = active,
+      .acknowledged = follower.match > 0,
+      .caught_up = tracked.keeps_up_since && facts.now - *tracked.keeps_up_since >= kKeepsUpFor,
+      .silent_for = facts.now - tracked.last_active};
+}
+
+// Whether the desired count includes `name`. Also true if the count is unknown or 0.
+bool Reconciler::MayBeDesired(std::string_view name) const {
+  return !desired_ || desired_->count == 0 || IsWanted(options_, *desired_, name);
+}
+
+std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts, MemberId id,
+                                                             Output& output) const {
+  std::optional<MemberRecord> record = RecordOf(facts.members, id);
+  const MemberActivity& activity = ActivityOf(activities_, id);
+  if (!record || id == facts.self || !activity.active || activity.stopping || activity.leaving)
+    return std::nullopt;
+  const std::optional<absl::Duration> keeps_up_since = tracked_.at(id).keeps_up_since;
+  if (!keeps_up_since || facts.unfit.contains(id)) return std::nullopt;
+  // Promote a member added as a voter without delay or limit: clients already see it as a voter.
+  if (std::exchange(record->joins_as_voter, false)) {
+    return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
+  }
+  // A standby has caught up before, so a new leader need not watch it first.
+  const bool caught_up = activity.caught_up || record->standby;
+  if (!record->managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
+  Candidate candidate{.id = id,
+                      .ready_since = *keeps_up_since + kKeepsUpFor,
+                      .limit = LimitFor(options_, facts.members, *record)};
+  for (const MemberId holder : SlotHolders(facts.members, record->name)) {
+    if (!facts.members.IsVoter(holder)) continue;
+    const MemberActivity& held = ActivityOf(activities_, holder);
+    const bool is_lost = !held.active && held.silent_for >= options_.membership_timeout;
+    if (candidate.lost != 0 || !is_lost) {
+      output.messages.push_back(fmt::format(
+          "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
+          NameOf(facts.members, id), NameOf(facts.members, holder)));
+      return std::nullopt;
+    }
+    candidate.lost = holder;
+  }
+  return candidate;
+}
+
+// The learners to promote now: up to the maximum number of voters, lowest slots first.
+std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
+                                                          const std::vector<MemberId>& removable,
+                                                          Output& output) const {
+  std::vector<Candidate> ready;
+  for (const MemberId id : facts.members.learners) {
+    if (const auto candidate = CandidateOf(facts, id, output)) ready.push_back(*candidate);
+  }
+  std::ranges::sort(ready, {},
+                    [&](const Candidate& each) { return VoteRank(options_, facts, each.id); });
+  // A standby replaces a voter that is scaled down, because all voters may be. The leader first
+  // hands over, unless it is the only voter.
+  std::vector<MemberId> leaving = removable;
+  std::erase_if(leaving, [&](MemberId id) {
+    return !facts.members.IsVoter(id) || (id == facts.self && !facts.members.IsSoleVoter(id));
+  });
+  std::vector<Candidate> chosen;
+  size_t voters = facts.members.voters.size();
+  for (Candidate& candidate : ready) {
+    if (candidate.lost == 0 && !candidate.record && voters >= candidate.limit.max_voters) {
+      if (leaving.empty()) {
+        if (candidate.limit.standbys) continue;
+        output.messages.push_back(
+            fmt::format("{} stays a learner: the cluster has {} voters, the maximum",
+                        NameOf(facts.members, candidate.id), voters));
+        continue;
+      }
+      candidate.lost = leaving.back();
+      leaving.pop_back();
+    }
+    if (candidate.lost == 0) ++voters;
+    chosen.push_back(candidate);
+  }
+  return chosen;
+}
+
+// Whether to wait for another learner that soon catches up and makes the number of voters odd.
+bool Reconciler::ExpectsMoreLearners(const Facts& facts,
+                                     const std::vector<Candidate>& chosen) const {
+  size_t voters = facts.members.voters.size();
+  std::optional<absl::Duration> waiting_since;
+  for (const Candidate& candidate : chosen) {
+    if (candidate.lost != 0) continue;
+    ++voters;
+    waiting_since = std::min(waiting_since.value_or(candidate.ready_since), candidate.ready_since);
+  }
+  if (!waiting_since || voters % 2 == 1) return false;
+  if (facts.now - *waiting_since >= kGatherCandidates) return false;
+  return std::ranges::any_of(facts.members.learners, [&](MemberId id) {
+    const std::optional<MemberRecord> record = RecordOf(facts.members, id);
+    const MemberActivity& activity = ActivityOf(activities_, id);
+    return record && record->managed && activity.active && !activity.caught_up &&
+           !activity.leaving && MayBeDesired(record->name) &&
+           SlotHolders(facts.members, record->name).size() == 1 &&
+           voters < LimitFor(options_, facts.members, *record).max_voters;
+  });
+}
+
+void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& removable,
+                         Output& output) const {
+  std::vector<Candidate> chosen = Candidates(facts, removable, output);
+  if (ExpectsMoreLearners(facts, chosen)) {
+    std::erase_if(chosen, [](const Candidate& one) { return one.lost == 0 && !one.record; });
+  }
+  if (chosen.empty()) return;
+  raft::MemberChange change;
+  std::vector<MemberId> voters = facts.members.voters;
+  std::vector<MemberId> promoted;
+  std::vector<MemberId> lost;
+  for (const Candidate& candidate : chosen) {
+    change.targets.push_back(
+        {.id = candidate.id, .role = raft::TargetRole::kVoter, .record = candidate.record});
+    voters.push_back(candidate.id);
+    promoted.push_back(candidate.id);
+    if (candidate.lost == 0) continue;
+    change.targets.push_back(
+        {.id = candidate.lost, .role = raft::TargetRole::kRemoved, .record = {}});
+    std::erase(voters, candidate.lost);
+    lost.push_back(candidate.lost);
+  }
+  const size_t active = CountActive(voters, activities_);
+  const size_t before = CountActive(facts.members.voters, activities_);
+  if (!IsMajority(active, voters) || !IsMajority(before, facts.members.voters)) {
+    output.messages.push_back(fmt::format("cannot promote {}: only {} of {} voters are active",
+                                          Names(facts.members, promoted), before,
+                                          facts.members.voters.size()));
+    return;
+  }
+  change.from = facts.members;
+  change.guard = raft::MemberGuard::kCaughtUp;
+  output.change = std::move(change);
+  output.description = fmt::format("promoting to voter: {}", Names(facts.members, promoted));
+  if (!lost.empty())
+    output.description += fmt::format(", replacing {}", Names(facts.members, lost));
+}
+
+// A learner that replaces a voter never becomes a standby. Its pod would be ready, and would hide
+// that a voter is missing.
+void Reconciler::AddStandby(const Facts& facts, Output& output) const {
+  const raft::Members& members = facts.members;
+  if (!IsMajority(CountActive(members.voters, activities_), members.voters)) return;
+  for (const MemberId id : members.learners) {
+    std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || !record->managed || record->standby || !ActivityOf(activities_, id).caught_up ||
+        SlotHolders(members, record->name).size() > 1)
+      continue;
+    const VoterLimit limit = LimitFor(options_, members, *record);
+    if (!limit.standbys || members.voters.size() < limit.max_voters) continue;
+    record->standby = true;
+    output.change = RecordChange(members, id, *record);
+    output.description = fmt::format("making a standby: {}", NameOf(members, id));
+    return;
+  }
+}
+
+// Turns voters into standbys if every managed member has --standby-learners and a --max-voters
+// below their number. Voters that an operator added neither count nor lose their vote.
+void Reconciler::DemoteSurplus(const Facts& facts, Output& output) const {
+  const raft::Members& members = facts.members;
+  size_t limit = 1;
+  std::vector<MemberId> surplus;
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || !record->managed) continue;
+    if (!record->limit.standbys || SlotHolders(members, record->name).size() > 1) return;
+    limit = std::max(limit, record->limit.max_voters);
+    if (members.IsVoter(id)) surplus.push_back(id);
+  }
+  if (surplus.size() <= limit) return;
+  std::ranges::sort(surplus, {}, [&](MemberId id) { return VoteRank(options_, facts, id); });
+  surplus.erase(surplus.begin(), surplus.begin() + static_cast<ptrdiff_t>(limit));
+  for (const MemberId id : members.voters) {
+    const MemberActivity& activity = ActivityOf(activities_, id);
+    if (activity.caught_up && !activity.stopping && !activity.leaving && !facts.unfit.contains(id))
+      continue;
+    return output.messages.push_back(
+        fmt::format("cannot reduce the voters to --max-voters={} until {} is healthy", limit,
+                    NameOf(members, id)));
+  }
+  output.change = raft::MemberChange{.targets = {}, .from = members};
+  for (const MemberId id : surplus) {
+    MemberRecord record = *RecordOf(members, id);
+    record.standby = true;
+    output.change->targets.push_back(
+        {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
+  }
+  output.description = fmt::format("demoting to standby: {}; no member has a --max-voters above {}",
+                                   Names(members, surplus), limit);
+}
+
+bool Reconciler::IsCountFresh(absl::Duration now) const {
+  if (!reading_ || now - reading_->last > options_.removal_timeout()) return false;
+  return reading_->desired.count > 0;
+}
+
+bool Reconciler::IsCountStable() const {
+  return reading_->times >= kSameReadings &&
+         reading_->last - reading_->first >= options_.removal_timeout();
+}
+
+// Whether the desired count excludes member `id`, and either the member asked to leave before that
+// count was read, or it has long been unreachable and the count is stable.
+bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
+  const std::optional<MemberRecord> record = RecordOf(facts.members, id);
+  const auto request = leave_requests_.find(id);
+  const bool asked = request != leave_requests_.end();
+  if (!record || !record->managed || !SlotNumber(options_.slot_prefix, record->name)) {
+    if (asked) why_not_removed_[id] = "it was not added automatically; use \"kvctl member remove\"";
+    return false;
+  }
+  if (!IsCountFresh(facts.now) || (asked && reading_->last < request->second.first)) {
+    const bool suspended = reading_ && reading_->desired.count == 0;
+    if (asked) {
+      why_not_removed_[id] =
+          suspended ? "the desired number of members is 0 (suspended), which removes none"
+                    : "the desired number of members is unknown";
+    }
+    return false;
+  }
+  if (IsWanted(options_, reading_->desired, record->name)) {
+    if (asked) {
+      why_not_removed_[id] = fmt::format("the desired number of members is {}, which includes it",
+                                         reading_->desired.count);
+    }
+    return false;
+  }
+  if (asked) return true;
+  return ActivityOf(activities_, id).silent_for >= options_.removal_timeout() && IsCountStable();
+}
+
+std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
+  std::set<MemberId> removable;
+  for (const MemberId id : facts.members.All()) {
+    if (!MayRemove(facts, id)) continue;
+    removable.insert(id);
+    if (!leave_requests_.contains(id)) continue;
+    // Also remove the lost voter that this member was to replace. If it stayed, the remaining
+    // voters could tolerate fewer failures.
+    for (const MemberId holder : SlotHolders(facts.members, RecordOf(facts.members, id)->name)) {
+      removable.insert(holder);
+    }
+  }
+  return {removable.begin(), removable.end()};
+}
+
+bool Reconciler::ExpectsMoreRequests(const Facts& facts,
+                                     const std::vector<MemberId>& removable) const {
+  return std::ranges::any_of(removable, [&](MemberId id) {
+    const auto request = leave_requests_.find(id);
+    return request != leave_requests_.end() && facts.now - request->second.first < kGatherRequests;
+  });
+}
+
+void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& removable,
+                               Output& output) {
+  if (removable.empty()) return;
+  const auto wait = [&](std::string why) {
+    for (const MemberId id : removable) why_not_removed_[id] = why;
+    output.messages.push_back(
+        fmt::format("cannot remove {} yet: {}", Names(facts.members, removable), std::move(why)));
+  };
+  if (ExpectsMoreRequests(facts, removable)) return wait("waiting for others that leave, too");
+  std::vector<MemberId> rest = facts.members.voters;
+  for (const MemberId id : removable) std::erase(rest, id);
+  const size_t active = CountActive(rest, activities_);
+  if (!IsMajority(active, rest)) {
+    return wait(
+        fmt::format("only {} of the {} remaining voters would be active", active, rest.size()));
+  }
+  const bool removes_leader = std::ranges::count(removable, facts.self) > 0;
+  if (removes_leader) {
+    for (const MemberId id : rest) {
+      const MemberActivity& activity = ActivityOf(activities_, id);
+      if (activity.caught_up && !activity.stopping && !activity.leaving)
+        output.successors.insert(id);
+    }
+    return wait(output.successors.empty()
+                    ? "no remaining voter has caught up to become leader"
+                    : "the leader is among them and transfers leadership first");
+  }
+  raft::MemberChange change;
+  for (const MemberId id : removable) {
+    change.targets.push_back({.id = id, .role = raft::TargetRole::kRemoved, .record = {}});
+  }
+  change.from = facts.members;
+  change.guard = raft::MemberGuard::kQuorumActive;
+  output.change = std::move(change);
+  output.description = fmt::format("removing {}: the desired number of members is {}",
+                                   Names(facts.members, removable), reading_->desired.count);
+  for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
+}
+
+// A disk that was admitted never uses its new id if its files turn out to be sound.
+void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
+  const auto votes = [&](MemberId id) {
+    return facts.members.IsVoter(id) && ActivityOf(activities_, id).active;
+  };
+  if (!IsMajority(CountActive(facts.members.voters, activities_), facts.members.voters)) return;
+  for (const MemberId id : facts.members.learners) {
+    const std::optional<MemberRecord> record = RecordOf(facts.members, id);
+    const MemberActivity& activity = ActivityOf(activities_, id);
+    if (!record || !record->managed || activity.acknowledged ||
+        activity.silent_for < options_.removal_timeout() ||
+        std::ranges::none_of(SlotHolders(facts.members, record->name), votes))
+      continue;
+    output.change.emplace().from = facts.members;
+    output.change->targets = {{.id = id, .role = raft::TargetRole::kRemoved, .record = {}}};
+    output.description = fmt::format(
+        "removing {}: it does not answer, and the voter that it was "
+        "to replace is back",
+        NameOf(facts.members, id));
+    return;
+  }
+}
+
+void Reconciler::Warn(const Facts& facts, Output& output) const {
+  const size_t voters = facts.members.voters.size();
+  if (voters % 2 == 1 || facts.members.IsJoint() || voters == 0) return;
+  output.messages.push_back(
+      fmt::format("{} voters tolerate no more failures than {}; use an odd number of voters",
+                  voters, voters - 1));
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,689 @@
+#include "server/member/cluster/recovery_plan.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <set>
+#include <utility>
+
+#include "absl/strings/str_replace.h"
+#include "base/quoting.h"
+#include "base/status.h"
+#include "server/member/cluster/force.h"
+#include "server/member/cluster/fork.h"
+#include "server/replica/leader_policy.h"
+#include "storage/mvcc/lineage.h"
+
+namespace kv::cluster {
+namespace {
+
+// Why a process does not count as a running member: `kvd-1 (its disk is blank)`.
+std::string DescribeAbsent(const PeerStatus& peer) {
+  const std::string& name = peer.who.name;
+  if (!peer.node_status.ok())
+    return fmt::format("{} ({})", name, Message(peer.node_status.status()));
+  const State state = StateOf(*peer.node_status);
+  if (peer.node_status->unreadable()) return name + " (its disk cannot be read now)";
+  if (!peer.node_status->backup().empty()) return name + " (its disk holds a restored backup)";
+  if (peer.node_status->holds().log_damaged()) return name + " (its disk is damaged)";
+  if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
+  if (state != State::kMember) return fmt::format("{} ({}; see its log)", name, ToString(state));
+  return name + (peer.node_status->has_holds() ? " (runs with another disk)" : " (is starting)");
+}
+
+// Returns the arguments of `kvctl backup restore` or `verify` for the newest state of `backup`.
+std::string RestoreArguments(const BackupEnd& backup) {
+  return fmt::format("{}{} --cluster-id {:x}{}", ShellQuoted(backup.url),
+                     backup.key_file.empty() ? "" : " --key-file " + ShellQuoted(backup.key_file),
+                     backup.cluster_id,
+                     backup.complete ? "" : fmt::format(" --to-revision {}", backup.revision));
+}
+
+class RecoveryPlanner {
+ public:
+  RecoveryPlanner(const RecoveryFacts& facts, const Deployment& deployment)
+      : facts_(facts), deployment_(deployment) {}
+
+  RecoveryPlan Plan() && {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (!HasForked(facts_, backup)) continue;
+      Step(
+          "the backup has forked: timeline {0:x} (revision {1}) {2}. Check it with \"kvctl backup "
+          "history\" and --cluster-id {0:x}",
+          backup.cluster_id, backup.revision,
+          backup.foreign ? "has another history than these disks"
+                         : "may have your newest data, or that of a copy");
+    }
+    std::set<uint64_t> clusters;
+    for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id());
+    const auto superseded = std::ranges::find_if(disks_, &NodeStatus::superseded_by);
+    if (AwaitsUnreadableDisks()) {
+      plan_.verdict = "some disks cannot be read now, so it is unknown where the newest data is";
+    } else if (disks_.empty()) {
+      PlanWithoutDisks();
+    } else if (superseded != disks_.end()) {
+      PlanFork((*superseded)->cluster_id(), (*superseded)->superseded_by());
+    } else if (clusters.size() > 1) {
+      PlanSeveralClusters(clusters);
+    } else if (const BackupEnd* backup = BackupOfSuccessor(facts_, *clusters.begin())) {
+      PlanOldDisks(*NewestDisk(facts_, *clusters.begin()), *backup);
+    } else {
+      PlanOneCluster(*NewestDisk(facts_, *clusters.begin()));
+    }
+    plan_.not_asked = UnknownDisks();
+    for (const BackupEnd& backup : facts_.backups) {
+      if (!backup.error.empty()) plan_.not_asked.push_back("the backup (" + backup.error + ")");
+    }
+    if (facts_.backups.empty() && !plan_.loss.empty()) {
+      plan_.not_asked.emplace_back(
+          "a continuous backup, if there is one (no endpoint has --backup-url)");
+    }
+    return std::move(plan_);
+  }
+
+ private:
+  template <typename... Args>
+  void Step(fmt::format_string<Args...> format, Args&&... args) {
+    plan_.steps.push_back(indent_ + fmt::format(format, std::forward<Args>(args)...));
+  }
+  // Adds the heading of one alternative, and indents the steps that follow.
+  void Choice(std::string title) {
+    plan_.steps.push_back(std::move(title));
+    indent_ = "  ";
+  }
+  bool on_kubernetes() const { return !deployment_.statefulset.empty(); }
+
+  // The processes that may have data, but have not reported any.
+  std::vector<std::string> UnknownDisks() const {
+    std::vector<std::string> unknown;
+    for (const PeerStatus& peer : facts_.processes) {
+      if (!peer.node_status.ok() ||
+          (!peer.node_status->has_holds() &&
+           (peer.node_status->cluster_id() != 0 || peer.node_status->unreadable()))) {
+        unknown.push_back(DescribeAbsent(peer));
+      }
+    }
+    return unknown;
+  }
+
+  bool HasSoundDisk(MemberId id) const {
+    return std::ranges::any_of(disks_, [id](const NodeStatus* disk) {
+      return disk->member_id() == id && !disk->holds().stale();
+    });
+  }
+
+  std::set<std::string> NamesIn(uint64_t cluster_id) const {
+    std::set<std::string> names;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->cluster_id() == cluster_id) names.insert(disk->name());
+    }
+    return names;
+  }
+
+  std::string DescribeCluster(uint64_t id) const {
+    const NodeStatus* newest = NewestDisk(facts_, id);
+    if (newest == nullptr) return fmt::format("cluster {:x} (no member answers)", id);
+    return fmt::format("cluster {:x} ({}; revision {})", id, fmt::join(NamesIn(id), ", "),
+                       newest->holds().revision());
+  }
+
+  // The leader that the members know, unless it reports that it cannot commit or apply. Otherwise
+  // 0.
+  MemberId WorkingLeader() const {
+    MemberId leader = 0;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->leader_id() == disk->member_id() && disk->stuck()) return 0;
+      if (leader == 0) leader = disk->leader_id();
+    }
+    return leader;
+  }
+
+  // Adds the harmless steps for disks with I/O errors. Returns true if no other step may follow,
+  // because such a disk may have the newest data.
+  bool AwaitsUnreadableDisks() {
+    std::set<std::string> names;
+    bool unknown = false;
+    for (const auto& [who, status] : facts_.processes) {
+      if (!status.ok() || !status->unreadable()) continue;
+      names.insert(who.name);
+      unknown |= !status->has_holds();
+    }
+    if (names.empty()) return false;
+    Step(
+        "first check the disks of {}. kvd reads them again, and goes on by itself if their errors "
+        "pass. Take further steps only if the errors stay for minutes",
+        fmt::join(names, ", "));
+    if (!unknown || WorkingLeader() != 0) return false;
+    Step(
+        "if the errors of a disk stay, stop its member, and copy its readable files to a new disk. "
+        "Start it there, and ask for a new plan. Keep the old disk");
+    if (disks_.empty()) Step("if no disk can be saved, restore a backup as docs/backups.md says");
+    return true;
+  }
+
+  void PlanWithoutDisks() {
+    const std::vector<std::string> unknown = UnknownDisks();
+    const bool restores = std::ranges::any_of(facts_.processes, [](const PeerStatus& peer) {
+      return peer.node_status.ok() && !peer.node_status->backup().empty();
+    });
+    if (unknown.empty()) {
+      plan_.verdict = "all processes answer, but none is a member of a cluster";
+      Step("run \"kvctl status\", which shows what each process waits for");
+    } else {
+      plan_.verdict = restores ? "a backup is restored, and waits until all listed members are up"
+                               : "none of the processes that answer has data";
+      Step("start the others, which may have data: {}", fmt::join(unknown, ", "));
+      if (!restores && !on_kubernetes()) {
+        Step("do not start them with empty data directories, unless you want a new, empty cluster");
+      }
+    }
+    const std::vector<BackupEnd> candidates = RestoreCandidates(facts_);
+    if (restores || candidates.empty()) return;
+    if (!unknown.empty()) AddSwitchOff();
+    if (candidates.size() > 1) return AddChoiceOfBackups(candidates);
+    const BackupEnd& newest = candidates.front();
+    plan_.loss = fmt::format("writes after revision {}", newest.revision);
+    Step("if all disks are lost, restore the backup");
+    AddRestore(newest, newest.cluster_id);
+  }
+
+  void AddChoiceOfBackups(const std::vector<BackupEnd>& candidates) {
+    plan_.loss = "writes after the end of the chosen backup, and those that only the others have";
+    Step(
+        "if all disks are lost, choose one of these backups, which don't form one history. A "
+        "restore drill has a higher revision than the cluster that it copied, so don't go by that; "
+        "\"kvctl backup history\" with --cluster-id shows what each cluster wrote");
+    if (on_kubernetes())
+      Step("\"kvctl status\" names the cluster that these pods ran; \"forget\" takes only that ID");
+    for (const BackupEnd& backup : candidates) {
+      Choice(fmt::format("to keep {}:", DescribeBackup(backup)));
+      AddRestore(backup, backup.cluster_id);
+    }
+    indent_.clear();
+    Step(
+        "afterwards, move the folders of the clusters that you didn't choose out of the backup, "
+        "because they prevent automatic restores");
+  }
+
+  void PlanFork(uint64_t old, uint64_t successor) {
+    const NodeStatus& best = *NewestDisk(facts_, old);
+    plan_.verdict = fmt::format(
+        "the history has forked: {} has replaced {}, which may have further writes and has stopped "
+        "serving",
+        DescribeCluster(successor), DescribeCluster(old));
+    plan_.loss = "the writes that only the other history has; its data directories keep them";
+    Step("choose one history, because kvd cannot merge them");
+    Choice(fmt::format("either keep cluster {:x}:", successor));
+    if (const NodeStatus* kept = NewestDisk(facts_, successor)) {
+      AddGiveUp(old);
+      if (kept->leader_id() == 0)
+        Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
+      AddRejoin();
+    } else {
+      // No member of the successor answers. Find one first, or emptied disks would found a cluster.
+      AddFindSuccessor(successor, BackupOfSuccessor(facts_, old));
+    }
+    Choice(fmt::format("or keep cluster {:x}:", old));
+    const bool answers = NewestDisk(facts_, successor) != nullptr;
+    if (answers) {
+      Step(
+          "stop the clients of cluster {:x}, and save its keys with \"kvctl export\" if you need "
+          "them",
+          successor);
+    } else {
+      Step("make sure that the members of cluster {:x} are switched off", successor);
+    }
+    if (const BackupEnd* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
+    AddForce(best, successor);
+    if (answers) {
+      Step("wait until {} serves, and cluster {:x} has stopped serving", best.name(), successor);
+      AddGiveUp(successor);
+    }
+    AddRejoin();
+  }
+
+  // Plans for disks whose cluster has a successor that only the backup knows.
+  void PlanOldDisks(const NodeStatus& best, const BackupEnd& successor) {
+    plan_.verdict = fmt::format(
+        "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
+        DescribeCluster(best.cluster_id()), successor.cluster_id, successor.revision);
+    const Position kept = ToPosition(FindAncestor(successor.ancestors, best.cluster_id())->kept());
+    const BackupEnd* own = NewerBackup(facts_, best);
+    const bool disk_has_more = IsNewer(LastOf(best), kept);
+    if (!disk_has_more && (own == nullptr || !IsNewer(own->last, kept))) {
+      plan_.loss = fmt::format("writes after revision {}", successor.revision);
+      return AddFindSuccessor(successor.cluster_id, &successor);
+    }
+    plan_.loss = "the writes that only the other history has";
+    Step(
+        "choose one history, because {} may have writes that the successor lacks",
+        disk_has_more ? best.name() : fmt::format("the backup of cluster {:x}", best.cluster_id()));
+    Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id));
+    AddFindSuccessor(successor.cluster_id, &successor);
+    Choice(fmt::format("or keep cluster {:x}:", best.cluster_id()));
+    Step("make sure that the members that do not answer are switched off");
+    if (raft::IsQuorum(MembersOf(best), [this](MemberId id) { return HasSoundDisk(id); })) {
+      return Step(
+          "move the folder {:016x} out of the backup, and start the other members with empty data "
+          "directories",
+          successor.cluster_id);
+    }
+    if (own != nullptr) return AddRestore(*own, successor.cluster_id);
+    AddForce(best, best.cluster_id(), kDiscardNewer);
+    AddRejoin();
+  }
+
+  void AddFindSuccessor(uint64_t successor, const BackupEnd* backup) {
+    Step("if a disk of cluster {:x} still exists, start its member, and ask for a new plan",
+         successor);
+    if (backup == nullptr)
+      return Step("otherwise it cannot be kept, because no backup of it was found");
+    AddSwitchOff();
+    AddHigherBackups(backup->cluster_id, backup->revision, backup->ancestors);
+    AddRestore(*backup, backup->cluster_id);
+  }
+
+  void PlanSeveralClusters(const std::set<uint64_t>& clusters) {
+    std::vector<std::string> described;
+    for (const uint64_t id : clusters) described.push_back(DescribeCluster(id));
+    plan_.verdict = fmt::format("the processes belong to different clusters: {}",
+                                fmt::join(described, " and "));
+    Step("if an endpoint belongs to an unrelated cluster, ask again without it");
+    Step(
+        "otherwise choose one cluster, because kvd cannot merge them; save the data of the others "
+        "with \"kvctl snapshot save\"");
+    Step("stop the members of the other clusters, and move their data directories away");
+    AddRejoin();
+  }
+
+  void PlanOneCluster(const NodeStatus& best) {
+    const raft::Members members = MembersOf(best);
+    const auto is_damaged = [](const NodeStatus* disk) { return disk->holds().state_damaged(); };
+    const bool all_damaged = std::ranges::all_of(disks_, is_damaged);
+    if (all_damaged && best.holds().only_bad_values()) {
+      Step(
+          "some values are damaged. As soon as the cluster has a leader, delete the keys that "
+          "\"kvctl export --skip-unreadable\" skips, and compact the history");
+    } else if (all_damaged) {
+      plan_.verdict = fmt::format("all members of cluster {:x} that answer have damaged data",
+                                  best.cluster_id());
+      if (!UnknownDisks().empty()) {
+        Step("if another disk still exists, start its member, and ask for a new plan");
+        AddSwitchOff();
+      }
+      return PlanAroundDamage(best);
+    }
+    std::set<MemberId> running;
+    for (const NodeStatus* disk : disks_) {
+      if (StateOf(*disk) == State::kMember) running.insert(disk->member_id());
+    }
+    if (const MemberId leader = WorkingLeader(); leader != 0) {
+      plan_.verdict = fmt::format("cluster {:x} has a leader ({}) and needs no recovery",
+                                  best.cluster_id(), NameInCluster(members, leader));
+      return AddLaterBackups(best);
+    }
+    if (std::ranges::any_of(disks_, &NodeStatus::leader_id)) {
+      plan_.verdict =
+          fmt::format("cluster {:x} has a leader, but completes no writes", best.cluster_id());
+      return Step(
+          "start the members that are down, and check the disks that \"kvctl status\" names");
+    }
+    const auto runs = [&running](MemberId id) { return running.contains(id); };
+    const auto count = std::ranges::count_if(members.voters, runs);
+    if (raft::IsQuorum(members, runs)) {
+      plan_.verdict =
+          fmt::format("{} of the {} voters of cluster {:x} are running and can elect a leader",
+                      count, members.voters.size(), best.cluster_id());
+      AddLaterBackups(best);
+      if (members.voters.size() == 1) {
+        return Step(
+            "wait: a single voter first asks the other listed processes whether its disk is an old "
+            "copy. {}",
+            on_kubernetes() ? "If a machine is lost for good, delete its pod"
+                            : "It waits up to two minutes for those that are down. To avoid that, "
+                              "remove them from --join");
+      }
+      Step(
+          "wait a moment; if no leader appears, check the network between the members, and their "
+          "logs");
+      Step("if their addresses have changed, restart them with the new list of members");
+      return;
+    }
+    std::set<std::string> absent;
+    for (const MemberId id : members.voters) {
+      if (runs(id)) continue;
+      const std::string name = NameInCluster(members, id);
+      const auto peer = std::ranges::find(facts_.processes, name,
+                                          [](const PeerStatus& each) { return each.who.name; });
+      absent.insert(peer == facts_.processes.end() ? name + " (address unknown)"
+                                                   : DescribeAbsent(*peer));
+    }
+    plan_.verdict = fmt::format(
+        "cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
+        best.cluster_id(), count, members.voters.size(), fmt::join(absent, ", "));
+    if (!raft::IsQuorum(members, [this](MemberId id) { return HasSoundDisk(id); }))
+      return PlanLostQuorum(best);
+    Step(
+        "enough disks exist for a quorum: correct what the halted members report, and restart "
+        "them");
+  }
+
+  void PlanLostQuorum(const NodeStatus& best) {
+    const Holding& holds = best.holds();
+    const Position last = LastOf(best);
+    const BackupEnd* backup = NewerBackup(facts_, best);
+    if (backup == nullptr && last == kFoundingPosition && holds.log_damaged()) {
+      plan_.loss = "all writes that no snapshot has";
+      Step("keep the data directory of {}: its writes are in a log that kvd cannot read",
+           best.name());
+      return Step(
+          "start the missing members if their disks still exist; otherwise restore a snapshot into "
+          "a new directory");
+    }
+    if (backup == nullptr && last == kFoundingPosition) {
+      Step(
+          "start the missing members if their disks still exist: no running member has received "
+          "any data yet");
+      Step("otherwise move all data directories away, and restore a backup");
+      return;
+    }
+    const auto [copy, witness] = FindOldCopy(best);
+    if (copy == nullptr) {
+      Step(
+          "if enough of the missing disks still exist, start their members and stop here: then "
+          "nothing is lost. If a member exits with I/O errors, first wait for them to pass");
+    }
+    AddSwitchOff();
+    AddLaterBackups(best);
+    for (const BackupEnd& timeline : facts_.backups) {
+      if (timeline.foreign || !IsNewerTimeline(facts_, timeline, best)) continue;
+      Choice(fmt::format("if timeline {:x} has your writes, restore it, and stop there:",
+                         timeline.cluster_id));
+      AddRestore(timeline, best.cluster_id());
+    }
+    if (!indent_.empty()) Choice("otherwise:");
+    if (holds.state_damaged() && !holds.only_bad_values()) return PlanAroundDamage(best);
+    if (backup != nullptr) {
+      plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
+                               backup->last.index, backup->revision);
+      Step("restore the backup, which is newer than the disk of {} (revision {})", best.name(),
+           holds.revision());
+      AddRestore(*backup, best.cluster_id());
+      Step(
+          "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
+          "instead; docs/repair.md says how",
+          holds.revision(), best.name());
+      return;
+    }
+    if (copy != nullptr) return PlanOldCopy(*copy, *witness, best);
+    plan_.survivor = best.name();
+    plan_.cluster_id = best.cluster_id();
+    const auto is_missing = [this](MemberId id) { return !HasSoundDisk(id); };
+    plan_.loss = raft::IsQuorum(MembersOf(best), is_missing)
+                     ? fmt::format(
+                           "writes that the others acknowledged without {}, after entry {} "
+                           "of term {} (revision {})",
+                           best.name(), last.index, last.term, holds.revision())
+                     : fmt::format("nothing: every majority includes {}",
+                                   disks_.size() == 1 ? best.name() : "a running member");
+    if (holds.log_damaged()) {
+      plan_.loss = fmt::format("writes after entry {}, which the damaged disk of {} may have had",
+                               last.index, best.name());
+      Step("copy the data directory of {}, because the next step replaces its files", best.name());
+    }
+    Step("create a new cluster from {}, which has the newest data that could be reached:",
+         best.name());
+    AddForce(best, best.cluster_id(), holds.log_damaged() ? kDiscardNewer : "");
+    for (const NodeStatus* disk : disks_) {
+      if (disk == &best || !disk->holds().log_damaged()) continue;
+      Step("when {} serves, stop {}, and move its data directory away", best.name(), disk->name());
+    }
+    AddRejoin();
+  }
+
+  // Returns the stale disk of a single voter and the newest other disk, or two nulls. That voter
+  // may have served from an old copy, so the positions of the logs don't show which has more.
+  std::pair<const NodeStatus*, const NodeStatus*> FindOldCopy(const NodeStatus& best) const {
+    const NodeStatus* copy = nullptr;
+    const NodeStatus* other = nullptr;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->holds().stale() && MembersOf(*disk).IsSoleVoter(disk->member_id())) {
+        copy = disk;
+      } else if (other == nullptr || IsNewer(LastOf(*disk), LastOf(*other))) {
+        other = disk;
+      }
+    }
+    if (copy == nullptr || other == nullptr || LastOf(*other) == kFoundingPosition) return {};
+    if (copy != &best && !MembersOf(*other).IsSoleVoter(copy->member_id())) return {};
+    return {copy, other};
+  }
+
+  void PlanOldCopy(const NodeStatus& copy, const NodeStatus& witness, const NodeStatus& best) {
+    plan_.verdict = fmt::format(
+        "the history of cluster {:x} may have forked: its only voter, {}, has started from an old "
+        "copy of its disk, which lacks acknowledged writes that {} has",
+        copy.cluster_id(), copy.name(), witness.name());
+    plan_.loss = "the writes that only the other history has";
+    Step("copy the data directories of {} and {}, because kvd cannot merge two histories",
+         copy.name(), witness.name());
+    const auto keep = [&](const NodeStatus& disk) {
+      const bool discards = &disk != &best || disk.holds().log_damaged();
+      AddForce(disk, disk.cluster_id(), discards ? kDiscardNewer : "");
+      AddRejoin();
+    };
+    Choice(fmt::format("either keep {}, and lose any writes that {} accepted on the old copy:",
+                       witness.name(), copy.name()));
+    keep(witness);
+    Choice(fmt::format("or keep {}, and lose the writes since the copy was made that only {} has:",
+                       copy.name(), witness.name()));
+    keep(copy);
+  }
+
+  // Plans a recovery from other sources, because `best` has the newest log but a damaged state.
+  void PlanAroundDamage(const NodeStatus& best) {
+    std::vector<const NodeStatus*> damaged = disks_;
+    std::erase_if(damaged, [](const NodeStatus* disk) { return !disk->holds().state_damaged(); });
+    std::ranges::sort(damaged, {}, [](const NodeStatus* disk) { return disk->holds().revision(); });
+    Step(
+        "stop the writes of the clients, and save the readable keys of each member that still "
+        "serves:");
+    for (const NodeStatus* disk : damaged) {
+      Step("kvctl --endpoints {} export --skip-unreadable > {}",
+           ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls(), ","))),
+           ShellQuoted(disk->name() + ".jsonl"));
+    }
+    Step(
+        "then restart one of them, because a start rewrites some small files; if \"kvctl status\" "
+        "soon shows no damage, stop here");
+    RecoveryFacts sound = facts_;
+    std::erase_if(sound.processes, [](const PeerStatus& peer) {
+      return peer.node_status.ok() && peer.node_status->holds().state_damaged();
+    });
+    const NodeStatus* disk = NewestDisk(sound, best.cluster_id());
+    if (disk != nullptr && LastOf(*disk) == kFoundingPosition) disk = nullptr;
+    NodeStatus empty = best;
+    empty.mutable_holds()->clear_last();
+    if (const BackupEnd* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
+      plan_.loss =
+          fmt::format("writes after revision {}, unless an export has them", backup->revision);
+      return AddRestore(*backup, best.cluster_id());
+    }
+    if (disk == nullptr) {
+      plan_.loss =
+          "without a snapshot: the unreadable keys, and all users, roles, leases and history";
+      Step("stop all members, and move their data directories away");
+      Step(
+          "if you have a snapshot that is new enough, restore it as docs/backups.md says, and stop "
+          "here");
+      Step("otherwise start a new cluster; if the old one had users, create and enable them first");
+      Step(
+          "run \"kvctl import FILE\" for each export, in the order above; an older export may "
+          "bring back deleted keys");
+      return Step("restart all clients, because the revisions begin again at 1");
+    }
+    plan_.loss =
+        fmt::format("writes after entry {}, unless an export has them", LastOf(*disk).index);
+    Step("stop {}, and move its data directory away", best.name());
+    AddForce(*disk, best.cluster_id(), kDiscardNewer);
+    AddRejoin();
+  }
+
+  void AddSwitchOff() {
+    Step(
+        "otherwise make sure first that the members that do not answer are switched off. kvd "
+        "cannot tell a dead member from one that is cut off. If they still run, two clusters will "
+        "accept writes");
+  }
+
+  // Warns of ancestors whose backups continue beyond the point at which they were replaced, and of
+  // other clusters with higher revisions.
+  void AddLaterBackups(const NodeStatus& disk) {
+    for (const BackupEnd& backup : facts_.backups) {
+      const Ancestor* ancestor = FindAncestor(disk.ancestors(), backup.cluster_id);
+      if (ancestor == nullptr || !IsNewer(backup.last, ToPosition(ancestor->kept()))) continue;
+      Step(
+          "the backup of the former cluster {0:x} may have writes that cluster {1:x} lacks; if you "
+          "need them, find them with \"kvctl backup history\" and --cluster-id {0:x}",
+          backup.cluster_id, disk.cluster_id());
+    }
+    AddHigherBackups(disk.cluster_id(), disk.holds().revision(), disk.ancestors());
+  }
+
+  // Warns of other clusters whose backups have a higher revision. This cluster may be left over
+  // from before a restore, or may have formed empty after all disks were lost.
+  void AddHigherBackups(uint64_t cluster_id, int64_t revision, const Ancestors& ancestors) {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (IsSameCluster(backup.cluster_id, cluster_id) || revision >= backup.revision) continue;
+      if (FindAncestor(ancestors, backup.cluster_id) != nullptr) continue;
+      Step(
+          "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
+          "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
+          backup.cluster_id, backup.revision);
+    }
+  }
+
+  void AddForce(const NodeStatus& disk, uint64_t given_up, std::string_view suffix = "") {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
+    }
+    if (!on_kubernetes()) {
+      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name(),
+                  NewOrder(disk, given_up, suffix));
+    }
+    AddHelmUpgrade(
+        fmt::format("--set recovery.forceNewCluster.pod={} --set-string "
+                    "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
+                    disk.name(), NewOrder(disk, given_up, suffix)));
+    Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name());
+  }
+
+  void AddRejoin() {
+    if (on_kubernetes()) return Step("the other pods then join by themselves");
+    if (deployment_.discovers) {
+      return Step(
+          "then start the other members, which join by themselves; start one again if it exits");
+    }
+    Step(
+        "then add each other member with \"kvctl member add NAME --peer-urls=URL\", move its data "
+        "directory away, and start it with --initial-cluster-state=existing");
+  }
+
+  void AddGiveUp(uint64_t cluster_id) {
+    const std::set<std::string> names = NamesIn(cluster_id);
+    if (on_kubernetes()) {
+      for (const std::string& name : names) AddForget(name, cluster_id);
+    } else if (!names.empty()) {
+      Step("stop {}, and move each data directory away", fmt::join(names, ", "));
+    }
+  }
+
+  // Adds the steps that restore `backup`. `current` is the cluster id in the Kubernetes marker.
+  void AddRestore(const BackupEnd& backup, uint64_t current) {
+    if (on_kubernetes()) return AddRestoreOfPods(backup, current);
+    Step("stop all members, and move their data directories away. Then run this on {}:",
+         deployment_.name);
+    Step("kvctl backup restore {} --data-dir {}", RestoreArguments(backup),
+         ShellQuoted(deployment_.data_dir));
+    if (deployment_.restores)
+      Step("remove --restore-from and the other --restore-* flags on all members");
+    Step("start all members{}. They wait for each other, so list only machines that exist",
+         deployment_.discovers ? "" : " with --initial-cluster-state=new");
+  }
+
+  void AddRestoreOfPods(const BackupEnd& backup, uint64_t current) {
+    const std::string& space = deployment_.kubernetes_namespace;
+    if (!disks_.empty()) {
+      Step(
+          "the next commands take the volumes from the pods, so check the backup first, and go on "
+          "only if that succeeds:");
+      Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
+           deployment_.name, RestoreArguments(backup), ShellQuoted(deployment_.data_dir));
+    }
+    // Escape commas and backslashes, because Helm splits the value of --set at commas.
+    const std::string url = absl::StrReplaceAll(backup.url, {{"\\", "\\\\"}, {",", "\\,"}});
+    AddHelmUpgrade(fmt::format(
+        "--set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
+        "--set restore.source.revision={} --set restore.source.time= "
+        "--set restore.source.upload=false --set restore.source.pvc.claim= "
+        "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
+        ShellQuoted("restore.source.url=" + url), backup.cluster_id,
+        backup.complete ? 0 : backup.revision));
+    // This comes first, or a pod with a new volume could take the node of another's local volume.
+    Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
+         space, deployment_.statefulset);
+    std::string emptied;
+    for (const NodeStatus* disk : disks_) {
+      // With this policy the volume outlives its claim, so its data is only moved aside.
+      Step(
+          "kubectl patch pv \"$(kubectl -n {} get pvc data-{} -o jsonpath={{.spec.volumeName}})\" "
+          "-p {}",
+          space, disk->name(), R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
+      Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name());
+      emptied += " " + disk->name();
+    }
+    if (!emptied.empty()) Step("kubectl -n {} delete pod{}", space, emptied);
+    Step("repeat the next command until all pods run and it succeeds:");
+    AddForget(deployment_.name, current);
+  }
+
+  void AddForget(const std::string& pod, uint64_t cluster_id) {
+    Step("kubectl -n {} exec {} -- kvctl cluster forget {:x}", deployment_.kubernetes_namespace,
+         pod, cluster_id);
+  }
+
+  // A member knows its StatefulSet and its chart, but not the name of the release.
+  void AddHelmUpgrade(std::string_view values) {
+    Step(
+        "if kvd is a subchart, or its Helm release is not named {}, do not run the next command. "
+        "Instead, set its values where you set kvd's other values",
+        deployment_.statefulset);
+    std::string chart = ShellQuoted(deployment_.helm_chart);
+    if (deployment_.helm_chart.starts_with("oci://")) {
+      const size_t colon = deployment_.helm_chart.rfind(':');
+      chart = fmt::format("{} --version {}", ShellQuoted(deployment_.helm_chart.substr(0, colon)),
+                          ShellQuoted(deployment_.helm_chart.substr(colon + 1)));
+    } else {
+      Step(
+          "{} is the installed chart; another version could change the image. Take the file from "
+          "that release, or run \"helm package helm/kvd\" in the checkout that you installed from",
+          chart);
+    }
+    Step("helm upgrade {} {} -n {} --reuse-values {}", deployment_.statefulset, chart,
+         deployment_.kubernetes_namespace, values);
+  }
+
+  const RecoveryFacts& facts_;
+  const Deployment& deployment_;
+  const std::vector<const NodeStatus*> disks_ = DisksAmong(facts_.processes);
+  RecoveryPlan plan_;
+  std::string indent_;
+};
+
+}  // namespace
+
+RecoveryPlan PlanRecovery(const RecoveryFacts& facts, const Deployment& deployment) {
+  return RecoveryPlanner(facts, deployment).Plan();
+}
+
+}  // namespace kv::cluster

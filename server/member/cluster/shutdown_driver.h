@@ -1,0 +1,62 @@
+// Runs a ShutdownPolicy: reads the desired number of members, sends its requests to the leader, and
+// tells the owner when to shut down.
+//
+// It has its own loop. The owner may destroy it at any time; later answers are dropped.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/functional/any_invocable.h"
+#include "absl/time/time.h"
+#include "base/mutex.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/runtime.h"
+#include "server/member/cluster/platform.h"
+#include "server/member/cluster/shutdown_policy.h"
+
+namespace kv::cluster {
+
+class ShutdownDriver {
+ public:
+  // Gets the leader's response, as ShutdownPolicy::PermitAnswered describes it.
+  using Answered = absl::AnyInvocable<void(absl::Status) &&>;
+  // Dependencies, which must outlive the driver. Called on its loop; may respond on any thread.
+  struct Parts {
+    Runtime* runtime = nullptr;
+    DesiredSource* desired = nullptr;  // Null if ShutdownOptions::slot is empty.
+    std::function<ShutdownPolicy::Facts()> facts;
+    std::function<void(PermitReason reason, Answered done)> ask_permit;
+    std::function<void(std::string_view line)> log;
+    std::function<void()> stop_being_ready;
+    std::function<void()> shut_down;  // Called once.
+  };
+
+  ShutdownDriver(Parts parts, ShutdownOptions options);
+  ~ShutdownDriver();
+
+  void Start();  // Begins the shutdown. Call it once.
+  // Stops without further waits. Thread-safe.
+  void SkipWaits();
+  // Describes what the member waits for, if anything. Thread-safe.
+  std::string waits_for() const;
+
+ private:
+  void Tick() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void Perform(ShutdownPolicy::Output output) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  absl::Duration Now() const;
+
+  const Parts parts_;
+  const absl::Duration began_;
+  const std::shared_ptr<LoopHandle> handle_;
+  ShutdownPolicy policy_;
+  bool ready_ = true;
+  mutable Mutex waits_mutex_;
+  std::string waits_for_ ABSL_GUARDED_BY(waits_mutex_);
+  std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::cluster

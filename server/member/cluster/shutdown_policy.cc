@@ -1,0 +1,207 @@
+#include "server/member/cluster/shutdown_policy.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/status.h"
+
+namespace kv::cluster {
+namespace {
+
+constexpr absl::Duration kAskPeriod = absl::Seconds(1);
+constexpr absl::Duration kReadPeriod = absl::Seconds(2);
+constexpr absl::Duration kReportPeriod = absl::Seconds(10);
+// The timeout of the first read of the desired count. It allows two requests of 2 s each.
+constexpr absl::Duration kReadCountMax = absl::Seconds(5);
+// Part of the grace period that is reserved for transferring leadership and draining requests.
+constexpr absl::Duration kGraceMargin = absl::Seconds(15);
+// How long a member that is scaled down waits for its removal from the cluster.
+constexpr absl::Duration kLeaveTimeout = absl::Seconds(45);
+
+std::string Seconds(absl::Duration duration) {
+  return fmt::format("{} s", absl::ToInt64Seconds(duration));
+}
+
+}  // namespace
+
+ShutdownPolicy::ShutdownPolicy(ShutdownOptions options) : options_(options) {}
+
+ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& facts) {
+  Output output;
+  if (step_ == Step::kDone) return output;
+  if (step_ != Step::kDelay) {
+    if (!facts.member) {
+      Finish("this process is not a member of a cluster", output);
+      return output;
+    }
+    if (facts.leaderless >= options_.leaderless_max) {
+      Finish(fmt::format("the cluster has had no leader for {} that could grant a permit",
+                         Seconds(facts.leaderless)),
+             output);
+      return output;
+    }
+  }
+  if (options_.slot && (!read_ || now - *read_ >= kReadPeriod)) {
+    read_ = now;
+    output.read_desired = true;
+  }
+  AwaitCount(now, output);
+  Ask(now, output);
+  CheckTimeouts(now, output);
+  return output;
+}
+
+// Waits for the desired number of members, for a limited time.
+void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
+  if (step_ == Step::kBegin) {
+    step_ = Step::kReadCount;
+    step_began_ = now;
+    if (options_.slot) {
+      waits_for_ = "the desired number of members";
+    } else {
+      Begin(now, PermitReason::kRestart, output);
+    }
+  } else if (step_ == Step::kReadCount && now - step_began_ >= kReadCountMax) {
+    output.lines.emplace_back("cannot read the desired number of members; assuming a restart");
+    Begin(now, PermitReason::kUnknown, output);
+  }
+}
+
+ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const DesiredCount& count) {
+  Output output;
+  if (step_ == Step::kDone || !options_.slot) return output;
+  if (count.kind == DesiredCount::Kind::kEnding) {
+    Finish(fmt::format("all members are being stopped: {}", count.reason), output);
+    return output;
+  }
+  if (count.kind != DesiredCount::Kind::kCount) {
+    // The read failed, so keep the current plan and retry. But if access is denied before any count
+    // is known, assume a restart now, because retries would fail too.
+    if (step_ == Step::kReadCount && count.kind == DesiredCount::Kind::kDenied) {
+      output.lines.push_back(
+          fmt::format("no permission to read the desired number of members, as during an "
+                      "uninstall; assuming a restart: {}",
+                      count.reason));
+      Begin(now, PermitReason::kUnknown, output);
+    }
+    return output;
+  }
+  if (count.count == 0) {
+    Finish("the desired number of members is 0: all stop and remain members", output);
+    return output;
+  }
+  const PermitReason plan =
+      count.Wants(*options_.slot) ? PermitReason::kRestart : PermitReason::kLeave;
+  if (step_ != Step::kReadCount && plan == plan_) return output;
+  if (plan == PermitReason::kLeave) {
+    output.lines.push_back(fmt::format(
+        "leaving the cluster: {} members are desired, from slot {} on, and this is slot {}",
+        count.count, count.first, *options_.slot));
+  }
+  Begin(now, plan, output);
+  return output;
+}
+
+void ShutdownPolicy::Begin(absl::Duration now, PermitReason plan, Output& output) {
+  plan_ = plan;
+  step_began_ = now;
+  asked_.reset();
+  reported_.reset();
+  if (plan == PermitReason::kLeave) {
+    step_ = Step::kLeave;
+    waits_for_ = "its removal from the cluster";
+    return;
+  }
+  if (step_ == Step::kDelay) return;
+  if (options_.guard_max_wait == absl::ZeroDuration()) {
+    BeginDelay(now, "it remains a member", output);
+    return;
+  }
+  step_ = Step::kPermit;
+  waits_for_ = "the leader's permit to stop";
+}
+
+void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
+  if (step_ != Step::kPermit && step_ != Step::kLeave) return;
+  if (asked_ && now - *asked_ < kAskPeriod) return;
+  asked_ = now;
+  output.ask_permit = plan_;
+}
+
+absl::Duration ShutdownPolicy::LeaveDeadline() const {
+  // If the leader refused the removal, keep voting until shortly before the grace period ends.
+  if (refused_ && options_.grace_period > kGraceMargin) {
+    return std::max(options_.grace_period - kGraceMargin, step_began_ + kLeaveTimeout);
+  }
+  return step_began_ + kLeaveTimeout;
+}
+
+void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
+  const bool killed_soon =
+      options_.grace_period > kGraceMargin && now >= options_.grace_period - kGraceMargin;
+  const absl::Duration waited = now - step_began_;
+  if (step_ == Step::kPermit && (killed_soon || waited >= options_.guard_max_wait)) {
+    BeginDelay(now,
+               fmt::format("no permit within {}; last reason: {}", Seconds(waited), waits_for_),
+               output);
+  } else if (step_ == Step::kLeave && (killed_soon || now >= LeaveDeadline())) {
+    Finish(fmt::format("not removed within {}; the leader will remove it later; last reason: {}",
+                       Seconds(waited), waits_for_),
+           output);
+  } else if (step_ == Step::kDelay && (killed_soon || waited >= options_.delay)) {
+    Finish("", output);
+  }
+}
+
+ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now, PermitReason asked,
+                                                      const absl::Status& answer) {
+  Output output;
+  const bool leaves = asked == PermitReason::kLeave;
+  if (step_ != (leaves ? Step::kLeave : Step::kPermit)) return output;
+  if (answer.ok()) {
+    leaves ? Finish("it was removed from the cluster", output)
+           : BeginDelay(now, "the leader permits it; it remains a member", output);
+    return output;
+  }
+  if (leaves) refused_ = absl::IsFailedPrecondition(answer);
+  waits_for_ = Message(answer);
+  if (reported_ && now - *reported_ < kReportPeriod) return output;
+  reported_ = now;
+  output.lines.push_back(fmt::format(
+      "waiting {}: {}", leaves ? "to be removed from the cluster" : "for the permit to stop",
+      waits_for_));
+  return output;
+}
+
+void ShutdownPolicy::BeginDelay(absl::Duration now, std::string_view why, Output& output) {
+  output.lines.push_back(options_.delay == absl::ZeroDuration()
+                             ? fmt::format("stopping: {}", why)
+                             : fmt::format("stopping in {}: {}", Seconds(options_.delay), why));
+  output.stop_being_ready = true;
+  step_ = Step::kDelay;
+  step_began_ = now;
+  waits_for_ = "clients to move to other members";
+  if (options_.delay == absl::ZeroDuration()) Finish("", output);
+}
+
+void ShutdownPolicy::Finish(std::string_view why, Output& output) {
+  if (!why.empty()) output.lines.push_back(fmt::format("stopping: {}", why));
+  step_ = Step::kDone;
+  output.stop_being_ready = true;
+  output.shut_down = true;
+  output.read_desired = false;
+  output.ask_permit.reset();
+}
+
+ShutdownPolicy::Output ShutdownPolicy::SkipWaits() {
+  Output output;
+  if (step_ != Step::kDone) {
+    Finish(fmt::format("second signal; no longer waiting for {}",
+                       waits_for_.empty() ? "anything" : waits_for_),
+           output);
+  }
+  return output;
+}
+
+}  // namespace kv::cluster

@@ -1,0 +1,94 @@
+// The shutdown of a member after SIGTERM: decides whether it leaves the cluster, waits for the
+// leader's permit to restart, or stops at once.
+//
+// An orchestrator does not say why it stops a process. So the desired number of members decides. If
+// it excludes the slot of this member, the member was scaled down: it asks to be removed and votes
+// until then. Otherwise it is a restart, and the member stays in the cluster. If the number is
+// unknown, it counts as a restart, and the leader later removes a surplus member. The number is
+// read until the end, because it may change late.
+//
+// Pure: every input carries the time since SIGTERM. The owner calls Tick several times a second and
+// performs the outputs.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "server/member/cluster/join.h"
+#include "server/member/cluster/platform.h"
+
+namespace kv::cluster {
+
+struct ShutdownOptions {
+  // The slot of this member. Empty without a desired count, and then the member never leaves.
+  std::optional<uint64_t> slot{};
+  // How long to serve clients while reporting "not ready", so that they move to other members.
+  absl::Duration delay{};
+  absl::Duration guard_max_wait{};  // The longest wait for the permit. Zero skips the permit.
+  absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
+  absl::Duration leaderless_max{};  // Stop at once after this long without a leader.
+  // Whether the member has to wait for anything before it stops.
+  bool waits() const {
+    return slot || guard_max_wait > absl::ZeroDuration() || delay > absl::ZeroDuration();
+  }
+};
+
+class ShutdownPolicy {
+ public:
+  // The current state of the member.
+  struct Facts {
+    bool member = false;
+    absl::Duration leaderless;  // The time without a leader, or zero if one is known.
+  };
+
+  // The actions for the owner, in this order.
+  struct Output {
+    std::vector<std::string> lines{};  // Write these lines to the log.
+    // Requests to send. Each result goes to DesiredRead or PermitAnswered.
+    bool read_desired = false;
+    std::optional<PermitReason> ask_permit{};
+    bool stop_being_ready = false;  // Report "not ready" from now on.
+    bool shut_down = false;         // Transfer leadership, finish requests in flight, and exit.
+  };
+
+  explicit ShutdownPolicy(ShutdownOptions options);
+
+  // Call Tick several times a second. The other inputs may arrive late or never.
+  Output Tick(absl::Duration now, const Facts& facts);
+  Output DesiredRead(absl::Duration now, const DesiredCount& count);
+  // `answer` is the leader's response. OK means that the permit is granted, or that the member is
+  // removed. FAILED_PRECONDITION is a refusal. Any other error means that no leader responded.
+  Output PermitAnswered(absl::Duration now, PermitReason asked, const absl::Status& answer);
+  // Stops without further waits, after a second signal.
+  Output SkipWaits();
+
+  // The reason why the member waits, as text for users.
+  std::string_view waits_for() const { return waits_for_; }
+
+ private:
+  enum class Step { kBegin, kReadCount, kPermit, kLeave, kDelay, kDone };
+
+  void AwaitCount(absl::Duration now, Output& output);
+  void Begin(absl::Duration now, PermitReason plan, Output& output);
+  void Ask(absl::Duration now, Output& output);
+  void CheckTimeouts(absl::Duration now, Output& output);
+  void BeginDelay(absl::Duration now, std::string_view why, Output& output);
+  void Finish(std::string_view why, Output& output);
+  absl::Duration LeaveDeadline() const;
+
+  const ShutdownOptions options_;
+  Step step_ = Step::kBegin;
+  PermitReason plan_ = PermitReason::kRestart;
+  absl::Duration step_began_;
+  std::optional<absl::Duration> asked_;  // Time of the last request in this step.
+  std::optional<absl::Duration> read_;   // Time of the last read of the desired count.
+  bool refused_ = false;  // The leader answered that the member must still wait for its removal.
+  std::optional<absl::Duration> reported_;
+  std::string waits_for_;
+};
+
+}  // namespace kv::cluster

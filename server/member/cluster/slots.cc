@@ -1,0 +1,107 @@
+#include "server/member/cluster/slots.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+
+#include "base/text.h"
+
+namespace kv::cluster {
+
+std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view name) {
+  if (prefix.empty() || !name.starts_with(prefix)) return std::nullopt;
+  name.remove_prefix(prefix.size());
+  if (!name.starts_with('-')) return std::nullopt;
+  const std::string_view digits = name.substr(1);
+  if (digits.size() > 1 && digits.front() == '0') return std::nullopt;
+  return ParseNumber<uint64_t>(digits);
+}
+
+bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired,
+              std::string_view name) {
+  const std::optional<uint64_t> slot = SlotNumber(options.slot_prefix, name);
+  return !slot || desired.Wants(*slot);
+}
+
+const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id) {
+  static const MemberActivity unknown;
+  const auto at = activities.find(id);
+  return at == activities.end() ? unknown : at->second;
+}
+
+bool ShareAny(const std::vector<std::string>& left, const std::vector<std::string>& right) {
+  return std::ranges::find_first_of(left, right) != left.end();
+}
+
+std::string NameOf(const raft::Members& members, MemberId id) {
+  const std::optional<MemberRecord> record = RecordOf(members, id);
+  return fmt::format("{} (member {:x})", record ? record->name : "?", id);
+}
+
+std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name) {
+  std::vector<MemberId> holders;
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (record && record->managed && record->name == name) holders.push_back(id);
+  }
+  return holders;
+}
+
+VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& members,
+                    const MemberRecord& learner) {
+  std::vector<VoterLimit> limits;
+  for (const MemberId id : members.voters) {
+    const std::optional<MemberRecord> voter = RecordOf(members, id);
+    if (!voter || !voter->managed) continue;
+    limits.push_back(voter->limit.max_voters == 0 ? options.limit() : voter->limit);
+  }
+  if (limits.empty()) limits.push_back(options.limit());
+  std::ranges::sort(limits, {}, &VoterLimit::max_voters);
+  size_t own = learner.limit.max_voters;
+  // A standby that runs 0.3.0 publishes no limit, but its role shows that there were enough voters.
+  // So it only fills the gap when their number has become even.
+  if (own == 0) own = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
+  const auto with_standbys = std::ranges::count_if(limits, &VoterLimit::standbys);
+  return {.max_voters = std::min(own, limits[limits.size() / 2].max_voters),
+          .standbys = learner.limit.standbys || 2 * with_standbys >= std::ssize(limits)};
+}
+
+raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
+                                const MemberRecord& record) {
+  const auto role = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner;
+  raft::MemberChange change;
+  change.targets.push_back({.id = id, .role = role, .record = Encode(record)});
+  change.from = members;
+  return change;
+}
+
+std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members) {
+  const size_t quorum = members.voters.size() / 2 + 1;
+  std::vector<std::string> names;
+  std::vector<uint64_t> slots;
+  for (const MemberId id : members.voters) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    names.push_back(record ? record->name : NameOf(members, id));
+    if (const auto slot = SlotNumber(slot_prefix, names.back())) slots.push_back(*slot);
+  }
+  std::ranges::sort(names);
+  std::string needs = fmt::format("{} of {}", quorum, fmt::join(names, ", "));
+  std::ranges::sort(slots);
+  if (slot_prefix.empty() || slots.size() < quorum) return needs;
+  return needs + fmt::format("; if the StatefulSet was scaled down, scale it to {} or more",
+                             slots[quorum - 1] + 1);
+}
+
+size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities) {
+  return static_cast<size_t>(std::ranges::count_if(voters, [&activities](MemberId id) {
+    const MemberActivity& activity = ActivityOf(activities, id);
+    return activity.active && !activity.stopping;
+  }));
+}
+
+bool IsMajority(size_t count, const std::vector<MemberId>& voters) {
+  return count > voters.size() / 2;
+}
+
+}  // namespace kv::cluster

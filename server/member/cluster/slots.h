@@ -1,0 +1,89 @@
+// Shared by the leader's automatic membership decisions (admission.h, permits.h, reconciler.h):
+// options, slots, and which members are reachable. A slot is a numbered place for one member, for
+// example the pod kvd-0. Pure.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "server/member/cluster/platform.h"
+#include "server/raft/members.h"
+#include "server/replica/forward.h"
+
+namespace kv::cluster {
+
+// The limit for learners that joined automatically and still lag.
+inline constexpr size_t kCatchingUpMax = 2;
+
+// Options for members that joined through discovery (MemberRecord::managed). If `slot_prefix` is
+// set, their names must have the form `<slot_prefix>-<number>`.
+struct ReconcilerOptions {
+  std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty if slots have no numbers.
+  // --membership-timeout: how long a member must be unreachable before an empty disk may replace
+  // it. The leader also polls the desired count at this interval.
+  absl::Duration membership_timeout = absl::Seconds(10);
+  bool standby_learners = false;  // Accept members beyond max_voters, as standbys.
+  size_t max_voters = 7;          // This member's flag. LimitFor says which limit applies.
+
+  VoterLimit limit() const { return {.max_voters = max_voters, .standbys = standby_learners}; }
+  // A surplus member is removed without its consent only after it has been unreachable for this
+  // long, while the desired count stayed the same in at least three reads.
+  absl::Duration removal_timeout() const { return 3 * membership_timeout; }
+};
+
+// Returns 3 for the name `kvd-3` and the prefix `kvd`. Returns nothing for other names, `kvd-03`
+// included.
+std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view name);
+
+// Whether the desired count includes the slot of this name. True for names without a number.
+bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired, std::string_view name);
+
+// The leader's current view of a member.
+struct MemberActivity {
+  bool active = false;        // It answers and replicates the log.
+  bool acknowledged = false;  // It acknowledged log entries to this leader.
+  bool caught_up = false;     // It has kept up with the leader for a few seconds.
+  bool stopping = false;      // It has the permit to stop, so it may stop at any moment.
+  bool leaving = false;       // It asked to leave, and votes until it is removed.
+  // Time since it was last active, or since this leader was elected.
+  absl::Duration silent_for = absl::ZeroDuration();
+};
+using MemberActivities = std::map<MemberId, MemberActivity>;
+// Returns default values for an unknown id.
+const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id);
+
+// Whether the two lists have a URL in common.
+bool ShareAny(const std::vector<std::string>& left, const std::vector<std::string>& right);
+std::string NameOf(const raft::Members& members, MemberId id);  // Like "kvd-3 (member 1f)".
+// Members of this name that joined automatically: usually one, or two while one replaces the other.
+std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name);
+
+// Returns the limit that decides whether a learner with this record gets a vote or becomes a
+// standby. It comes from the flags that the members have published, so it doesn't depend on who
+// leads. `options` only fills in for voters that have published nothing.
+//
+// - `max_voters` is the highest limit that both the learner and at least half of the voters allow.
+// - `standbys` is set if the learner or at least half of the voters have --standby-learners.
+VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& members,
+                    const MemberRecord& learner);
+
+// The change that gives member `id` another record. It fails if the members have changed meanwhile,
+// so it cannot revert a promotion.
+raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
+                                const MemberRecord& record);
+
+// Describes the quorum for users, for example "2 of kvd-0, kvd-1, kvd-2". If slots have numbers,
+// the text also says how many pods the quorum needs.
+std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members);
+
+// The number of voters that are active and not about to stop.
+size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities);
+bool IsMajority(size_t count, const std::vector<MemberId>& voters);
+
+}  // namespace kv::cluster

@@ -1,0 +1,224 @@
+// The settings of a node, and what its components share: the runtime, the node's loop, the logger,
+// and the status that operators see.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/check.h"
+#include "base/mutex.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/runtime.h"
+#include "base/runtime/task.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/kv/kv_machine.h"
+#include "server/kv/lease_manager.h"
+#include "server/member/cluster/bootstrap.h"
+#include "server/member/cluster/slots.h"
+#include "server/ops/backup/options.h"
+#include "server/replica/replica.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/disk_space.h"
+#include "storage/snapshot/restore.h"
+
+namespace kv {
+
+enum class LineLevel { kInfo, kWarn };
+
+inline constexpr std::string_view kRestoreFromKvctl = "-";
+
+// What blank disks do if the marker or the continuous backup shows that there was a cluster. The
+// default is to halt, except that pods with neither persistent volumes nor a backup start empty.
+enum class OnTotalLoss { kDefault, kHalt, kRestore };
+
+struct NodeConfig {
+  std::string name = "default";
+  std::string data_dir;  // The path has no trailing slash.
+  // In the etcd layout (storage/etcd/directory.h), this is --data-dir, and `data_dir` is below it.
+  // Otherwise it is empty.
+  std::string etcd_dir{};
+  std::string etcd_wal_dir{};                          // --wal-dir
+  std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
+  // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
+  absl::Status initial_cluster_error;
+  std::string initial_cluster_token;
+  bool initial_cluster_exists = false;
+  // Set if the members find each other instead of using `initial_cluster`. With discovery, a
+  // process that finds an inconsistency stays up as HALTED instead of exiting.
+  std::optional<cluster::Discovery> discovery;
+  // Each is null if the platform does not provide it. They must outlive the node.
+  cluster::DesiredSource* desired = nullptr;
+  cluster::NamesSource* names = nullptr;
+  cluster::MarkerStore* marker = nullptr;
+  std::vector<std::string> peer_urls;  // Advertised to the other members.
+  // `peer_urls` were defaulted to the host name or to localhost, and replace no published URLs.
+  bool peer_urls_are_guessed = false;
+  std::vector<std::string> client_urls;  // Advertised to clients.
+  std::string version;                   // The release of this build.
+  uint32_t machine_version = kMachineVersion;
+
+  // The lost cluster that --force-new-cluster names, or 0 (server/member/cluster/force.h). It is
+  // ignored unless it is the disk's cluster or, after a fork, the successor.
+  uint64_t force_new_cluster = 0;
+  bool force_discards_newer = false;  // --force-new-cluster has the suffix kDiscardNewer.
+  std::string force_order;            // Its whole text. An order that was refused never acts.
+  OnTotalLoss on_total_loss = OnTotalLoss::kDefault;
+  // The snapshot file or backup URL from which a single founder restores under discovery, if any.
+  // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
+  std::string restore_from;
+  RestoreOptions restore_order;
+  // Replaces AddRestore for a continuous backup: that of `restore_from`, or else that of
+  // RestoreOptions::cluster_id under --backup-url.
+  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_backup;
+  backup::Options backup;
+
+  ReplicaOptions replica;                         // Node sets `data_dir` and the fields after it.
+  std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
+  size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
+  size_t log_memtable_bytes = size_t{16} << 20;
+  size_t memtable_bytes = size_t{28} << 20;
+  size_t block_cache_bytes = size_t{40} << 20;
+  size_t record_cache_bytes = size_t{52} << 20;
+
+  absl::Duration state_check_interval = absl::Minutes(1);
+  absl::Duration scrub_interval = absl::Hours(24);           // Zero disables the scrubber.
+  absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
+
+  cluster::ReconcilerOptions reconciler;
+  bool count_decides = true;  // If false, the desired count is used only for founding.
+
+  std::function<absl::Time()> now = absl::UnixEpoch;       // The wall clock.
+  std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
+  bool disk_was_full = false;  // A full disk has ended the last process, so wait for free space.
+  OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
+  // Optional callback that opens the ports. Called after the identity is read, before any traffic.
+  std::function<absl::Status()> disk_taken;
+  // Writes a log line. Used instead of spdlog, so that tests can tell their nodes' lines apart.
+  std::function<void(LineLevel, std::string_view line)> log;
+  // Called on any loop when the process must exit, for example after a disk failure. The function
+  // may return. The node then sends nothing that other members could rely on.
+  std::function<void(std::string_view message)> fatal;
+  // Called instead of `fatal`, if it is set, when a write fails because the disk is full.
+  std::function<void(std::string_view message)> disk_full;
+  // Called once the disk has recorded the member's removal. If empty, `fatal` is called.
+  std::function<void(std::string_view message)> removed;
+  // Restarts the process at once, as after a crash. If empty, `fatal` is called.
+  std::function<void(std::string_view message)> restart;
+  // Called on the node's loop, if it is set, when the cluster was given up for another one. The
+  // process stays up, but must stop serving clients.
+  std::function<void()> superseded;
+  ReplicaMetrics metrics;
+  LeaseMetrics lease_metrics;
+
+  std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
+  bool fetches_backup() const { return !restore_from.empty() && restore_from != kRestoreFromKvctl; }
+};
+
+// The membership of a process, as an operator sees it.
+struct MembershipStatus {
+  cluster::State state = cluster::State::kBlank;
+  // Why the process does not serve clients. For a halted process, the error that halted it.
+  std::vector<std::string> waits;
+  std::vector<std::string> warnings;  // Problems to fix, although the process serves.
+  kvd::v1::DiskHealth disk;
+};
+
+// The phase of a node:  kStarting --> kRunning --> kHalted,  kStarting <--> kHalted,  and from each
+// of them to kStopping. The replica runs from kRunning on, until the node halts or has stopped.
+enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
+
+// State shared by a node's components, which run on `loop`. Node owns it, and it outlives them.
+class NodeContext {
+ public:
+  NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
+              NodeConfig settings)
+      : runtime(its_runtime), network(its_network), env(its_env), config(std::move(settings)) {
+    handle->Open(loop.get());
+  }
+
+  void Info(std::string_view line) const { config.log(LineLevel::kInfo, line); }
+  void Warn(std::string_view line) const { config.log(LineLevel::kWarn, line); }
+
+  NodePhase phase() const { return phase_; }                     // Thread-safe.
+  bool active() const { return phase_ <= NodePhase::kRunning; }  // Whether new work may start.
+  // The only function that changes the phase. A node that stops stays in that phase.
+  void Enter(NodePhase next) {
+    if (phase_ == NodePhase::kStopping) return;
+    KV_CHECK(next >= phase_ || (phase_ == NodePhase::kHalted && next == NodePhase::kStarting));
+    phase_ = next;
+  }
+  // Ends the process after a disk error. Thread-safe.
+  void Fail(const absl::Status& error) const {
+    (IsOutOfDiskSpace(error) && config.disk_full ? config.disk_full : config.fatal)(Message(error));
+  }
+  // Ends the process, and starts it again.
+  void Restart(std::string_view why) const {
+    (config.restart ? config.restart : config.fatal)(why);
+  }
+
+  // Runs `task` on the loop after `delay`, unless the node is past the phase `last` by then.
+  void After(absl::Duration delay, Loop::Task task, NodePhase last = NodePhase::kRunning) {
+    loop->PostAfter(delay, [this, last, task = std::move(task)]() mutable {
+      if (phase_ <= last) std::move(task)();
+    });
+  }
+
+  // A coroutine that awaits only callbacks on the loop stays there, so it may use the node's state.
+  // Its variables must be plain values, because any thread may destroy it, even after the node.
+  // Sleep is like After, and destroys the coroutine if it doesn't resume it.
+  auto Sleep(absl::Duration delay, NodePhase last = NodePhase::kRunning) {
+    return Await<bool>(
+        [=, this](auto done) { After(delay, std::bind_front(std::move(done), true), last); });
+  }
+  // Like Await, for a callback that may come from any thread.
+  template <typename T, typename Start>
+  auto AwaitOnLoop(Start start) {
+    return Await<T>([this, start](auto done) { start(OnLoop(handle, std::move(done))); });
+  }
+  auto ReadMarker() {  // Requires `config.marker`.
+    return AwaitOnLoop<absl::StatusOr<cluster::Marker>>(
+        [this](auto done) { config.marker->Read(std::move(done)); });
+  }
+
+  // The next four functions are thread-safe.
+  void Report(cluster::State state, std::vector<std::string> waits) {
+    const MutexLock lock(mutex_);
+    status_.state = state;
+    status_.waits = std::move(waits);
+  }
+  void SetWarnings(std::vector<std::string> warnings) {
+    const MutexLock lock(mutex_);
+    status_.warnings = std::move(warnings);
+  }
+  void SetDiskHealth(kvd::v1::DiskHealth health) {
+    const MutexLock lock(mutex_);
+    status_.disk = std::move(health);
+  }
+  MembershipStatus status() const {
+    const MutexLock lock(mutex_);
+    return status_;
+  }
+
+  Runtime& runtime;
+  Network& network;
+  rocksdb::Env* const env;
+  const NodeConfig config;
+  const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
+  const std::unique_ptr<Loop> loop = runtime.NewSequence("node");
+
+ private:
+  std::atomic<NodePhase> phase_ = NodePhase::kStarting;
+  mutable Mutex mutex_;
+  MembershipStatus status_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

@@ -1,0 +1,586 @@
+#include "server/member/data_directory.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <iterator>
+#include <span>
+#include <utility>
+
+#include "base/failpoint.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/member/cluster/force.h"
+#include "server/member/relocation.h"
+#include "server/ops/backup/restore.h"
+#include "server/replica/forward.h"
+#include "storage/disk/files.h"
+#include "storage/etcd/directory.h"
+#include "storage/etcd/import.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Small: the log is read only at startup.
+constexpr std::string_view kDamagedFiles = "damaged";
+
+std::string_view WithoutScheme(std::string_view url) {
+  return url.substr(std::min(url.find(':'), url.size()));
+}
+
+// `managed` is true if the cluster was created under discovery.
+raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool managed) {
+  raft::Members members;
+  for (const cluster::Founder& founder : record.founders()) {
+    (founder.learner() ? members.learners : members.voters).push_back(founder.member_id());
+    // A managed learner needs no `joins_as_voter`, because the leader promotes it anyway.
+    const bool joins_as_voter = founder.learner() && !managed;
+    members.records[founder.member_id()] =
+        Encode(MemberRecord{.name = founder.name(),
+                            .peer_urls = cluster::ToVector(founder.peer_urls()),
+                            .client_urls = cluster::ToVector(founder.client_urls()),
+                            .node_uuid = founder.node_uuid(),
+                            .joins_as_voter = joins_as_voter,
+                            .managed = managed});
+  }
+  std::ranges::sort(members.voters);
+  std::ranges::sort(members.learners);
+  return members;
+}
+
+raft::Members WithoutUrls(raft::Members members, const std::vector<std::string>& urls) {
+  for (auto& [id, encoded] : members.records) {
+    MemberRecord record = DecodeMemberRecord(encoded).value_or(MemberRecord());
+    if (std::erase_if(record.peer_urls, std::bind_front(HasAddress, urls)) > 0)
+      encoded = Encode(record);
+  }
+  return members;
+}
+
+}  // namespace
+
+DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases,
+                             std::function<void()> history_changed)
+    : context_(context),
+      config_(context.config),
+      env_(context.env),
+      on_leases_(std::move(on_leases)),
+      history_changed_(std::move(history_changed)),
+      state_damage_(
+          std::make_shared<StateDamage>(OnLoop(context.handle, [this] { OnStateDamage(); }))),
+      peer_urls_(config_.peer_urls) {}
+
+DataDirectory::~DataDirectory() {
+  if (lock_ != nullptr) env_->UnlockFile(lock_);
+}
+
+std::string DataDirectory::AsidePath() const {
+  const bool is_stale = identity_.state == cluster::State::kStale && identity_.superseded_by == 0;
+  if (is_stale && log_damaged()) return Path(kDamagedFiles);
+  const std::string_view prefix = identity_.superseded_by == 0 ? kRemovedPrefix : kSupersededPrefix;
+  return Path(fmt::format("{}{:x}", prefix, identity_.member_id));
+}
+
+std::string DataDirectory::NewUuid() {
+  const uint64_t high = context_.runtime.Random();
+  return cluster::MakeNodeUuid(high, context_.runtime.Random());
+}
+
+absl::Status DataDirectory::Write(cluster::Identity identity) {
+  RETURN_IF_ERROR(cluster::WriteIdentity(env_, Path("identity"), identity));
+  identity_ = std::move(identity);
+  return absl::OkStatus();
+}
+
+// Locking and loading the disk.
+
+absl::Status DataDirectory::Create() {
+  if (!config_.etcd_dir.empty()) {
+    ASSIGN_OR_RETURN(const auto warnings,
+                     PrepareEtcdLayout(env_, config_.etcd_dir, config_.etcd_wal_dir));
+    for (const std::string& warning : warnings) context_.Warn(warning);
+  }
+  return CreateDirectories(env_, config_.data_dir);
+}
+
+absl::StatusOr<bool> DataDirectory::TryLock() {
+  const std::string path = Path("LOCK");
+  const rocksdb::Status locked = env_->LockFile(path, &lock_);
+  if (locked.ok()) return true;
+  lock_ = nullptr;
+  if (IsLockedByOther(locked)) return false;
+  return FromRocks(locked, fmt::format("cannot lock {}; check the directory's owner and "
+                                       "permissions, and that its file system has locks",
+                                       path));
+}
+
+absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) {
+  const std::string next_uuid = identity_.next_uuid;  // A leader may have admitted it already.
+  identity_ = facts.identity;
+  if (plan.step == StartPlan::Step::kRefuse) return absl::OkStatus();
+  if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
+  if (plan.damage_confirmed && identity_.superseded_by == 0)
+    identity_ = identity_.Retired(cluster::State::kStale);
+  const bool leaves =
+      identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
+  if (leaves && identity_.next_uuid.empty())
+    identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;
+  unreadable_ = plan.unreadable;
+  holding_ = unreadable_ ? std::nullopt : facts.holds;
+  ancestors_ = facts.ancestors;
+  refused_orders_ = facts.refused_orders;
+  restores_automatically_ = facts.automatic_restore.has_value();
+  backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
+  halted_ = !plan.acts();
+  if (facts.error.ok()) LoadHistory(facts.history);
+  if (IsDamage(facts.voting_error())) {
+    OnLogDamage(facts.voting_error());
+  } else if (plan.acts() && identity_.initialized && identity_.state == cluster::State::kMember) {
+    WithdrawLogDamage(/*repaired=*/false);
+  }
+  damage_confirmed_ = plan.damage_confirmed;
+  // Prefer the published peer URLs to guessed ones, so that a guess never changes the member's
+  // address. If only the scheme differs, use the guessed URLs, so that TLS can be turned on or off.
+  if (config_.peer_urls_are_guessed && !identity_.published_urls.empty() &&
+      !std::ranges::equal(peer_urls_, identity_.published_urls, {}, WithoutScheme, WithoutScheme)) {
+    peer_urls_ = identity_.published_urls;
+    context_.Info(
+        fmt::format("keeping the peer URLs of the last start, because "
+                    "--initial-advertise-peer-urls is not set: peer-urls={}",
+                    fmt::join(peer_urls_, ",")));
+  }
+  // A founder's log records no members until they change or the log is compacted.
+  const bool only_founders = facts.members.records.empty() && identity_.record;
+  UpdateReplacedUrls(
+      config_, peer_urls_,
+      only_founders ? FoundingMembers(*identity_.record, /*managed=*/false) : facts.members,
+      ancestors_, identity_);
+  context_.network.SetReplacedUrls(identity_.replaced_urls);
+  if (identity_.replaced_urls.size() > facts.identity.replaced_urls.size()) {
+    context_.Warn(fmt::format(
+        "the settings give new addresses to this member and to others, so it no longer connects to "
+        "the old ones: {}",
+        fmt::join(identity_.replaced_urls, ",")));
+  }
+  if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
+  ++identity_.boot_epoch;
+  return plan.acts() && !plan.damage_confirmed ? Write(identity_) : absl::OkStatus();
+}
+
+absl::Status DataDirectory::RefuseOrder() {
+  if (std::ranges::count(refused_orders_, config_.force_order) == 0)
+    refused_orders_.push_back(config_.force_order);
+  const std::string lines = fmt::format("{}", fmt::join(refused_orders_, "\n"));
+  return WriteRecord(env_, Path(kRefusedOrdersFile), {.kind = kRefusedOrdersKind, .body = lines});
+}
+
+// Log and state.
+
+absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
+  const absl::Duration begun = context_.runtime.Uptime();
+  DatabaseOptions log = LogOptions();
+  log.read_only = access == LogAccess::kReadOnly;
+  MemberData data = OpenMemberData(identity_, log, MachineOptions());
+  OnStateDamage();
+  const bool is_known = log.read_only && log_damaged() && !IsTransientDiskError(data.log_error);
+  if (!is_known || !IsDamage(data.log_error)) RETURN_IF_ERROR(data.log_error);
+  if (data.machine == nullptr) return data.state_error;
+  holding_ = data.Summary();
+  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
+  data.stored.first_start = identity_.boot_epoch == 1;
+  context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms",
+                            holding_->last().index(), holding_->term(), data.stored.applied,
+                            absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
+  return data;
+}
+
+absl::Status DataDirectory::ReplayLog() {
+  ASSIGN_OR_RETURN(const MemberData data, Open(LogAccess::kReadOnly));
+  std::vector<Committed> committed;
+  for (const EntryPtr& entry : data.stored.entries) {
+    if (entry->index > data.stored.applied && entry->index <= data.stored.commit)
+      committed.push_back({entry});
+  }
+  for (std::span<const Committed> run = committed;
+       !run.empty() && data.machine->health() != raft::Health::kStalled;) {
+    run = run.subspan(data.machine->Apply(run).size());
+  }
+  holding_ = data.Summary();
+  return absl::OkStatus();
+}
+
+void DataDirectory::Describe(cluster::NodeStatus& status) const {
+  status.set_superseded_by(identity_.superseded_by);
+  status.set_unreadable(unreadable_ || (identity_.initialized && history_.unreadable()));
+  status.set_next_order(cluster::NextOrder(refused_orders_));
+  // Report no data until log and state are created. Any existing files will be replaced.
+  if (!identity_.initialized) return;
+  if (!status.has_holds()) {
+    *status.mutable_ancestors() = ancestors_;
+    if (!holding_) return;
+    *status.mutable_holds() = *holding_;
+    status.mutable_holds()->set_stale(identity_.state == cluster::State::kStale);
+  }
+  status.mutable_holds()->set_state_damaged(state_damage_->kind() != StateDamage::Kind::kNone);
+  status.mutable_holds()->set_log_damaged(log_damaged());
+  status.mutable_holds()->set_only_bad_values(state_damage_->only_bad_values());
+}
+
+// Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt
+// are deleted first. That is safe, because an uninitialized member has sent no Raft message.
+absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joined) {
+  MARK("node.lay_down");
+  // A member that joined starts with the member list from the join response. Replication updates
+  // that list before the member becomes a voter.
+  const raft::Members members =
+      identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
+                       : joined.value_or(raft::Members());
+  // A disk with a backup joins only a cluster that began with the same one.
+  if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
+  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
+                   FindRestore(env_, config_.data_dir));
+  const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
+  RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
+  RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
+  ForgetDamage();
+  {
+    MemberData data;
+    LogStore::Contents none;
+    DatabaseOptions log = LogOptions();
+    log.create_if_missing = true;
+    RETURN_IF_ERROR(OpenLog(identity_, log, MachineOptions(), data, none));
+    LogUpdate begin;
+    begin.hard_state = HardState{.term = at.term, .vote = 0};
+    begin.reset = at;
+    RETURN_IF_ERROR(data.log->Commit({&begin, 1}));
+  }
+  FAILPOINT("member.log_laid", true);
+  RETURN_IF_ERROR(CreateState(at, members, restore));
+  FAILPOINT("member.state_laid", true);
+  const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
+  if (record) identity_.published_urls = record->peer_urls;
+  // In a StatefulSet, the marker and the pod names already guard against a second cluster.
+  identity_.on_probation = identity_.record && identity_.record->founders_size() == 1 && !restore &&
+                           !(config_.discovery && config_.discovery->counts_slots());
+  identity_.initialized = true;
+  RETURN_IF_ERROR(Write(identity_));
+  FAILPOINT("member.data_laid", true);
+  return RemoveRestore(env_, config_.data_dir);
+}
+
+absl::StatusOr<bool> DataDirectory::StageBackup(uint64_t cluster_id) {
+  if (config_.restore_from == kRestoreFromKvctl) return RequestRestore(env_, config_.data_dir);
+  const std::string& source = cluster_id == 0 ? config_.restore_from : config_.backup.url;
+  RestoreOptions options = config_.restore_order;
+  options.cluster_id = cluster_id;
+  context_.Report(identity_.state, {"the restore of the backup " + source});
+  RETURN_IF_ERROR(BeginRestore(env_, config_.data_dir).status());
+  RETURN_IF_ERROR(
+      WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, config_.restore_from));
+  // Start above all revisions under --backup-url, which an earlier restore may have used.
+  if (config_.backup.store != nullptr) {
+    const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);
+    if (!read.ok()) context_.Warn(std::string(Message(read)));
+  }
+  const absl::StatusOr<SnapshotInfo> backup =
+      config_.restore_backup
+          ? config_.restore_backup(env_, options)
+          : AddRestore(
+                env_,
+                backup::WithVersionCheck(OpenSnapshotFile(env_, config_.restore_from,
+                                                          {.history = !options.mark_compacted}),
+                                         config_.machine_version),
+                config_.data_dir, options);
+  if (!backup.ok()) {
+    RemoveRestore(env_, config_.data_dir).IgnoreError();  // It would block other settings.
+    return FailedPrecondition(
+        "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
+        "name a good one, and start this member again",
+        source, Message(backup.status()));
+  }
+  for (const std::string& warning : backup->warnings) context_.Warn(warning);
+  context_.Info(fmt::format("beginning with a backup of {}: path={} revision={}",
+                            OriginOf(backup->header.cluster_id), source, backup->header.revision));
+  return true;
+}
+
+absl::Status DataDirectory::CreateState(Position at, raft::Members members,
+                                        const std::optional<PendingRestore>& restore) {
+  if (!restore) return KvMachine::Create(MachineOptions(), at, members);
+  ASSIGN_OR_RETURN(const Snapshot snapshot,
+                   VerifySnapshot(env_, restore->snapshot, restore->order.checksums));
+  // After a forced recovery, the old members are recorded as removed, so that they stop when they
+  // come back. An ordinary restore does not do that, because the old cluster may still be in use.
+  const auto before = raft::DecodeMembers(snapshot.manifest.members);
+  cluster::Ancestors ancestors;
+  if (before && identity_.supersedes != 0) {
+    // Members that join later survey the ancestor's addresses, and don't know the replaced ones.
+    *ancestors.add_clusters() =
+        cluster::MakeAncestor(restore->order.cluster_id, snapshot.manifest.position,
+                              WithoutUrls(*before, identity_.replaced_urls));
+    // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
+    // too, at kFoundingPosition, because none of its data is kept.
+    if (identity_.supersedes != restore->order.cluster_id) {
+      *ancestors.add_clusters() =
+          cluster::MakeAncestor(identity_.supersedes, cluster::kFoundingPosition, {});
+    }
+    members.removed = before->removed;
+    std::ranges::copy(before->All(), std::back_inserter(members.removed));
+    std::erase_if(members.removed, [&members](MemberId id) { return members.IsMember(id); });
+    std::ranges::sort(members.removed);
+  }
+  RestoreRecord record{.cluster_id = identity_.cluster_id,
+                       .time_ms = absl::ToUnixMillis(config_.now()),
+                       .sources = {{restore->order.cluster_id, restore->order.revision}}};
+  if (restores_automatically_) record.kind = RestoreRecord::Kind::kAutomatic;
+  if (identity_.supersedes != 0) record.kind = RestoreRecord::Kind::kForced;
+  return KvMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
+                                       {.revision_bump = restore->order.bump,
+                                        .mark_compacted = restore->order.mark_compacted,
+                                        .ancestors = ancestors.SerializeAsString(),
+                                        .record = record});
+}
+
+DatabaseOptions DataDirectory::LogOptions() {
+  return {.write_ahead_log = true,
+          .memtable_bytes = config_.log_memtable_bytes,
+          .block_cache_bytes = kLogBlockCacheBytes,
+          .create_if_missing = false,
+          .on_background_error =
+              [this](const absl::Status& status) {
+                context_.Fail(Annotate(status, "the log cannot be written: {}", Message(status)));
+              },
+          .on_damage = OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogDamage, this))};
+}
+
+KvMachineOptions DataDirectory::MachineOptions() {
+  return {
+      .env = env_,
+      .data_dir = Path("member"),
+      .machine_version = config_.machine_version,
+      .memtable_bytes = config_.memtable_bytes,
+      .block_cache_bytes = config_.block_cache_bytes,
+      .record_cache_bytes = config_.record_cache_bytes,
+      .command_fields_max = config_.command_fields_max,
+      .record_cache_hash = KeyedHash{context_.runtime.Random(), context_.runtime.Random()},
+      .work = [this](absl::AnyInvocable<void()&&> task) { context_.work->Post(std::move(task)); },
+      .work_after = std::bind_front(&Executor::PostAfter, context_.work.get()),
+      .on_background_error =
+          [this](const absl::Status& status) {
+            const auto error = Annotate(status, "the state cannot be written: {}", Message(status));
+            // The flush of a clean stop is optional, because the log has all entries.
+            context_.phase() == NodePhase::kStopping ? context_.Warn(Message(error))
+                                                     : context_.Fail(error);
+          },
+      .open_database = config_.open_database,
+      .on_leases = on_leases_,
+      .damage = state_damage_,
+      .damaged_dir = Path(kDamagedFiles)};
+}
+
+// Damage.
+
+void DataDirectory::LoadHistory(const repair::History& stored) {
+  using Kind = StateDamage::Kind;
+  if (std::exchange(history_, stored) == stored) return;
+  context_.handle->Post(history_changed_);
+  if (history_.damaged()) {
+    context_.Warn("damaged disk, found before this start: " +
+                  (log_damaged() ? history_.log_damage : history_.state_damage).text);
+  }
+  // An I/O error may have passed. If not, the next read of that file reports it again.
+  if (history_.state_damage.transient()) return OnStateDamage();
+  if (history_.state_damage.empty()) return;
+  had_state_damage_ = true;
+  state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
+                        history_.state_damage);
+}
+
+void DataDirectory::UpdateHistory(repair::History next) {
+  next.UpdateSuspect(config_.now());
+  if (next == history_) return;
+  for (const auto part : {&repair::History::log_damage, &repair::History::state_damage}) {
+    const DiskFinding& finding = next.*part;
+    if (!finding.empty() && finding != history_.*part)
+      context_.Warn("damaged disk: " + finding.text);
+  }
+  if (next.last_repair != history_.last_repair) {
+    context_.Warn("repair: the damaged files are replaced; check the disk");
+  } else if (!next.damaged()) {
+    context_.Info("repair: this member counts as sound again");
+  }
+  history_ = std::move(next);
+  damage_confirmed_ = false;
+  WriteHistory();
+  context_.handle->Post(history_changed_);
+}
+
+void DataDirectory::WriteHistory() {
+  // A halted start finds the damage again. Only `suspect` must be stored, or it would expire.
+  if (halted_ && !history_.suspect) return;
+  const absl::Status written = history_.Write(env_, Path(kHistoryFile));
+  if (!written.ok()) context_.Warn(Message(written));
+}
+
+void DataDirectory::ConfirmDamage() {
+  damage_confirmed_ = true;
+  // kvd may now advise deleting the history, and 0.3.0 kept no other record of the divergence.
+  if (history_.diverged) WriteHistory();
+}
+
+void DataDirectory::OnStateDamage() {
+  const StateDamage::Finding finding = state_damage_->finding();
+  repair::History next = history_;
+  for (; state_repairs_ < finding.repairs; ++state_repairs_) next.CountRepair(config_.now());
+  next.state_damage = {finding.text, finding.type};
+  next.diverged = finding.kind == StateDamage::Kind::kDiverged;
+  UpdateHistory(std::move(next));
+}
+
+void DataDirectory::OnLogDamage(const absl::Status& damage) {
+  repair::History next = history_;
+  const DiskFinding finding = DiskFinding::Of(damage);
+  if (finding.SaysMoreThan(next.log_damage)) next.log_damage = finding;
+  UpdateHistory(std::move(next));
+}
+
+void DataDirectory::WithdrawLogDamage(bool repaired) {
+  repair::History next = history_;
+  next.log_damage = {};
+  if (repaired) next.CountRepair(config_.now());
+  UpdateHistory(std::move(next));
+}
+
+void DataDirectory::ForgetDamage() {
+  state_damage_->OnReplaced();
+  state_repairs_ = state_damage_->finding().repairs;
+  repair::History next{.last_repair = history_.last_repair,
+                       .repair_before = history_.repair_before};
+  if (log_damaged() && !identity_.record)
+    next.CountRepair(config_.now());  // The disk has joined again.
+  UpdateHistory(std::move(next));
+}
+
+bool DataDirectory::CheckSmallFiles() {
+  // Report damage only if two checks agree, because a snapshot may be replacing the state.
+  const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
+  if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
+    state_damage_->Report(StateDamage::Kind::kFiles, DiskFinding::Of(state));
+  }
+  const auto identity = cluster::ReadIdentity(env_, Path("identity"));
+  absl::Status status = identity.status();
+  if (status.ok() && !*identity) status = absl::DataLossError(Path("identity") + " is missing");
+  status.Update(Floor::ReadOwner(env_, Path(kFloorFile)).status());
+  if (absl::IsDataLoss(status)) OnLogDamage(status);
+  return status.ok();
+}
+
+void DataDirectory::RemoveDamagedFilesIfShort() {
+  const std::string path = Path(kDamagedFiles);
+  if (!config_.measure_disk || !FileExists(env_, path).value_or(false)) return;
+  const std::optional<DiskSpace> disk = config_.measure_disk();
+  if (!disk || disk->free > 2 * disk->used || !RemoveDirectory(env_, path).ok()) return;
+  context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
+}
+
+// Retiring this disk's member.
+
+void DataDirectory::EndAsRemoved() {
+  MARK("node.ends_as_removed");
+  EndAs(cluster::State::kRemoved,
+        fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
+                    "not start again {}{}",
+                    identity_.member_id, identity_.cluster_id,
+                    config_.discovery ? "as this one in " : "from ", config_.data_dir));
+}
+
+void DataDirectory::EndAsStale(std::string_view evidence) {
+  MARK("node.ends_as_stale");
+  EndAs(cluster::State::kStale,
+        fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
+                    StaleNextStep(identity_, config_)));
+}
+
+void DataDirectory::EndAsDamaged() {
+  if (identity_.state != cluster::State::kMember) return;
+  MARK("repair.running_member_gives_up_its_id");
+  std::string message =
+      fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
+  RecordEnd(cluster::State::kStale, message);
+  context_.Restart(message);
+}
+
+void DataDirectory::SetSupersededBy(uint64_t by) {
+  if (std::exchange(identity_.superseded_by, by) == by) return;
+  if (const absl::Status written = Write(identity_); !written.ok()) context_.Fail(written);
+}
+
+std::string DataDirectory::GiveUpForSuccessor() {
+  std::string message =
+      fmt::format("cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
+                  identity_.cluster_id, identity_.superseded_by, StaleNextStep(identity_, config_));
+  RecordEnd(cluster::State::kStale, message);
+  return message;
+}
+
+void DataDirectory::EndAs(cluster::State state, std::string message) {
+  if (!context_.active() || identity_.state != cluster::State::kMember) return;
+  const bool in_order =
+      RecordEnd(state, message) && state == cluster::State::kRemoved && config_.removed;
+  (in_order ? config_.removed : config_.fatal)(message);
+}
+
+// Stores `state` in the identity. If that fails, appends the error to `message` and returns false.
+bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
+  identity_ = identity_.Retired(state);
+  identity_.next_uuid = NewUuid();
+  if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())
+    return true;  // `kubeadm reset` has emptied the directory.
+  const absl::Status written = Write(identity_);
+  if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
+  return written.ok();
+}
+
+// Crash-safe: the BLANK identity is written last, so the next start repeats an interrupted call.
+absl::Status DataDirectory::MakeBlank() {
+  const std::string member = Path("member");
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
+  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.
+  if (exists) {
+    // Delete the data that was moved aside earlier, so that only one old copy remains.
+    ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));
+    for (const std::string& name : names) {
+      if (name.starts_with(kRemovedPrefix) || (name == kDamagedFiles && log_damaged()))
+        RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
+    }
+    const std::string aside = AsidePath();
+    RETURN_IF_ERROR(FromRocks(env_->RenameFile(member, aside),
+                              fmt::format("cannot rename {} to {}", member, aside)));
+  }
+  RETURN_IF_ERROR(SyncDirectory(env_, config_.data_dir));
+  unreadable_ = false;
+  cluster::Identity blank;
+  blank.node_uuid = identity_.next_uuid.empty() ? NewUuid() : identity_.next_uuid;
+  blank.boot_epoch = 1;
+  blank.replaced_urls = identity_.replaced_urls;
+  return Write(std::move(blank));
+}
+
+void DataDirectory::RemoveOldCopies() {
+  if (std::exchange(copies_removed_, true)) return;
+  const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, config_.data_dir);
+  if (!names.ok()) return;
+  for (const std::string& name : *names) {
+    if (!name.starts_with(kRemovedPrefix)) continue;
+    // Capture the context instead of `this`, because the task may outlive this object.
+    context_.work->Post([context = &context_, path = Path(name)] {
+      const absl::Status removed = RemoveDirectory(context->env, path);
+      context->Info(fmt::format("deleted the old data of this disk: path={}{}", path,
+                                removed.ok() ? "" : fmt::format(" failed={}", Message(removed))));
+    });
+  }
+}
+
+}  // namespace kv

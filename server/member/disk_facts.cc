@@ -1,0 +1,220 @@
+#include "server/member/disk_facts.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/strings/str_split.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/member/cluster/fork.h"
+#include "server/replica/recovery.h"
+#include "storage/etcd/directory.h"
+
+namespace kv {
+namespace {
+
+// Returns the entries of a damaged log if it contains the last applied position, otherwise none.
+raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
+  const Position applied = machine.applied();
+  if (!log.Holds(applied)) {
+    log.base = applied;
+    log.entries.clear();
+  }
+  return {.hard_state = log.hard_state,
+          .base = log.base,
+          .base_members = machine.members(),
+          .entries = std::move(log.entries),
+          .applied = applied.index};
+}
+
+// Whether a client ever wrote data. Also checks unapplied entries, which may be acknowledged.
+bool WasWrittenTo(const MemberData& data) {
+  const std::shared_ptr<const Users> users = data.machine->users();
+  return data.machine->applied_state().revision > AppliedState().revision ||
+         data.machine->lease_count() > 0 || !users->users.empty() || !users->roles.empty() ||
+         std::ranges::any_of(data.stored.entries, [&data](const EntryPtr& entry) {
+           return entry->index > data.stored.applied && cluster::MayWriteData(*entry);
+         });
+}
+
+absl::Status InspectIdentity(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
+  const std::string path = config.Path("identity");
+  auto read = cluster::ReadIdentity(env, path);
+  if (facts.has_member && read.ok() && !*read) read = absl::DataLossError(path + " is missing");
+  if (read.ok()) facts.identity = read->value_or(cluster::Identity());
+  if (!facts.has_member || !IsDamage(read.status())) return read.status();
+  facts.identity_error = read.status();
+  const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env, config.Path(kFloorFile));
+  if (IsTransientDiskError(owner.status())) return owner.status();
+  if (!owner.ok()) {
+    return WithTagsOf(read.status(),
+                      FailedPrecondition("{}, and the log does not name its member either; {}",
+                                         Message(read.status()), kReplaceMemberStep));
+  }
+  facts.identity = facts.identity.Joined(config.name, owner->cluster_id, owner->member_id);
+  facts.identity.initialized = true;
+  return absl::OkStatus();
+}
+
+absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
+  // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, config.data_dir));
+  const std::string& dir = exists || config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
+  ASSIGN_OR_RETURN(facts.restore_interrupted,
+                   FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
+  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
+  if (!restore) return absl::OkStatus();
+  if (!facts.machine_version) facts.machine_version = restore->order.machine_version;
+  if (!facts.identity.initialized) {
+    ASSIGN_OR_RETURN(const Snapshot snapshot,
+                     VerifySnapshot(env, restore->snapshot, restore->order.checksums));
+    ASSIGN_OR_RETURN(const auto source, ReadFile(env, dir + "/restore" + kAutomaticFile));
+    facts.restored_from = source.value_or("");
+    if (source && source->empty())
+      facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
+  }
+  facts.restore = restore->order;
+  return absl::OkStatus();
+}
+
+absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
+  if (!config.etcd_dir.empty()) {
+    ASSIGN_OR_RETURN(facts.of_etcd, NeedsConversion(env, config.etcd_dir));
+    ASSIGN_OR_RETURN(const bool has_layout, HasEtcdLayout(env, config.etcd_dir));
+    facts.lacks_layout = !has_layout;
+  }
+  ASSIGN_OR_RETURN(facts.has_member, FileExists(env, config.Path("member")));
+  const auto version = StateDirectory::ReadMachineVersion(env, config.Path("member"));
+  if (!IsDamage(version.status())) {  // Opening the state reports the damage.
+    ASSIGN_OR_RETURN(facts.machine_version, version);
+  }
+  RETURN_IF_ERROR(InspectIdentity(env, config, facts));
+  // The volume of a removed member may be from any earlier release, because it missed the upgrades
+  // since. Its state is never opened again, so an old version must not keep it from rejoining.
+  if (facts.identity.state == cluster::State::kRemoved &&
+      facts.machine_version < kOldestMachineVersion) {
+    facts.machine_version.reset();
+  }
+  const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
+  ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, config.Path(aside)));
+  ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, config.Path(kHistoryFile)));
+  const auto orders = ReadRecord(env, config.Path(kRefusedOrdersFile), kRefusedOrdersKind);
+  // Wait, because the next refusal would overwrite the orders in the file.
+  if (config.force_new_cluster != 0 && IsTransientDiskError(orders.status())) {
+    return Annotate(orders.status(),
+                    "{}; if only this file stays unreadable, remove --force-new-cluster",
+                    Message(orders.status()));
+  }
+  // A damaged file may have named the present order.
+  const std::string lines = orders.ok() ? orders->value_or(Record()).body : config.force_order;
+  facts.refused_orders = absl::StrSplit(lines, '\n', absl::SkipEmpty());
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+cluster::Holding MemberData::Summary() const {
+  const Position last = stored.entries.empty() ? stored.base : stored.entries.back()->position();
+  cluster::Holding holding = cluster::MakeHolding(
+      stored.hard_state.term, last, std::max(stored.applied, stored.commit), NewestMembers(stored));
+  if (const AppliedState state = machine->applied_state(); state.applied.index >= stored.commit) {
+    holding.set_revision(state.revision);
+    holding.set_time_ms(state.time_ms);
+  }
+  return holding;
+}
+
+absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,
+                     const KvMachineOptions& state, MemberData& data,
+                     LogStore::Contents& contents) {
+  const std::string path = state.data_dir + "/log";
+  ASSIGN_OR_RETURN(std::unique_ptr<Database> database,
+                   state.open_database ? state.open_database(path, log)
+                                       : OpenRocksDatabase(state.env, path, log));
+  data.log = std::make_unique<LogStore>(std::move(database));
+  ASSIGN_OR_RETURN(contents, data.log->Load());
+  if (!log.create_if_missing && contents.empty())
+    return absl::DataLossError("the Raft log in " + path + " has lost all its entries");
+  const Floor::Owner owner{.cluster_id = identity.cluster_id, .member_id = identity.member_id};
+  ASSIGN_OR_RETURN(data.floor,
+                   Floor::Open(state.env, path + "/FLOOR", owner, contents, log.read_only));
+  return absl::OkStatus();
+}
+
+MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
+                          const KvMachineOptions& state) {
+  MemberData data;
+  LogStore::Contents contents;
+  data.log_error = OpenLog(identity, log, state, data, contents);
+  if (!data.log_error.ok() && !IsDamage(data.log_error)) return data;
+  absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(state);
+  if (machine.ok() && data.log_error.ok() && (*machine)->applied().index < contents.base.index) {
+    machine =
+        DataLoss("the state in {} has lost writes: it is at entry {}, but had reached entry {}",
+                 state.data_dir, (*machine)->applied().index, contents.base.index);
+  }
+  data.state_error = machine.status();
+  const auto base_members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
+  if (IsDamage(data.state_error) && data.log_error.ok() && !state.read_only) {
+    MARK("repair.state_cannot_be_opened");
+    machine = KvMachine::OpenPlaceholder(state, contents.base, base_members, data.state_error);
+    if (!machine.ok()) data.state_error = machine.status();
+  }
+  if (!machine.ok()) {
+    data.stored.base_members = base_members;
+    data.stored.entries = std::move(contents.entries);
+    return data;
+  }
+  // Check only founders, because a member that joined may have stopped while replaying
+  // configurations from before it was added.
+  const MemberId id = identity.member_id;
+  const raft::Members members = (*machine)->members();
+  if (identity.record && data.state_error.ok() && !members.IsMember(id) && !members.IsRemoved(id)) {
+    data.state_error = FailedPrecondition(
+        "{} holds the state of a cluster that does not know member {:x}; it "
+        "is from another disk: restore the right one, or replace the member",
+        state.data_dir, id);
+    return data;
+  }
+  data.machine = *std::move(machine);
+  auto stored = data.log_error.ok() ? Recover(id, contents, *data.log, *data.floor, *data.machine)
+                                    : data.log_error;
+  data.log_error = stored.status();
+  if (!stored.ok()) MARK("repair.log_is_damaged_at_start");
+  data.stored = stored.ok() ? *std::move(stored) : Salvage(std::move(contents), *data.machine);
+  return data;
+}
+
+KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config) {
+  KvMachineOptions options;
+  options.env = env;
+  options.data_dir = config.Path("member");
+  options.machine_version = config.machine_version;
+  options.memtable_bytes = config.memtable_bytes;
+  options.block_cache_bytes = config.block_cache_bytes;
+  options.record_cache_bytes = config.record_cache_bytes;
+  options.open_database = config.open_database;
+  options.read_only = true;
+  return options;
+}
+
+DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config) {
+  DiskFacts facts;
+  facts.error = InspectSmallFiles(env, config, facts);
+  if (!facts.error.ok()) return facts;
+  facts.restore_error = InspectRestore(env, config, facts);
+  if (!facts.identity.initialized || facts.identity.state == cluster::State::kRemoved) return facts;
+  const DatabaseOptions log{
+      .create_if_missing = false, .read_only = true, .on_background_error = {}};
+  const MemberData data = OpenMemberData(facts.identity, log, ReadOnlyState(env, config));
+  facts.log_error = data.log_error;
+  facts.state_error = data.state_error;
+  facts.members = NewestMembers(data.stored);
+  if (data.machine == nullptr) return facts;
+  facts.holds = data.Summary();
+  facts.ancestors = cluster::DecodeAncestors(data.machine->Ancestors());
+  facts.was_written = WasWrittenTo(data);
+  return facts;
+}
+
+}  // namespace kv

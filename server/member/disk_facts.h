@@ -1,0 +1,90 @@
+// DiskFacts are all that a start knows about its data directory. Inspect reads them, and changes no
+// byte. start_plan.h decides what follows from them. The functions block on the disk.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "server/member/cluster/lone_voter.h"
+#include "server/member/context.h"
+#include "server/member/repair/history.h"
+
+namespace kv {
+
+// Names in the data directory (data_directory.h).
+inline constexpr char kHistoryFile[] = "repairs";
+inline constexpr char kRefusedOrdersFile[] = "refused-orders";
+inline constexpr char kRefusedOrdersKind[] = "kvd refused";
+inline constexpr char kSupersededPrefix[] = "superseded-";
+inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has fetched it.
+inline constexpr char kFloorFile[] = "member/log/FLOOR";
+
+// Whether an error of opening a file or a database means that data is gone or unreadable.
+inline bool IsDamage(const absl::Status& error) {
+  return absl::IsDataLoss(error) || absl::IsNotFound(error);
+}
+
+// The open log and state of a member.
+struct MemberData {
+  absl::Status log_error;    // After damage, `stored` has the entries that remain.
+  absl::Status state_error;  // After an error, `machine` is a placeholder or null.
+  std::unique_ptr<LogStore> log;
+  std::unique_ptr<Floor> floor;
+  raft::StoredState stored;
+  std::unique_ptr<KvMachine> machine;
+  cluster::Unconfirmed unconfirmed{};  // Only a single voter has any.
+
+  cluster::Holding Summary() const;  // `machine` must be set.
+};
+
+// Opens the log and its floor into `data`, and reads the log into `contents`. If only the floor
+// fails, `data.log` and `contents` are still set. `state` names the disk and the directory.
+absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,
+                     const KvMachineOptions& state, MemberData& data, LogStore::Contents& contents);
+// Opens the log and the state, and checks that they fit together. Unless `state` is read-only, a
+// placeholder stands in for a damaged state beside a sound log.
+MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
+                          const KvMachineOptions& state);
+KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config);
+
+struct DiskFacts {
+  absl::Status error;         // If this is set, the other facts are incomplete.
+  bool of_etcd = false;       // The directory has data of etcd that is not converted yet.
+  bool lacks_layout = false;  // The etcd layout is wanted, but is missing or incomplete.
+  bool has_member = false;    // member/ exists. Only this says whether there is a member here.
+  bool moved_aside = false;   // removed-<id>/ has the data of the identity's member.
+  std::optional<uint32_t> machine_version;  // Of the state, or else of the restored backup.
+
+  // A new disk is BLANK, and has no uuid. A lost identity is a MEMBER with the ids of the log.
+  cluster::Identity identity;
+  absl::Status identity_error;
+  repair::History history;
+  std::vector<std::string> refused_orders;  // See NodeConfig::force_order.
+
+  std::optional<RestoreOptions> restore;  // The backup in restore/, if it is sound.
+  // Set if kvd has chosen that backup by itself: the members that its cluster had at the end.
+  std::optional<raft::Members> automatic_restore;
+  std::string restored_from;  // The value of --restore-from, if kvd has fetched the backup for it.
+  absl::Status restore_error;
+  bool restore_interrupted = false;  // restore.part/ exists.
+
+  // The remaining facts exist only for an initialized MEMBER or STALE disk.
+  absl::Status log_error;
+  absl::Status state_error;
+  std::optional<cluster::Holding> holds;  // Not set if the state cannot be opened.
+  raft::Members members;  // As in `holds`, or else the newest that the log records, if any.
+  cluster::Ancestors ancestors;
+  bool was_written = false;  // A client has written data, perhaps only into the log.
+
+  // The error that keeps the member from voting, or OK.
+  const absl::Status& voting_error() const {
+    return identity_error.ok() ? log_error : identity_error;
+  }
+};
+
+// Also compares a restored backup with its checksums, which reads all its bytes.
+DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config);
+
+}  // namespace kv

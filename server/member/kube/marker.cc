@@ -1,0 +1,170 @@
+#include "server/member/kube/marker.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <nlohmann/json.hpp>
+#include <set>
+#include <utility>
+
+#include "base/status.h"
+#include "base/text.h"
+
+namespace kv::kube {
+namespace {
+
+using cluster::Marker;
+
+std::string Text(const nlohmann::json& object, const char* pointer) {
+  const nlohmann::json::json_pointer at(pointer);
+  return object.contains(at) && object[at].is_string() ? object[at].get<std::string>() : "";
+}
+
+// Returns 0 if the text is not a hexadecimal id.
+uint64_t ReadId(std::string_view text) { return ParseNumber<uint64_t>(text, 16).value_or(0); }
+
+absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
+  const nlohmann::json object = nlohmann::json::parse(body, nullptr, false);
+  Marker marker;
+  if (object.is_object()) marker.version = Text(object, "/metadata/resourceVersion");
+  if (marker.version.empty()) {
+    return Unavailable("the API server returned the ConfigMap {} without a resourceVersion", name);
+  }
+  const std::string id = Text(object, "/data/clusterId");
+  const std::string phase = Text(object, "/data/phase");
+  const std::string superseded = Text(object, "/data/superseded");
+  const bool named = !id.empty() || !phase.empty();
+  marker.cluster_id = ReadId(id);
+  for (const std::string& each : SplitAtCommas(superseded))
+    marker.superseded.push_back(ReadId(each));
+  const bool sound =
+      !named || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
+  if (!sound || std::ranges::count(marker.superseded, 0U) > 0) {
+    return DataLoss(
+        "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" superseded=\"{}\"; "
+        "somebody edited it, so restore the old values",
+        name, id, phase, superseded);
+  }
+  if (!named) return marker;
+  marker.phase = phase == "formed" ? Marker::Phase::kFormed : Marker::Phase::kForming;
+  return marker;
+}
+
+// Returns the normalized path with a trailing slash, so that a prefix is a parent directory.
+std::string AsDirectory(const std::string& path) {
+  return (std::filesystem::path(path) / "").lexically_normal();
+}
+
+}  // namespace
+
+bool KeepsDataInEmptyDir(const std::string& statefulset, const std::string& data_dir) {
+  const std::string directory = AsDirectory(data_dir);
+  try {
+    const nlohmann::json spec = nlohmann::json::parse(statefulset).at("spec");
+    if (!spec.value("volumeClaimTemplates", nlohmann::json()).empty()) return false;
+    const nlohmann::json& pod = spec.at("template").at("spec");
+    std::set<std::string> empty_dirs;
+    for (const nlohmann::json& volume : pod.at("volumes")) {
+      if (volume.contains("emptyDir")) empty_dirs.insert(Text(volume, "/name"));
+    }
+    // kvd doesn't know which container it runs in, so every mount above or below the data counts.
+    bool mounted = false;
+    for (const nlohmann::json& container : pod.at("containers")) {
+      for (const nlohmann::json& mount : container.value("volumeMounts", nlohmann::json())) {
+        const std::string path = AsDirectory(Text(mount, "/mountPath"));
+        if (!directory.starts_with(path) && !path.starts_with(directory)) continue;
+        if (!empty_dirs.contains(Text(mount, "/name"))) return false;
+        mounted = mounted || directory.starts_with(path);
+      }
+    }
+    return mounted;
+  } catch (const nlohmann::json::exception&) {
+    return false;
+  }
+}
+
+ConfigMapMarker::ConfigMapMarker(ApiClient* client, Options options)
+    : client_(client),
+      options_(std::move(options)),
+      path_(
+          fmt::format("/api/v1/namespaces/{}/configmaps/{}", options_.name_space, options_.name)) {}
+
+absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiAnswer>& answer) const {
+  if (!answer.ok() || answer->code == 200) return answer.status();
+  if (answer->code == 409)
+    return Aborted("another process changed the ConfigMap {}", options_.name);
+  if (answer->code != 404) {
+    return Unavailable("cannot access the ConfigMap {}: {}", options_.name, Describe(*answer));
+  }
+  return NotFound(
+      "the ConfigMap {0}, which records whether a cluster exists, is missing; next: \"kubectl "
+      "create configmap -n {1} {0}\" if there was never a cluster; otherwise add its id with "
+      "--from-literal=clusterId=ID --from-literal=phase=formed",
+      options_.name, options_.name_space);
+}
+
+void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+  client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
+    const absl::Status status = Check(answer);
+    std::move(done)(status.ok() ? Parse(options_.name, answer->body) : status);
+  });
+}
+
+void ConfigMapMarker::ReadStorage(absl::AnyInvocable<void(Storage) &&> done) {
+  const std::string path = fmt::format("/apis/apps/v1/namespaces/{}/statefulsets/{}",
+                                       options_.name_space, options_.statefulset);
+  client_->Get(path, [this, done = std::move(done)](const auto& answer) mutable {
+    if (!answer.ok() || answer->code != 200) return std::move(done)(Storage::kUnknown);
+    const bool ephemeral = KeepsDataInEmptyDir(answer->body, options_.data_dir);
+    std::move(done)(ephemeral ? Storage::kEphemeral : Storage::kPersistent);
+  });
+}
+
+void ConfigMapMarker::ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+  client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
+    const absl::Status status = Check(answer);
+    absl::StatusOr<Marker> marker = status.ok() ? Parse(options_.name, answer->body) : status;
+    if (!marker.ok() || marker->phase != Marker::Phase::kFormed) return std::move(done)(marker);
+    // The cluster's volumes may still exist, even if today's StatefulSet no longer mounts them.
+    const nlohmann::json object = nlohmann::json::parse(answer->body, nullptr, false);
+    if (ReadId(Text(object, "/data/persistentCluster")) == marker->cluster_id) {
+      return std::move(done)(marker);
+    }
+    ReadStorage([marker, done = std::move(done)](Storage storage) mutable {
+      marker->ephemeral = storage == Storage::kEphemeral;
+      std::move(done)(marker);
+    });
+  });
+}
+
+void ConfigMapMarker::Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) {
+  if (marker.phase != Marker::Phase::kFormed)
+    return Patch(marker, Storage::kUnknown, std::move(done));
+  ReadStorage([this, marker = std::move(marker), done = std::move(done)](Storage storage) mutable {
+    Patch(marker, storage, std::move(done));
+  });
+}
+
+void ConfigMapMarker::Patch(const Marker& marker, Storage storage,
+                            absl::AnyInvocable<void(absl::Status) &&> done) {
+  // Null deletes a key (RFC 7396).
+  nlohmann::json data = {{"clusterId", nullptr}, {"phase", nullptr}, {"superseded", nullptr}};
+  if (marker.phase != Marker::Phase::kNone) {
+    data["clusterId"] = fmt::format("{:x}", marker.cluster_id);
+    data["phase"] = marker.phase == Marker::Phase::kFormed ? "formed" : "forming";
+  }
+  // An ID instead of a flag, because 0.3.0 leaves the key in place when it names another cluster.
+  if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
+  if (!marker.superseded.empty()) {
+    data["superseded"] = fmt::format("{:x}", fmt::join(marker.superseded, ","));
+  }
+  const nlohmann::json patch = {{"metadata", {{"resourceVersion", marker.version}}},
+                                {"data", std::move(data)}};
+  client_->Patch(path_, patch.dump(), [this, done = std::move(done)](const auto& answer) mutable {
+    std::move(done)(Check(answer));
+  });
+}
+
+}  // namespace kv::kube

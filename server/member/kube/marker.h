@@ -1,0 +1,49 @@
+// Stores the cluster marker (cluster::MarkerStore) in a ConfigMap: data.clusterId (hexadecimal),
+// data.phase ("forming" or "formed") and data.superseded (ids separated by commas).
+//
+// The Helm chart creates the ConfigMap without these keys, so that applying the chart again does
+// not reset them. This class only updates the ConfigMap and never creates it.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "server/member/cluster/platform.h"
+#include "server/member/kube/api_client.h"
+
+namespace kv::kube {
+
+class ConfigMapMarker final : public cluster::MarkerStore {
+ public:
+  struct Options {
+    std::string name_space;
+    std::string name;  // The name of the ConfigMap.
+    std::string statefulset{};
+    std::string data_dir{};
+  };
+  // `client` must outlive this object.
+  ConfigMapMarker(ApiClient* client, Options options);
+  void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
+  // A cluster counts as persistent if it was formed on persistent volumes, whatever the StatefulSet
+  // says now, and also if the StatefulSet cannot be read.
+  void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
+  void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;
+
+ private:
+  enum class Storage : uint8_t { kUnknown, kEphemeral, kPersistent };
+
+  void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Asks for the StatefulSet.
+  void Patch(const cluster::Marker& marker, Storage storage,
+             absl::AnyInvocable<void(absl::Status) &&> done);
+  absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.
+
+  ApiClient* const client_;
+  const Options options_;
+  const std::string path_;
+};
+
+// Whether `statefulset`, in JSON, has no volume claim templates and mounts an emptyDir volume for
+// `data_dir`. Returns false whenever that is in doubt.
+bool KeepsDataInEmptyDir(const std::string& statefulset, const std::string& data_dir);
+
+}  // namespace kv::kube

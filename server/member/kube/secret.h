@@ -1,0 +1,42 @@
+// Reads and updates a Kubernetes Secret whose content the members generate.
+//
+// The Helm chart creates it without data, so that applying the chart again does not reset it. This
+// class never creates it. Callbacks run on the Worker. Errors never contain the data.
+#pragma once
+
+#include <map>
+#include <string>
+#include <string_view>
+
+#include "server/member/kube/api_client.h"
+
+namespace kv::kube {
+
+class Secret {
+ public:
+  struct Content {
+    std::map<std::string, std::string> data;
+    std::string version;  // The resource version.
+  };
+  using Done = absl::AnyInvocable<void(absl::StatusOr<Content>) &&>;
+
+  // `client` must outlive this object.
+  Secret(ApiClient* client, std::string_view name_space, std::string_view name);
+
+  void Read(Done done);
+  // Sets the entries of `content`, and returns the new content. Fails with ABORTED if the stored
+  // version is no longer `content.version`.
+  void Write(const Content& content, Done done);
+  // Sets an entry of the ConfigMap with the same name, unless it has this value already.
+  void Publish(const std::string& key, const std::string& value,
+               absl::AnyInvocable<void(absl::Status) &&> done);
+  const std::string& name() const { return name_; }
+
+ private:
+  ApiClient* const client_;
+  const std::string name_;
+  const std::string path_;
+  const std::string config_map_path_;
+};
+
+}  // namespace kv::kube

@@ -1,0 +1,39 @@
+// Finds the pods of a headless Service through DNS (cluster::NamesSource). Kubernetes keeps an SRV
+// record for each ready pod that the Service selects, and for others if publishNotReadyAddresses is
+// set. Source: the DNS specification of kubernetes/dns, 2.4.2.
+#pragma once
+
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/runtime/runtime.h"
+#include "server/member/cluster/platform.h"
+#include "server/member/kube/worker.h"
+
+namespace kv::kube {
+
+struct ServiceNamesOptions {
+  std::string record;  // _port._tcp.service.namespace.svc; the resolver's search list completes it.
+  std::string servers{};  // DNS servers as host:port,…. The default is /etc/resolv.conf.
+  // The timeout of a whole Read. Each domain of the search list may take a slow query.
+  absl::Duration timeout = absl::Seconds(10);
+};
+
+class ServiceNames final : public cluster::NamesSource {
+ public:
+  // `worker` must be stopped before this object is destroyed.
+  ServiceNames(Runtime* runtime, Worker* worker, ServiceNamesOptions options)
+      : runtime_(runtime), worker_(worker), options_(std::move(options)) {}
+  void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) override;
+
+ private:
+  absl::StatusOr<std::vector<std::string>> ReadNow() const;
+
+  Runtime* const runtime_;
+  Worker* const worker_;
+  const ServiceNamesOptions options_;
+};
+
+}  // namespace kv::kube

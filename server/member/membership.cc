@@ -1,0 +1,361 @@
+#include "server/member/membership.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <limits>
+#include <utility>
+#include <vector>
+
+#include "base/failpoint.h"
+#include "server/member/cluster/hello.h"
+#include "server/member/peer_watch.h"
+#include "server/member/relocation.h"
+#include "server/replica/forward.h"
+
+namespace kv {
+namespace {
+
+using kvd::internal::MemberResponse;
+
+constexpr absl::Duration kMembershipTick = absl::Seconds(1);
+constexpr absl::Duration kFormingTick = absl::Milliseconds(200);
+constexpr absl::Duration kAskTimeout = absl::Seconds(3);
+constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
+constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
+// Intervals of AskWhetherRemoved. The short one applies after kLeaderlessMin without a leader.
+constexpr absl::Duration kAskInterval = absl::Seconds(30);
+constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
+constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
+constexpr char kIntroduceCall[] = "introduce";  // The request is a Hello, and the answer is empty.
+constexpr int kOpenCallersMax = 8;
+
+// Returns a completion that decodes the leader's answer and passes it to `done`. It also calls
+// `done` if the loop stops first.
+PeerCompletion DecodeFor(Membership::Answered done) {
+  return {
+      [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {
+        // PERMISSION_DENIED means that this member was removed. Report OK, because it may stop.
+        if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(absl::OkStatus());
+        if (!bytes.ok()) return std::move(done)(absl::UnavailableError(bytes.status().message()));
+        const std::optional<MemberResponse> answer = ParseMessage<MemberResponse>(*bytes);
+        if (!answer)
+          return std::move(done)(absl::InvalidArgumentError("the leader's answer is malformed"));
+        std::move(done)(answer->done() ? absl::OkStatus()
+                                       : absl::FailedPreconditionError(answer->reason()));
+      },
+      absl::UnavailableError("the member is stopping")};
+}
+
+// Tells a single voter where this learner runs. The voter may be ignoring it because it has moved
+// while it was unconfirmed, or because the voter's disk is a copy from before it joined.
+void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
+                      const raft::Members& members) {
+  const MemberRecord voter = RecordOf(members, members.voters.front()).value_or(MemberRecord());
+  cluster::NodeStatus self = cluster::BlankStatus();
+  self.set_name(context.config.name);
+  self.mutable_peer_urls()->Assign(disk.peer_urls().begin(), disk.peer_urls().end());
+  for (const std::string& url : voter.peer_urls) {
+    context.network.Call(url, kIntroduceCall, cluster::EncodeHello(self), kAskTimeout,
+                         [](const absl::StatusOr<std::string>&) {});  // The next tick repeats it.
+  }
+}
+
+}  // namespace
+
+Membership::Membership(NodeContext& context, DataDirectory& disk, Replica& replica,
+                       KvMachine& machine, const cluster::NodeStatus& self)
+    : context_(context),
+      disk_(disk),
+      replica_(replica),
+      machine_(machine),
+      leader_(context, replica, machine, self) {
+  request_.set_member_id(self.member_id());
+  request_.set_node_uuid(self.node_uuid());
+  request_.set_boot_epoch(self.boot_epoch());
+}
+
+void Membership::Start(std::function<void(absl::Status)> formed,
+                       std::function<void(uint64_t)> superseded) {
+  formed_ = std::move(formed);
+  superseded_ = std::move(superseded);
+  last_members_ = replica_.Status().core.members;
+  leader_.Start([this] { return !marker_protocol_ || marker_protocol_->formed(); });
+  for (const MemberId other : machine_.members().All()) {
+    if (other != replica_.id()) AskWhetherRemoved(other);
+  }
+  context_.After(kMembershipTick, [this] { Tick(); });
+  if (context_.config.discovery && context_.config.marker != nullptr) {
+    const cluster::Identity& identity = disk_.identity();
+    marker_protocol_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
+    marker_log_limit_.Allow(context_.runtime.Uptime());  // A short wait is not logged.
+    TickMarker();
+  }
+  if (!marker_protocol_ || marker_protocol_->formed()) formed_(absl::OkStatus());
+}
+
+void Membership::Tick() {
+  const ReplicaStatus status = replica_.Status();
+  if (status.core.removed) return disk_.EndAsRemoved();
+  if (!publishing_ && status.core.leader != 0) Publish(status.core);
+  if (!publishing_) leader_.Tick();
+  ReuseAddresses(status.core.members);
+  ReturnOwnPermit();
+  AskWhetherRemoved(status);
+  LogMissingLeader(status);
+  const raft::Members& members = status.core.members;
+  const bool has_one_voter = members.voters.size() == 1 && !members.IsVoter(replica_.id());
+  if (has_one_voter && status.leaderless >= kMembershipTick)
+    IntroduceToVoter(context_, disk_, members);
+  if (members.IsVoter(replica_.id()) || IsStandby(members, replica_.id())) disk_.RemoveOldCopies();
+  context_.After(kMembershipTick, [this] { Tick(); });
+}
+
+void Membership::LogMissingLeader(const ReplicaStatus& status) {
+  if (status.leaderless < kLeaderlessReport) return;
+  if (!leaderless_log_limit_.Allow(context_.runtime.Uptime())) return;
+  context_.Warn(fmt::format(
+      "no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
+      cluster::DescribeQuorum(context_.config.reconciler.slot_prefix, status.core.members)));
+}
+
+// Proposes an update of this member's record if its name, URLs or voter limit have changed.
+void Membership::Publish(const raft::CoreStatus& core) {
+  if (!core.members.IsMember(replica_.id()) || core.members.IsJoint()) return;
+  const std::optional<MemberRecord> known = RecordOf(core.members, replica_.id());
+  MemberRecord record = known.value_or(MemberRecord());
+  record.name = context_.config.name;
+  record.client_urls = context_.config.client_urls;
+  record.node_uuid = disk_.identity().node_uuid;
+  if (record.managed) record.limit = context_.config.reconciler.limit();
+  // Overwrite the record's peer URLs only if the configured URLs have changed. Otherwise this would
+  // undo an operator's `member update`.
+  const bool moved = disk_.identity().published_urls != disk_.peer_urls();
+  if (moved) record.peer_urls = disk_.peer_urls();
+  if (record == known) {
+    if (!moved || !core.members_committed) return;
+    cluster::Identity identity = disk_.identity();
+    identity.name = record.name;
+    identity.published_urls = disk_.peer_urls();
+    return disk_.Write(std::move(identity)).IgnoreError();  // The next tick tries again.
+  }
+  publishing_ = true;
+  const auto done = [this](const MembersResult& result) {
+    publishing_ = false;
+    if (result.error != ReplicaError::kNone) return;  // The next tick tries again.
+    context_.Info(fmt::format("published this member's addresses and settings: name={}",
+                              context_.config.name));
+  };
+  replica_.ChangeMembers(cluster::RecordChange(core.members, replica_.id(), record),
+                         kProposalTimeout, OnLoop(context_.handle, done));
+}
+
+// Allows a replaced address (relocation.h) again once the cluster has newly given it to a member.
+void Membership::ReuseAddresses(const raft::Members& members) {
+  if (disk_.identity().replaced_urls.empty()) return;
+  cluster::Identity identity = disk_.identity();
+  for (const MemberId id : members.All()) {
+    const MemberRecord now = RecordOf(members, id).value_or(MemberRecord());
+    const MemberRecord before = RecordOf(last_members_, id).value_or(MemberRecord());
+    std::erase_if(identity.replaced_urls, [&](const std::string& url) {
+      return HasAddress(now.peer_urls, url) && !HasAddress(before.peer_urls, url);
+    });
+  }
+  if (identity != disk_.identity() && !disk_.Write(identity).ok())
+    return;  // The next tick retries.
+  context_.network.SetReplacedUrls(identity.replaced_urls);
+  last_members_ = members;
+}
+
+// Looking for proof that the disk of a running single voter was an old copy (lone_voter.h).
+
+void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
+  if (!context_.config.discovery) return;
+  unconfirmed_ = std::move(unconfirmed);
+  context_.network.Handle(
+      kIntroduceCall, [this, handle = context_.handle](std::string request, absl::Duration,
+                                                       Network::Answer answer) {
+        std::move(answer)(std::string());
+        handle->Post([this, request = std::move(request)] { AskCaller(request); });
+      });
+  AskUnconfirmed();
+}
+
+// Asks at the recorded and the listed addresses until no member is unconfirmed.
+void Membership::AskUnconfirmed() {
+  if (unconfirmed_.members.empty()) return;
+  SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
+            std::bind_front(&Membership::OnUnconfirmedStatus, this));
+}
+
+// Asks the process that has introduced itself with `request`.
+void Membership::AskCaller(const std::string& request) {
+  const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
+  if (!hello.ok() || hello->self().peer_urls().empty() || open_callers_ >= kOpenCallersMax) return;
+  ++open_callers_;
+  // One random URL limits the calls that a stranger can cause. A learner calls again.
+  const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
+  const cluster::ListedMember who{.name = hello->self().name(),
+                                  .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
+  SurveyPeers(context_, cluster::BlankStatus(), {who}, [this](const Seen& seen) {
+    --open_callers_;
+    OnCallerStatus(seen);
+  });
+}
+
+// The caller chose the address, so its answer stops this member only if the settings list it.
+void Membership::OnCallerStatus(const Seen& seen) {
+  const std::string evidence = FindEvidence(seen);
+  if (evidence.empty()) return;
+  const cluster::ListedMember& caller = seen.front().who;
+  const std::string& url = caller.peer_urls.front();
+  const auto has_url = [&url](const cluster::ListedMember& listed) {
+    return HasAddress(listed.peer_urls, url);
+  };
+  if (std::ranges::any_of(ListedPeers(context_.config, {caller}), has_url))
+    return disk_.EndAsStale(evidence);
+  if (!quarantine_log_limit_.Allow(context_.runtime.Uptime())) return;
+  context_.Warn(fmt::format(
+      "this disk may be an old copy: {}. kvd keeps serving, because that answer came from {}, "
+      "which its settings don't list. If that is one of your members, add it to --join and "
+      "restart this member",
+      evidence, url));
+}
+
+void Membership::OnUnconfirmedStatus(const Seen& seen) {
+  if (const std::string evidence = FindEvidence(seen); !evidence.empty())
+    return disk_.EndAsStale(evidence);
+  if (!context_.active() || unconfirmed_.members.empty()) return;
+  if (quarantine_log_limit_.Allow(context_.runtime.Uptime())) {
+    context_.Warn(fmt::format(
+        "not replicating to {} until it answers and confirms that this disk is not an old copy; "
+        "start it, or remove it with \"kvctl member remove\". If it runs at a new peer URL, set "
+        "that with \"kvctl member update\"",
+        cluster::NameOf(replica_.Status().core.members, *unconfirmed_.members.begin())));
+  }
+  context_.After(kMembershipTick, [this] { AskUnconfirmed(); });
+}
+
+// Returns why the answers show that this disk is an old copy. If they don't, returns nothing and
+// resumes replication to the members that have confirmed the disk.
+std::string Membership::FindEvidence(const Seen& seen) {
+  if (!context_.active()) return {};
+  // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
+  const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
+                                 .members = replica_.Status().core.members,
+                                 .last_index = std::numeric_limits<Index>::max()};
+  // With a second voter, a later commit or a new member may come from another leader.
+  const bool alone = voter.members.IsSoleVoter(replica_.id());
+  std::erase_if(unconfirmed_.members,
+                [&](MemberId id) { return !alone || !voter.members.IsMember(id); });
+  const cluster::LoneDecision decision = cluster::DecideMayLeadAlone(voter, {}, seen, {});
+  if (alone && decision.kind == cluster::LoneDecision::Kind::kStale) return decision.reason;
+  std::string evidence = unconfirmed_.Check(seen);
+  if (evidence.empty()) replica_.Quarantine(unconfirmed_.members);
+  return evidence;
+}
+
+// Removal and restart.
+
+// Asks the other members, round-robin, whether this member was removed while it was down. A learner
+// cannot find out otherwise, because it never requests votes. Asks even if there is a leader,
+// because the whole cluster may have been replaced (force.h).
+void Membership::AskWhetherRemoved(const ReplicaStatus& status) {
+  const absl::Duration now = context_.runtime.Uptime();
+  const bool leaderless = status.leaderless >= kLeaderlessMin;
+  if (now - asked_at_ < (leaderless ? kAskIntervalLeaderless : kAskInterval)) return;
+  std::vector<MemberId> others = machine_.members().All();
+  std::erase(others, replica_.id());
+  if (!others.empty()) AskWhetherRemoved(others[asked_++ % others.size()]);
+}
+
+void Membership::AskWhetherRemoved(MemberId other) {
+  const auto record = RecordOf(machine_.members(), other);
+  if (removed_ || !record || record->peer_urls.empty()) return;
+  asked_at_ = context_.runtime.Uptime();
+  const auto done = [this](const absl::StatusOr<std::string>& bytes) {
+    const auto answer = ParseAnswer<MemberResponse>(bytes);
+    if (!answer || !answer->done()) return;
+    removed_ = true;
+    const uint64_t by = answer->cluster_id();
+    by == 0 || by == replica_.cluster_id() ? disk_.EndAsRemoved() : superseded_(by);
+  };
+  // Pick a random URL. The call is periodic, so it eventually uses a URL that works.
+  const std::vector<std::string>& urls = record->peer_urls;
+  context_.network.Call(urls[context_.runtime.Random() % urls.size()], cluster::kRemovedCall,
+                        request_.SerializeAsString(), kAskTimeout, OnLoop(context_.handle, done));
+}
+
+void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
+  context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
+    const bool leaves = reason == cluster::PermitReason::kLeave;
+    if (leaves && (removed_ || replica_.Status().core.removed))
+      return caller.Answer(absl::PermissionDeniedError("this member was removed"));
+    kvd::internal::MemberRequest request = request_;
+    request.set_unknown_reason(reason == cluster::PermitReason::kUnknown);
+    leader_.Ask(leaves ? cluster::kLeaveCall : cluster::kPermitCall, request.SerializeAsString(),
+                kAskTimeout, std::move(caller));
+  });
+}
+
+// Releases the stop permit that this member got before its restart. First does a linearizable read,
+// to make sure that the member has caught up.
+void Membership::ReturnOwnPermit() {
+  const std::optional<StopPermit> permit = machine_.maintenance().permit;
+  if (!permit || permit->member != replica_.id() || permit->boot_epoch >= request_.boot_epoch())
+    return;
+  if (std::exchange(returning_permit_, true)) return;
+  const auto caught_up = [this, permit](ReadResult read) {
+    returning_permit_ = read.error == ReplicaError::kNone;
+    if (!returning_permit_) return;
+    replica_.Propose(
+        StopPermitCommand(*permit, true), kProposalTimeout,
+        OnLoop(context_.handle, [this](const ProposalResult&) { returning_permit_ = false; }));
+  };
+  replica_.Read(kProposalTimeout, OnLoop(context_.handle, caught_up));
+}
+
+// The marker.
+
+void Membership::TickMarker() {
+  const raft::CoreStatus core = replica_.Status().core;
+  CarryOut(marker_protocol_->Tick(core.role == raft::Role::kLeader && core.established));
+  context_.After(marker_protocol_->formed() ? kMembershipTick : kFormingTick,
+                 [this] { TickMarker(); });
+}
+
+void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
+  if (!context_.active()) return;
+  if (!output.halt.ok()) return formed_(output.halt);
+  if (output.superseded_by != 0) return superseded_(output.superseded_by);
+  if (!output.warning.empty()) context_.Warn(output.warning);
+  if (output.formed) {
+    cluster::Identity identity = disk_.identity();
+    identity.formed = true;
+    const absl::Status written = disk_.Write(std::move(identity));
+    if (!written.ok()) return context_.Fail(written);
+    FAILPOINT("forming.formed", true);
+    formed_(written);
+  }
+  if (output.read) {
+    context_.config.marker->Read(
+        OnLoop(context_.handle, [this](const absl::StatusOr<cluster::Marker>& marker) {
+          CarryOut(marker_protocol_->OnMarkerRead(marker));
+        }));
+  }
+  if (output.write) {
+    context_.config.marker->Write(
+        *output.write, [this, handle = context_.handle](const absl::Status& status) {
+          FAILPOINT("forming.marked", status.ok());
+          handle->Post([this, status] { CarryOut(marker_protocol_->OnMarkerWritten(status)); });
+        });
+  }
+  if (marker_protocol_->formed()) return;
+  context_.Report(cluster::State::kMember, {marker_protocol_->Waits()});
+  if (!marker_log_limit_.Allow(context_.runtime.Uptime())) return;
+  context_.Info(
+      fmt::format("this process is a member, but does not serve clients yet; waiting for: {}",
+                  marker_protocol_->Waits()));
+}
+
+}  // namespace kv

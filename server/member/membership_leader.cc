@@ -1,0 +1,301 @@
+#include "server/member/membership_leader.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+#include <map>
+
+#include "base/status.h"
+#include "server/raft/describe.h"
+#include "server/replica/forward.h"
+
+namespace kv {
+namespace {
+
+// The call by which a follower forwards a request to join to the leader.
+constexpr char kAdmitCall[] = "admit";
+constexpr absl::Duration kLeaderTimeout = absl::Seconds(5);
+constexpr absl::Duration kHelloTimeout = absl::Seconds(1);
+
+absl::Status NotLeading() { return Unavailable("this member is not the leader"); }
+
+std::string MemberAnswer(bool done, std::string_view why_not = {}, uint64_t cluster_id = 0) {
+  kvd::internal::MemberResponse response;
+  response.set_done(done);
+  response.set_reason(std::string(why_not));
+  response.set_cluster_id(cluster_id);
+  return response.SerializeAsString();
+}
+
+auto AnswerTo(PeerCompletion caller) {
+  return std::bind_front(&PeerCompletion::Answer, std::move(caller));
+}
+
+std::string_view DescribeFailure(const MembersResult& result) {
+  return result.error == ReplicaError::kNotAccepted ? raft::Describe(result.refusal)
+                                                    : Describe(result.error);
+}
+
+}  // namespace
+
+void MembershipLeader::Start(std::function<bool()> is_formed) {
+  is_formed_ = std::move(is_formed);
+  const auto handler = [this](const char* method) {
+    return ServeOnLoop(context_.handle, std::bind_front(&MembershipLeader::Serve, this, method));
+  };
+  for (const char* method : {cluster::kJoinCall, cluster::kRemovedCall}) {
+    context_.network.Handle(method, handler(method));
+  }
+  for (const char* method : {kAdmitCall, cluster::kLeaveCall, cluster::kPermitCall}) {
+    replica_.AnswerAsLeader(method, handler(method));
+  }
+}
+
+void MembershipLeader::Ask(const char* method, std::string request, absl::Duration timeout,
+                           PeerCompletion caller) {
+  if (replica_.leading()) return Serve(method, request, timeout, std::move(caller));
+  replica_.AskLeader(method, std::move(request), timeout, AnswerTo(std::move(caller)));
+}
+
+void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
+                             absl::Duration timeout, PeerCompletion caller) {
+  if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, timeout, std::move(caller));
+  if (method == kAdmitCall) return OnJoin(bytes, timeout).Start(AnswerTo(std::move(caller)));
+  const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
+  if (!request || request->member_id() == 0) {
+    return caller.Answer(InvalidArgument("malformed call: {}", method));
+  }
+  if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
+  if (method == cluster::kPermitCall) return OnPermit(*request, timeout, std::move(caller));
+  // The remaining method is kRemovedCall, which followers answer too.
+  const bool removed = machine_.members().IsRemoved(request->member_id());
+  caller.Answer(MemberAnswer(removed, {}, replica_.cluster_id()));
+}
+
+bool MembershipLeader::Leads() const {
+  const raft::CoreStatus core = replica_.Status().core;
+  return leadership_ && core.role == raft::Role::kLeader && core.term == leadership_->term;
+}
+
+// Joining.
+
+Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration timeout) {
+  CO_ASSIGN_OR_RETURN(const cluster::JoinRequest request, cluster::DecodeJoinRequest(bytes));
+  if (!Leads()) Tick();  // This member may have been elected since its last tick.
+  if (!Leads()) co_return NotLeading();
+  // A new member would halt if the marker still named the cluster that this one replaces.
+  if (!is_formed_()) co_return cluster::RetryJoin("the leader has yet to write the marker");
+  const absl::Duration until = context_.runtime.Uptime() + timeout;
+  // A linearizable read, because the decision must see all membership changes so far.
+  const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
+      [&](auto done) { replica_.Read(timeout, std::move(done)); });
+  if (read.error != ReplicaError::kNone) co_return Unavailable(Describe(read.error));
+  // Check whether the members that the new disk would replace still answer. They may run although
+  // the leader has no Raft connection to them.
+  std::vector<cluster::ListedMember> holders;
+  for (const MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), request))
+    holders.push_back({.name = holder.name, .peer_urls = holder.peer_urls});
+  const Seen seen = co_await Await<Seen>(
+      [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
+  if (!Leads()) co_return NotLeading();
+  // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
+  if (machine_.health() != raft::Health::kSound)
+    co_return cluster::RetryJoin("the leader's data is damaged");
+  cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
+                           .token_hash = self_.token_hash(),
+                           .counted = CountSource() != nullptr,
+                           .desired = leadership_->reconciler.desired(),
+                           .activities = leadership_->reconciler.activities(),
+                           .answering = {},
+                           .fresh_id = context_.runtime.Random(),
+                           .discovers = context_.config.discovery.has_value()};
+  for (const cluster::PeerStatus& holder : seen) {
+    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
+  }
+  const raft::Members members = machine_.members();
+  const auto decision =
+      cluster::DecideAdmission(context_.config.reconciler, members, request, facts);
+  cluster::JoinAnswer answer;
+  answer.set_kind(decision.kind);
+  answer.set_reason(decision.reason);
+  const absl::Duration now = context_.runtime.Uptime();
+  if (decision.kind == cluster::JoinAnswer::GRANTED) {
+    answer.set_cluster_id(replica_.cluster_id());
+    answer.set_member_id(decision.member_id);
+    answer.set_members(raft::Encode(members));
+  } else if (decision.kind == cluster::JoinAnswer::REFUSED && refusal_log_limit_.Allow(now)) {
+    context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
+                              QuoteForLog(request.name()), QuoteForLog(decision.reason)));
+  }
+  if (!decision.change) co_return answer.SerializeAsString();
+  context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
+                            decision.member_id, QuoteForLog(request.name()),
+                            QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
+  const absl::Duration left = std::max(until - now, absl::ZeroDuration());
+  // The rest may run on the replica's loop, so it uses only local variables.
+  const MembersResult result = co_await Await<MembersResult>(
+      [&](auto done) { replica_.ChangeMembers(*decision.change, left, std::move(done)); });
+  if (result.error != ReplicaError::kNone) co_return cluster::RetryJoin(DescribeFailure(result));
+  if (!result.members.IsMember(answer.member_id()))
+    co_return cluster::RetryJoin("the new member was removed again");
+  answer.set_members(raft::Encode(result.members));
+  co_return answer.SerializeAsString();
+}
+
+// Leaving and restarting.
+
+void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion caller) {
+  const raft::Members members = machine_.members();
+  const MemberId id = request.member_id();
+  if (members.IsRemoved(id)) return caller.Answer(MemberAnswer(true));
+  if (!Leads()) return caller.Answer(NotLeading());
+  const std::optional<MemberRecord> record = RecordOf(members, id);
+  if (!record || record->node_uuid != request.node_uuid()) {
+    return caller.Answer(MemberAnswer(false, "no member has this disk"));
+  }
+  leadership_->reconciler.RequestLeave(context_.runtime.Uptime(), id);
+  ReadCount();
+  caller.Answer(MemberAnswer(false, leadership_->reconciler.WhyNotRemoved(id)));
+}
+
+void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration timeout,
+                                PeerCompletion caller) {
+  Tick();  // Updates which members are active.
+  if (!Leads()) return caller.Answer(NotLeading());
+  const StopPermit wanted{.member = request.member_id(),
+                          .boot_epoch = request.boot_epoch(),
+                          .unknown_reason = request.unknown_reason()};
+  const auto [verdict, why_not] = leadership_->permits.DecidePermit(wanted, PermitFacts());
+  if (verdict != cluster::Permits::Verdict::kRecord) {
+    return caller.Answer(MemberAnswer(verdict == cluster::Permits::Verdict::kGranted, why_not));
+  }
+  caller.Otherwise(OutcomeUnknown());
+  replica_.Propose(
+      StopPermitCommand(wanted, false), timeout,
+      [caller = std::move(caller)](ProposalResult result) mutable {
+        if (result.error != ReplicaError::kNone)
+          return caller.Answer(Unavailable(Describe(result.error)));
+        caller.Answer(MemberAnswer(result.reply.status.ok(), Message(result.reply.status)));
+      },
+      Replica::Route::kThisLeader);
+}
+
+cluster::Permits::Facts MembershipLeader::PermitFacts() const {
+  return {.now = context_.runtime.Uptime(),
+          .members = machine_.members(),
+          .activities = leadership_->reconciler.activities(),
+          .held = machine_.maintenance().permit};
+}
+
+void MembershipLeader::RevokeOverduePermit() {
+  const std::optional<StopPermit> overdue = leadership_->permits.Overdue(PermitFacts());
+  if (!overdue || std::exchange(revoking_, true)) return;
+  context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member));
+  replica_.Propose(StopPermitCommand(*overdue, true), kLeaderTimeout,
+                   OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
+                   Replica::Route::kThisLeader);
+}
+
+// The leader's periodic work.
+
+void MembershipLeader::Tick() {
+  const ReplicaStatus status = replica_.Status();
+  if (status.core.role != raft::Role::kLeader || !status.core.established)
+    return leadership_.reset();
+  const absl::Duration now = context_.runtime.Uptime();
+  if (!leadership_ || leadership_->term != status.core.term) {
+    leadership_.emplace(Leadership{.term = status.core.term,
+                                   .reconciler = cluster::Reconciler(context_.config.reconciler),
+                                   .acknowledged_at = now});
+  }
+  Reconcile(status);
+  if (now - leadership_->count_read_at >= context_.config.reconciler.membership_timeout ||
+      leadership_->reconciler.WantsCount()) {
+    ReadCount();
+  }
+  RevokeOverduePermit();
+  if (now - leadership_->acknowledged_at >= context_.config.acknowledged_interval) {
+    leadership_->acknowledged_at = now;
+    RecordAcknowledged(status);
+  }
+}
+
+void MembershipLeader::Reconcile(const ReplicaStatus& status) {
+  const raft::CoreStatus& core = status.core;
+  const std::optional<StopPermit> held = machine_.maintenance().permit;
+  cluster::Reconciler::Facts facts{.now = context_.runtime.Uptime(),
+                                   .self = replica_.id(),
+                                   .members = core.members,
+                                   .settled = core.members_committed && !core.members.IsJoint() &&
+                                              core.successor == 0 && !changing_,
+                                   .commit = status.commit,
+                                   .followers = status.followers,
+                                   .permitted = held ? held->member : 0};
+  for (const MemberId id : core.members.All()) {
+    if (!core.members.IsVoter(id) && !IsStandby(core.members, id)) continue;
+    const bool known = status.vitals && status.vitals->members.contains(id);
+    const Vitals vitals = known ? status.vitals->members.at(id) : Vitals{.available = false};
+    if (!vitals.available) facts.unfit.insert(id);
+    if (vitals.slow || (vitals.disk && vitals.disk->IsShortFor(machine_.data_bytes())))
+      facts.weak.insert(id);
+  }
+  cluster::Reconciler::Output output = leadership_->reconciler.Tick(facts);
+  for (const std::string& message : output.messages) {
+    if (std::ranges::count(leadership_->logged, message) == 0) context_.Info(message);
+  }
+  leadership_->logged = std::move(output.messages);
+  if (output.change) Change(*std::move(output.change), output.description);
+  if (!output.successors.empty()) replica_.AnnounceRemoval(std::move(output.successors));
+}
+
+void MembershipLeader::Change(raft::MemberChange change, const std::string& description) {
+  changing_ = true;
+  context_.Info(description);
+  const auto done = [this, description](const MembersResult& result) {
+    changing_ = false;
+    if (result.error == ReplicaError::kNone) return;
+    context_.Info(fmt::format("membership change failed and will be retried: {}: {}", description,
+                              DescribeFailure(result)));
+  };
+  replica_.ChangeMembers(std::move(change), kLeaderTimeout, OnLoop(context_.handle, done));
+}
+
+cluster::DesiredSource* MembershipLeader::CountSource() const {
+  return context_.config.count_decides ? context_.config.desired : nullptr;
+}
+
+void MembershipLeader::ReadCount() {
+  if (CountSource() == nullptr || std::exchange(reading_count_, true)) return;
+  // Timestamp the count before the read, so that it cannot confirm a later request to leave.
+  const absl::Duration asked = context_.runtime.Uptime();
+  leadership_->count_read_at = asked;
+  CountSource()->Read(OnLoop(context_.handle, [this, asked](const cluster::DesiredCount& desired) {
+    reading_count_ = false;
+    if (leadership_) leadership_->reconciler.CountRead(asked, desired);
+  }));
+}
+
+// Writes to the log how many committed entries each member has acknowledged, so that every member
+// can detect another member whose disk lost entries: a restored old copy, or a disk that lost
+// synced data. Such a member must not vote, because it could elect a leader that lacks a committed
+// entry. Only the leader knows what was acknowledged after the last record.
+void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
+  std::map<MemberId, Index> recorded = machine_.maintenance().acknowledged;
+  std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};
+  for (const raft::FollowerStatus& peer : status.followers) matched.emplace(peer.id, peer.match);
+  std::map<MemberId, Index> next;
+  bool advanced = false;
+  for (const MemberId id : status.core.members.All()) {
+    next[id] = std::max(recorded[id], std::min(matched[id], status.commit));
+    // Each record is a log entry too, so without this margin an idle cluster would write forever.
+    advanced |= next[id] > recorded[id] + 1;
+  }
+  if (!advanced || next.size() < 2) return;
+  // No retry: if the entry is lost, the next call proposes it again.
+  replica_.Propose(
+      AcknowledgedCommand(next), kLeaderTimeout, [](ProposalResult) {},
+      Replica::Route::kThisLeader);
+}
+
+}  // namespace kv

@@ -1,0 +1,80 @@
+// MembershipLeader is the leader's side of membership. It admits disks, changes the members, grants
+// permits to stop, and records what the members have acknowledged. The decisions are those of
+// server/member/cluster: admission.h, reconciler.h and permits.h.
+//
+// Every member has one, on the node's loop. On a follower it only forwards requests to the leader.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/log_limit.h"
+#include "proto/internal/peer.pb.h"
+#include "server/member/cluster/admission.h"
+#include "server/member/cluster/permits.h"
+#include "server/member/cluster/reconciler.h"
+#include "server/member/peer_watch.h"
+#include "server/replica/serve_on_loop.h"
+
+namespace kv {
+
+class MembershipLeader {
+ public:
+  // `self` is sent with each Hello.
+  MembershipLeader(NodeContext& context, Replica& replica, KvMachine& machine,
+                   cluster::NodeStatus self)
+      : context_(context), replica_(replica), machine_(machine), self_(std::move(self)) {}
+
+  // Serves the calls of server/member/cluster/join.h from now on, but admits disks only once
+  // `is_formed`.
+  void Start(std::function<bool()> is_formed);
+  void Tick();  // Call it about once a second.
+  // Makes a call to the leader, which may be this member.
+  void Ask(const char* method, std::string request, absl::Duration timeout, PeerCompletion caller);
+
+ private:
+  using MemberRequest = kvd::internal::MemberRequest;
+  // What this member knows as the leader of one term.
+  struct Leadership {
+    Term term = 0;
+    cluster::Reconciler reconciler;
+    absl::Duration acknowledged_at;  // When RecordAcknowledged last ran.
+    cluster::Permits permits{};
+    absl::Duration count_read_at = -absl::InfiniteDuration();
+    std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
+  };
+
+  void Serve(std::string_view method, const std::string& bytes, absl::Duration timeout,
+             PeerCompletion caller);
+  bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
+
+  Task<std::string> OnJoin(std::string bytes, absl::Duration timeout);  // Yields a JoinAnswer.
+  void OnLeave(const MemberRequest& request, PeerCompletion caller);
+  void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCompletion caller);
+  cluster::Permits::Facts PermitFacts() const;
+  void RevokeOverduePermit();
+
+  void Reconcile(const ReplicaStatus& status);
+  void Change(raft::MemberChange change, const std::string& description);
+  cluster::DesiredSource* CountSource() const;  // Null if membership follows no desired count.
+  void ReadCount();
+  void RecordAcknowledged(const ReplicaStatus& status);
+
+  NodeContext& context_;
+  Replica& replica_;
+  KvMachine& machine_;
+  const cluster::NodeStatus self_;
+  std::optional<Leadership> leadership_;
+  std::function<bool()> is_formed_;
+  // Each flag is true while its request is outstanding, even if the term has changed.
+  bool changing_ = false;
+  bool revoking_ = false;
+  bool reading_count_ = false;
+  LogLimit refusal_log_limit_;
+};
+
+}  // namespace kv

@@ -1,0 +1,76 @@
+#include "server/member/move_from_etcd.h"
+
+#include <fmt/format.h>
+
+#include <vector>
+
+#include "base/quoting.h"
+#include "base/status.h"
+
+namespace kv {
+namespace {
+
+void AddToList(std::vector<std::string>& list, const std::string& name,
+               const std::vector<std::string>& urls) {
+  for (const std::string& url : urls) list.push_back(fmt::format("{}={}", name, url));
+}
+
+// The files of etcd's members differ, so only this member restores. The other members join it.
+std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) {
+  std::vector<std::string> list;
+  AddToList(list, config.name, config.peer_urls);
+  std::string text = fmt::format(
+      "3. Start kvd here with these flags after its other ones. It serves alone.\n"
+      "    --data-dir={} --initial-cluster={}\n"
+      "4. Add the other members, one after the other. Each needs an empty data directory. Give "
+      "kvctl the flags for TLS and users that etcdctl needed.",
+      new_dir, ShellQuotedList(list));
+  for (const cluster::ListedMember& other : config.initial_cluster) {
+    if (other.name == config.name) continue;
+    AddToList(list, other.name, other.peer_urls);
+    text += fmt::format(
+        "\n    kvctl --endpoints={} member add {} --peer-urls={}\n"
+        "  Then start kvd on {} with its empty --data-dir and these flags after its other ones:\n"
+        "    --initial-cluster={} --initial-cluster-state=existing",
+        ShellQuotedList(config.client_urls), ShellQuoted(other.name),
+        ShellQuotedList(other.peer_urls), other.name, ShellQuotedList(list));
+  }
+  if (config.initial_cluster.size() > 1) return text;
+  return text + " \"kvctl member add NAME --peer-urls=URL\" prints the settings of each.";
+}
+
+}  // namespace
+
+std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason) {
+  const std::string& old_dir = config.etcd_dir;
+  const std::string refusal = fmt::format(
+      "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,
+      Message(reason));
+  // A restore of this database could lose writes. etcd 3.4 records its index only with a write.
+  if (absl::IsDataLoss(reason)) {
+    return refusal +
+           " Start etcd there again, and stop its clients. Then put any key, stop etcd with "
+           "SIGTERM, and start kvd with the same flags. If etcd does not start, restore a backup.";
+  }
+  if (!absl::IsFailedPrecondition(reason)) return std::string(Message(reason));
+  const std::string new_dir = ShellQuoted(old_dir + ".kvd");
+  const std::string restore = fmt::format(
+      "{} These steps move the data to kvd, with all revisions. Follow them on one member only, or "
+      "you get several clusters. If you have followed those of another member, start this one with "
+      "an empty --data-dir. If you use --config-file, put the flags of these steps into that "
+      "file.\n"
+      "1. Stop all clients that write. Check that this member is up to date: \"etcdctl endpoint "
+      "status --cluster\" shows the same raft index for all. Then stop all members of etcd.\n"
+      "2. Restore the data of this member. If etcd's directory is a volume, choose a new "
+      "--data-dir on a volume too.\n"
+      "    kvctl snapshot restore {} --data-dir={} --bump-revision=0\n",
+      refusal, ShellQuoted(old_dir), new_dir);
+  if (!config.discovery) return restore + StepsWithList(config, new_dir);
+  return restore + fmt::format(
+                       "3. Start kvd here with this flag after its other ones.\n"
+                       "    --data-dir={}\n"
+                       "4. Start the other members with empty data directories.",
+                       new_dir);
+}
+
+}  // namespace kv

@@ -1,0 +1,14 @@
+// The error for an operator who starts kvd on a directory of etcd that kvd cannot convert.
+#pragma once
+
+#include <string>
+
+#include "server/member/context.h"
+
+namespace kv {
+
+// The `reason` from ReadPendingMembers, and the commands that move the data of `config.etcd_dir`.
+// Several lines; each command stands alone on an indented line, and can be pasted into a shell.
+std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason);
+
+}  // namespace kv

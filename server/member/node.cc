@@ -1,0 +1,366 @@
+#include "server/member/node.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+#include <map>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "proto/internal/command.pb.h"
+#include "server/kv/rate_limiter.h"
+#include "server/member/cluster/fork.h"
+#include "server/member/peer_watch.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
+constexpr absl::Duration kStuckAfter = absl::Seconds(3);
+constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
+constexpr absl::Duration kSuccessorPoll = absl::Seconds(2);
+constexpr absl::Duration kResponseTime = absl::Seconds(1);
+
+// Returns the version that the cluster can have whether or not all members are connected: the
+// newest one that its founders support. A member that joined later doesn't know the founders.
+uint32_t FoundingVersion(const cluster::Identity& identity, uint32_t own) {
+  if (!identity.record) return kOldestMachineVersion;
+  uint32_t version = own;
+  for (const cluster::Founder& founder : identity.record->founders())
+    version = std::min(version, founder.machine_version());
+  return std::max(version, kOldestMachineVersion);
+}
+
+}  // namespace
+
+std::string RaiseClusterVersion(uint32_t version) {
+  kvd::internal::ClusterVersion body;
+  body.set_version(version);
+  return EncodeCommand(kvd::internal::CLUSTER_VERSION, body.SerializeAsString());
+}
+
+Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig config)
+    : context_(runtime, network, env, std::move(config)),
+      disk_(
+          context_,
+          [this](std::vector<LeaseChange> changes) {
+            if (leases_) leases_->OnLeases(std::move(changes));
+          },
+          [this] { repair_.OnChange(); }),
+      startup_(
+          context_, disk_, [this](cluster::NodeStatus& status) { AddRunningStatus(status); },
+          [this](absl::StatusOr<MemberData> data) {
+            data.ok() ? Run(*std::move(data)) : OnStarted(data.status());
+          }) {}
+
+Node::~Node() {
+  startup_.Close();
+  context_.handle->Close();
+  context_.loop->Stop();
+  repair_.Close();
+  state_check_.reset();
+  if (leases_) leases_->Close();
+  if (uploader_) uploader_->Close();
+  replica_.reset();
+  uploader_.reset();
+  leases_.reset();
+  machine_.reset();
+}
+
+void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
+  context_.loop->Post([this, started = std::move(started)]() mutable {
+    started_ = std::move(started);
+    startup_.Start();
+  });
+}
+
+void Node::Run(MemberData data) {
+  if (identity().superseded_by != 0) {
+    OnSuperseded(identity().superseded_by);
+    return AwaitSuccessor(data.stored.base, std::move(data.stored.entries))
+        .Start([](const absl::Status&) {});
+  }
+  context_.Enter(NodePhase::kRunning);
+  const cluster::NodeStatus self = startup_.node_status();  // This copy is never updated.
+  machine_ = std::move(data.machine);
+  commit_at_start_ = data.stored.commit;
+  LogStore& log = *data.log;
+  const cluster::Unconfirmed unconfirmed = data.unconfirmed;
+  MakeReplica(std::move(data));
+  // The lease manager must exist before the replica starts, because replica and machine call it.
+  leases_ = std::make_unique<LeaseManager>(
+      context_.runtime, *machine_, *replica_,
+      context_.config.replica.tick * context_.config.replica.raft.election_ticks,
+      context_.config.lease_metrics);
+  if (context_.config.backup.store != nullptr) {
+    uploader_ = std::make_unique<backup::Uploader>(
+        backup::Parts{context_.config.backup, context_.runtime, *replica_, *machine_, context_.env,
+                      disk_.Path("member/outgoing")});
+  }
+  probation_.emplace(context_, disk_, *machine_);
+  probation_->Start();
+  replica_->Start();
+  repair_.Watch(*replica_, *machine_, log);
+  state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
+  state_check_->Start();
+  membership_ = std::make_unique<Membership>(context_, disk_, *replica_, *machine_, self);
+  const auto formed = [this](const absl::Status& marker) {
+    marker.ok() ? OnStarted(marker) : Halt(std::string(Message(marker)));
+  };
+  membership_->Start(formed, std::bind_front(&Node::OnSuperseded, this));
+  membership_->Confirm(unconfirmed);
+  const auto read_self = [this] { return startup_.node_status(); };
+  WatchPeers(context_, *replica_, read_self)
+      .Start([this](const absl::StatusOr<uint64_t>& successor) {
+        if (successor.ok()) OnSuperseded(*successor);
+      });
+}
+
+void Node::MakeReplica(MemberData data) {
+  const NodeConfig& config = context_.config;
+  LocalIdentity self{.cluster_id = identity().cluster_id,
+                     .member_id = identity().member_id,
+                     .name = config.name,
+                     .node_uuid = identity().node_uuid,
+                     .boot_epoch = identity().boot_epoch,
+                     .machine_version = config.machine_version,
+                     .oldest_machine_version = kOldestMachineVersion,
+                     .peer_urls = disk_.peer_urls()};
+  ReplicaOptions options = config.replica;
+  options.data_dir = disk_.Path("member");
+  options.founding_version = FoundingVersion(identity(), config.machine_version);
+  options.quarantined = data.unconfirmed.members;
+  options.raise_cluster_version =
+      [machine = machine_.get()](uint32_t version) -> std::optional<std::string> {
+    if (machine->cluster_version() >= version) return std::nullopt;
+    return RaiseClusterVersion(version);
+  };
+  if (config.backup.now) {
+    options.command_suffix = [&config] { return EncodeCommandTime(config.backup.NowMillis()); };
+  }
+  options.admit_command = std::bind_front(&RateLimiter::Admit, RateLimiter(machine_.get()));
+  Replica::Parts parts;
+  parts.runtime = &context_.runtime;
+  parts.network = &context_.network;
+  parts.machine = machine_.get();
+  parts.env = context_.env;
+  parts.log_store = std::move(data.log);
+  parts.floor = std::move(data.floor);
+  parts.fatal = [this](const absl::Status& error) { context_.Fail(error); };
+  parts.processor_load = config.processor_load;
+  parts.wall_clock = config.now;
+  parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
+    const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;
+    const auto at = recorded.find(member);
+    return at == recorded.end() ? Index{0} : at->second;
+  };
+  parts.found_stale =
+      OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });
+  parts.foreign_call = OnLoop(
+      context_.handle, [this](const LocalIdentity& caller) { probation_->OnForeignCall(caller); });
+  parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
+    leases_->OnLeadership();
+    if (uploader_ && leader == id) uploader_->Wake();
+  };
+  parts.on_committed = [this](const Entry& entry) { leases_->OnCommitted(entry); };
+  parts.metrics = config.metrics;
+  replica_ = std::make_unique<Replica>(std::move(self), std::move(options), std::move(parts),
+                                       std::move(data.stored));
+}
+
+void Node::OnStarted(absl::Status status) {
+  if (started_ == nullptr) return;
+  auto started = std::exchange(started_, nullptr);
+  if (status.ok()) context_.Report(cluster::State::kMember, {});
+  std::move(started)(std::move(status));
+}
+
+// Marks the node as HALTED. If there is a replica, stops it and then posts `stopped` to the loop.
+void Node::Halt(std::string reason, Loop::Task stopped) {
+  if (replica_) {
+    replica_->Stop(absl::ZeroDuration(), [this, stopped = std::move(stopped)]() mutable {
+      context_.handle->Post(std::move(stopped));
+    });
+  }
+  startup_.Halt(std::move(reason));
+}
+
+// Cluster `by` has replaced ours. Stops the replica, then compares its final log with that of `by`.
+void Node::OnSuperseded(uint64_t by) {
+  if (!context_.active() || identity().state != cluster::State::kMember) return;
+  disk_.SetSupersededBy(by);
+  context_.SetWarnings({});
+  Halt(fmt::format("cluster {:x} was given up; checking whether cluster {:x} has all writes of "
+                   "this disk",
+                   identity().cluster_id, by),
+       [this] {
+         context_.network.SetPeers({});
+         machine_->Flush().IgnoreError();  // Later starts then report the right revision.
+         const raft::Log& log = replica_->core().log();
+         std::vector<EntryPtr> entries;
+         for (Index at = log.base().index; at < log.last_index();) entries.push_back(log.At(++at));
+         AwaitSuccessor(log.base(), std::move(entries)).Start([](const absl::Status&) {});
+       });
+  if (context_.config.superseded) context_.config.superseded();
+}
+
+// Runs instead of the replica after the cluster was given up. If the successor has all writes of
+// the log (`base` and `entries`), makes the disk STALE and ends the process. Otherwise the history
+// has forked (server/member/cluster/fork.h), and the member waits for an operator. The disk records
+// that, so a restart changes nothing.
+Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
+  superseded_ = true;
+  const uint64_t cluster_id = identity().cluster_id;
+  while (true) {
+    const cluster::NodeStatus self = startup_.node_status();
+    const Seen seen = co_await AwaitSurvey(context_, self);
+    if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
+      co_return absl::CancelledError();
+    const cluster::NodeStatus* successor = FindSuccessor(cluster_id, seen);
+    if (successor != nullptr) {
+      disk_.SetSupersededBy(successor->cluster_id());
+      const cluster::Ancestor* own = cluster::FindAncestor(successor->ancestors(), cluster_id);
+      if (!cluster::MayHaveWritesAfter(cluster::ToPosition(own->kept()), base, entries)) {
+        MARK("recovery.successor_has_all");
+        context_.config.fatal(disk_.GiveUpForSuccessor());
+        co_return absl::OkStatus();
+      }
+      MARK("recovery.fork");
+    }
+    startup_.Halt(fmt::format(
+        "cluster {:x} was given up, and cluster {:x} replaces it. But {}. This member keeps its "
+        "data and serves no clients. Next: run \"kvctl recover plan\", and choose one history",
+        cluster_id, identity().superseded_by,
+        successor != nullptr
+            ? "the history has forked: this disk may have writes that the new cluster lacks"
+            : "no member of the new cluster confirms that it has all writes of this disk"));
+    // If no successor answers, take its id from the marker, because a restore may have replaced it.
+    if (successor == nullptr && context_.config.marker != nullptr) {
+      const absl::StatusOr<cluster::Marker> marker = co_await context_.ReadMarker();
+      if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id))
+        disk_.SetSupersededBy(marker->cluster_id);
+    }
+    co_await context_.Sleep(kSuccessorPoll, NodePhase::kStopping);
+  }
+}
+
+// Makes the disk STALE, and ends the process once the operator has the response.
+absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
+  if (cluster_id != identity().cluster_id) {
+    return FailedPrecondition("this disk belongs to cluster {:x}, not {:x}", identity().cluster_id,
+                              cluster_id);
+  }
+  if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
+    return absl::OkStatus();
+  context_.loop->PostAfter(kResponseTime,
+                           std::bind_front(context_.config.fatal, disk_.GiveUpForSuccessor()));
+  return absl::OkStatus();
+}
+
+void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
+  context_.handle->Post([this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
+}
+
+void Node::LookForData(absl::AnyInvocable<void() &&> done) {
+  if (!context_.active()) return;
+  const auto look_again = [&] {
+    context_.After(kDataPoll, std::bind_front(&Node::LookForData, this, std::move(done)));
+  };
+  if (probation_->DelaysClients()) return look_again();
+  const bool trusted = machine_->IsTrusted();
+  const Position applied = machine_->applied();
+  const bool replays =
+      applied.index < commit_at_start_ && machine_->health() != raft::Health::kStalled;
+  if (trusted && !replays &&
+      (applied != cluster::kFoundingPosition || machine_->members().IsVoter(replica_->id()))) {
+    context_.Report(cluster::State::kMember, {});
+    return std::move(done)();
+  }
+  context_.Report(cluster::State::kMember,
+                  {!trusted  ? "its state is damaged, and it waits for a sound copy"
+                   : replays ? "the replay of its log"
+                             : "the data of the cluster, from its leader"});
+  look_again();
+}
+
+void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
+  auto close = [this, stopped = std::move(stopped)]() mutable {
+    // Flush the state, because the next start may find the log damaged.
+    if (machine_) machine_->Flush().IgnoreError();
+    startup_.Close();
+    std::move(stopped)();
+  };
+  context_.loop->Post([this, drain, close = std::move(close)]() mutable {
+    const bool runs = context_.phase() == NodePhase::kRunning;
+    context_.Enter(NodePhase::kStopping);
+    repair_.Close();
+    if (!runs) return close();
+    AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
+      replica_->Stop(drain, std::move(closed));
+    });
+  });
+}
+
+// Uploads the last changes to the backup, because all members may be stopping. Runs `then`
+// afterwards, or after kLastUploadMax at the latest.
+void Node::AfterLastUpload(Loop::Task then) {
+  if (!uploader_ || !uploader_->uploads()) return std::move(then)();
+  const auto once = [task = std::make_shared<Loop::Task>(std::move(then))] {
+    if (*task) std::exchange(*task, nullptr)();
+  };
+  uploader_->Wake(OnLoop(context_.handle, once));
+  context_.loop->PostAfter(kLastUploadMax, once);
+}
+
+// Requests and status for operators.
+
+void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
+  if (!replica_) return disk_.Describe(node_status);
+  const ReplicaStatus status = replica_->Status();
+  node_status.set_leader_id(
+      cluster::StateOf(node_status) == cluster::State::kHalted ? 0 : replica_->leader());
+  const absl::Duration now = context_.runtime.Uptime();
+  if (status.applied.index >= awaited_.first)
+    awaited_ = {std::min(status.last.index, status.applied.index + 1), now};
+  node_status.set_stuck(now - awaited_.second > kStuckAfter);
+  *node_status.mutable_ancestors() = cluster::DecodeAncestors(machine_->Ancestors());
+  cluster::Holding& holds = *node_status.mutable_holds();
+  holds = cluster::MakeHolding(status.core.term, status.last, status.commit, status.core.members);
+  holds.set_revision(machine_->applied_state().revision);
+  holds.set_time_ms(machine_->applied_state().time_ms);
+  disk_.Describe(node_status);
+}
+
+void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done) {
+  context_.handle->Post(
+      [this, done = std::move(done)]() mutable { std::move(done)(startup_.node_status()); });
+}
+
+void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
+  context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
+    const cluster::NodeStatus self = startup_.node_status();
+    SurveyAll(
+        context_, self,
+        self.has_holds() ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
+        [=, this, done = std::move(done)](Seen seen) mutable {
+          seen.insert(seen.begin(),
+                      {.who = cluster::ListingOf(self), .node_status = startup_.node_status()});
+          backups_.Read(
+              self.cluster_id(), backup_timeout,
+              [seen = std::move(seen), done = std::move(done)](BackupSurvey::Found found) mutable {
+                std::move(done)(cluster::WithoutDuplicates({seen, std::move(found.ends)}));
+              },
+              machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage());
+        });
+  });
+}
+
+void Node::ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done) {
+  context_.handle->Post([this, cluster_id, done = std::move(done)]() mutable {
+    if (superseded_) return std::move(done)(ForgetSuperseded(cluster_id));
+    startup_.Forget(cluster_id, std::move(done));
+  });
+}
+
+}  // namespace kv

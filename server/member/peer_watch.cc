@@ -1,0 +1,142 @@
+#include "server/member/peer_watch.h"
+
+#include <algorithm>
+#include <iterator>
+#include <set>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/member/cluster/fork.h"
+#include "server/member/cluster/hello.h"
+#include "server/member/relocation.h"
+
+namespace kv {
+namespace {
+
+using cluster::ListedMember;
+using cluster::PeerStatus;
+
+constexpr absl::Duration kWatchInterval = absl::Seconds(5);
+constexpr absl::Duration kWatchIntervalLeaderless = absl::Seconds(1);
+
+struct OpenSurvey {
+  Seen peers;
+  size_t awaited = 0;
+  PeersSurveyed done;
+
+  void OnAnswer(size_t who, const absl::StatusOr<std::string>& answer) {
+    // Keep the first successful response from any of the peer's URLs.
+    absl::StatusOr<cluster::NodeStatus>& known = peers[who].node_status;
+    if (!known.ok()) known = answer.ok() ? cluster::DecodeHelloAnswer(*answer) : answer.status();
+    Count();
+  }
+  void Count() {
+    if (--awaited == 0) std::move(done)(std::move(peers));
+  }
+};
+
+void AddMembers(const raft::Members& members, std::vector<ListedMember>& list) {
+  std::ranges::move(cluster::OthersOf(members, 0), std::back_inserter(list));
+}
+
+// Asks the processes in `wanted` that are not in `seen` yet, and appends their responses to `seen`.
+void SurveyRest(NodeContext& context, const ListedMember& self,
+                const std::vector<ListedMember>& wanted, Seen seen, PeersSurveyed done) {
+  std::vector<ListedMember> rest;
+  for (const ListedMember& listed : wanted) {
+    const auto is_same = [&listed](const ListedMember& other) {
+      return other.name == listed.name && cluster::ShareAny(other.peer_urls, listed.peer_urls);
+    };
+    if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
+    if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
+  }
+  // Send an empty status. A member's Hello could halt an unrelated blank disk at an old address.
+  SurveyPeers(context, cluster::BlankStatus(), rest,
+              [seen = std::move(seen), done = std::move(done)](Seen more) mutable {
+                std::ranges::move(more, std::back_inserter(seen));
+                std::move(done)(std::move(seen));
+              });
+}
+
+// Tells the replica of members that answer at new addresses. Returns whether all have answered.
+bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const Seen& seen) {
+  const raft::Members members = cluster::MembersOf(self);
+  std::set<MemberId> answering = {self.member_id()};
+  for (const auto& [who, status] : seen) {
+    if (!status.ok() || status->cluster_id() != self.cluster_id()) continue;
+    const std::optional<MemberRecord> record = RecordOf(members, status->member_id());
+    if (!record || !answering.insert(status->member_id()).second) continue;
+    if (cluster::ShareAny(record->peer_urls, who.peer_urls)) continue;
+    MARK("recovery.member_has_moved");
+    replica.AddAddress(status->member_id(), who.peer_urls);
+  }
+  return answering.size() >= members.All().size();
+}
+
+}  // namespace
+
+void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
+                 const std::vector<ListedMember>& others, PeersSurveyed done,
+                 absl::Duration timeout) {
+  const auto survey = std::make_shared<OpenSurvey>();
+  survey->done = std::move(done);
+  survey->awaited = 1;  // The Post below counts too, so that an empty survey completes.
+  for (const ListedMember& other : others) {
+    survey->awaited += other.peer_urls.size();
+    survey->peers.push_back({.who = other, .node_status = Unavailable("it has no address")});
+  }
+  for (size_t who = 0; who < others.size(); ++who) {
+    const std::string hello = cluster::EncodeHello(self, others[who].name);
+    for (const std::string& url : others[who].peer_urls) {
+      context.network.Call(
+          url, cluster::kHelloCall, hello, timeout,
+          OnLoop(context.handle, [survey, who](const absl::StatusOr<std::string>& answer) {
+            survey->OnAnswer(who, answer);
+          }));
+    }
+  }
+  context.handle->Post([survey] { survey->Count(); });
+}
+
+void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
+               std::vector<ListedMember> more, PeersSurveyed done) {
+  AddMembers(cluster::MembersOf(self), more);
+  for (const cluster::Ancestor& ancestor : self.ancestors().clusters())
+    AddMembers(cluster::MembersIn(ancestor), more);
+  const std::vector<ListedMember> listed = ListedPeers(context.config, more);
+  more.insert(more.begin(), listed.begin(), listed.end());
+  const ListedMember own = cluster::ListingOf(self);
+  SurveyRest(context, own, more, {}, [&context, own, done = std::move(done)](Seen seen) mutable {
+    std::vector<ListedMember> named;
+    for (const auto* disk : DisksAmong(seen)) AddMembers(cluster::MembersOf(*disk), named);
+    SurveyRest(context, own, named, std::move(seen), std::move(done));
+  });
+}
+
+Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
+                          std::function<cluster::NodeStatus()> read_self) {
+  bool all_answered = true;
+  while (true) {
+    cluster::NodeStatus self = read_self();
+    const Seen seen = co_await Await<Seen>([&](PeersSurveyed done) {
+      // Ask only the current members if that suffices, because --initial-cluster may be outdated.
+      if (!all_answered || context.config.discovery || !self.ancestors().clusters().empty())
+        return SurveyAll(context, self, {}, std::move(done));
+      SurveyRest(context, {}, cluster::OthersOf(cluster::MembersOf(self), self.member_id()), {},
+                 std::move(done));
+    });
+    if (!context.active()) co_return absl::CancelledError();
+    self = read_self();
+    if (const uint64_t by = SupersededBy(self.cluster_id(), seen); by != 0) co_return by;
+    all_answered = FollowMoves(replica, self, seen);
+    std::vector<std::string> forks = cluster::DescribeForks(self, seen);
+    if (forks != context.status().warnings) {
+      for (const std::string& fork : forks) context.Warn(fork);
+      context.SetWarnings(std::move(forks));
+    }
+    const absl::Duration pause = self.leader_id() == 0 ? kWatchIntervalLeaderless : kWatchInterval;
+    co_await context.Sleep(pause);
+  }
+}
+
+}  // namespace kv

@@ -1,0 +1,108 @@
+#include "server/member/probation.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+
+#include "base/status.h"
+#include "base/url.h"
+#include "server/member/peer_watch.h"
+#include "server/member/start_plan.h"
+#include "server/replica/forward.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kProbationPeriod = absl::Minutes(1);
+// Peers redial three times a second, and kvctl and etcdctl wait two seconds for a connection.
+constexpr absl::Duration kClientDelay = absl::Seconds(1);
+// These limit the connections that a flood of forged calls can make this member open.
+constexpr int kOpenChecksMax = 8;
+constexpr size_t kCallerUrlsMax = 8;
+
+bool IsLocalUrl(const std::string& text) {
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
+  return url.ok() && url->IsLocal();
+}
+
+// Returns the member that has one of `urls`, or else the one that has `name`, or 0. The name
+// proves nothing after a removal: the call may be for a removed member whose successor has it.
+MemberId FindClaimedMember(const raft::Members& members, const std::string& name,
+                           const std::vector<std::string>& urls) {
+  MemberId named = 0;
+  for (const MemberId id : members.All()) {
+    const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
+    if (std::ranges::any_of(record.peer_urls, std::bind_front(HasAddress, urls))) return id;
+    if (record.name == name && members.removed.empty()) named = id;
+  }
+  return named;
+}
+
+}  // namespace
+
+void Probation::Start() {
+  started_ = context_.runtime.Uptime();
+  const cluster::Identity& identity = disk_.identity();
+  if (identity.claimed_by != 0) {  // Only the operator's override gets a claimed disk this far.
+    context_.Warn(fmt::format(
+        "keeping the new cluster although cluster {:x} has contacted this member as one of its "
+        "own, because --force-new-cluster says so; you can remove that flag now",
+        identity.claimed_by));
+    End();
+  } else if (identity.on_probation) {
+    context_.After(kProbationPeriod, [this] { End(); });
+  }
+}
+
+bool Probation::IsActive() const {
+  if (!context_.active() || !disk_.identity().on_probation) return false;
+  const raft::Members members = machine_.members();
+  return members.All().size() == 1 && members.removed.empty();
+}
+
+bool Probation::DelaysClients() const {
+  return IsActive() && context_.runtime.Uptime() - started_ < kClientDelay &&
+         !std::ranges::all_of(disk_.peer_urls(), IsLocalUrl);
+}
+
+void Probation::OnForeignCall(const LocalIdentity& caller) {
+  if (!IsActive() || open_checks_ >= kOpenChecksMax) return;
+  ++open_checks_;
+  cluster::ListedMember who{.name = caller.name, .peer_urls = caller.peer_urls};
+  who.peer_urls.resize(std::min(who.peer_urls.size(), kCallerUrlsMax));
+  SurveyPeers(context_, cluster::BlankStatus(), {who},
+              std::bind_front(&Probation::OnCallerStatus, this));
+}
+
+void Probation::OnCallerStatus(const Seen& seen) {
+  --open_checks_;
+  const absl::StatusOr<cluster::NodeStatus>& caller = seen.front().node_status;
+  cluster::Identity identity = disk_.identity();
+  if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->has_holds()) return;
+  const uint64_t other = caller->cluster_id();
+  if (other == 0 || other == identity.cluster_id || other == context_.config.force_new_cluster)
+    return;
+  // The caller may also be dialing a member that it has removed, to tell it so.
+  const raft::Members members = cluster::MembersOf(*caller);
+  const MemberId claimed = FindClaimedMember(members, context_.config.name, disk_.peer_urls());
+  if (claimed == 0 || claimed == caller->member_id()) return;
+
+  identity.claimed_by = other;
+  const bool had_disk = !RecordOf(members, claimed).value_or(MemberRecord()).node_uuid.empty();
+  identity.claimed_as = had_disk ? claimed : 0;
+  std::string message = DescribeClaim(identity, context_.config);
+  if (const absl::Status written = disk_.Write(std::move(identity)); !written.ok())
+    message += fmt::format(" (this could not be recorded: {})", Message(written));
+  context_.config.fatal(message);
+}
+
+void Probation::End() {
+  cluster::Identity identity = disk_.identity();
+  identity.on_probation = false;
+  identity.claimed_by = 0;
+  identity.claimed_as = 0;
+  if (!disk_.Write(std::move(identity)).ok()) context_.After(kProbationPeriod, [this] { End(); });
+}
+
+}  // namespace kv

@@ -1,0 +1,180 @@
+#include "server/member/recovery.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <iterator>
+
+#include "base/log_limit.h"
+#include "base/status.h"
+#include "server/member/cluster/force.h"
+#include "server/member/peer_watch.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kSurveyPause = absl::Seconds(1);
+// The other members are asked several times, because they may be starting at the same moment.
+constexpr int kLossSurveys = 5;
+
+// Copies the state with the whole log applied, because any entry may have been acknowledged.
+absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirectory& disk,
+                                               const cluster::ForceFacts& facts,
+                                               Revision highest_in_backups) {
+  ASSIGN_OR_RETURN(const MemberData data, disk.Open(DataDirectory::LogAccess::kReadOnly));
+  std::vector<EntryPtr> rest;
+  std::ranges::copy_if(
+      data.stored.entries, std::back_inserter(rest),
+      [&data](const EntryPtr& entry) { return entry->index > data.stored.applied; });
+  ASSIGN_OR_RETURN(const std::string path, BeginRestore(context.env, context.config.data_dir));
+  ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
+  RETURN_IF_ERROR(VerifySnapshot(context.env, path).status());
+  RestoreOptions restore{.cluster_id = facts.self.cluster_id(),
+                         .revision = copied.head.revision,
+                         .machine_version = copied.cluster_version,
+                         .bump = kRevisionBump,
+                         .mark_compacted = true,
+                         .above = highest_in_backups};
+  // Start above every revision that clients may have seen. A successor cluster may be unreachable,
+  // so assume that it began at this disk's revision + kRevisionBump.
+  if (facts.self.superseded_by() != 0) {
+    restore.above =
+        std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
+  }
+  for (const cluster::NodeStatus* other : DisksAmong(facts.others.processes)) {
+    restore.above = std::max(restore.above, other->holds().revision());
+  }
+  restore.bump = restore.BumpFor(restore.revision);
+  return restore;
+}
+
+// Makes this disk the only founder of a new cluster. Writing the identity is the commit point: a
+// crash before it changes nothing, and after it the next start finishes the restore.
+absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
+                           const cluster::ForceFacts& facts, const RestoreOptions& restore) {
+  RETURN_IF_ERROR(FinishRestore(context.env, context.config.data_dir, restore));
+  const auto draw = [&] { return std::max<uint64_t>(context.runtime.Random(), 1); };
+  cluster::FoundingRecord record;
+  record.set_cluster_id(draw());
+  record.set_attempt(1);
+  record.set_token_hash(facts.self.token_hash());
+  cluster::Founder& founder = *record.add_founders();
+  founder = cluster::FounderOf(facts.self, disk.peer_urls());
+  founder.set_node_uuid(disk.identity().node_uuid);  // A stale disk reports its next uuid.
+  founder.set_member_id(draw());
+  cluster::Identity blank;
+  blank.node_uuid = disk.identity().node_uuid;
+  blank.boot_epoch = facts.self.boot_epoch();
+  blank.replaced_urls = disk.identity().replaced_urls;
+  blank.supersedes = facts.given_up;
+  const cluster::Identity identity = blank.Founded(facts.self.name(), record);
+  RETURN_IF_ERROR(disk.Write(identity));
+  context.Info(
+      fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
+                  "revision={} bump={} mark_compacted={}",
+                  identity.cluster_id, identity.member_id, restore.cluster_id, restore.revision,
+                  restore.bump, restore.mark_compacted));
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& backups,
+                       cluster::NodeStatus self) {
+  using Kind = cluster::ForceDecision::Kind;
+  CO_RETURN_IF_ERROR(disk.ReplayLog());
+  self.clear_holds();
+  disk.Describe(self);
+  if (cluster::LastOf(self) == cluster::kFoundingPosition) {
+    co_return FailedPrecondition(
+        "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
+        "cluster would be empty. Next: remove the flag; use a member with data, or restore a "
+        "backup",
+        self.cluster_id());
+  }
+  context.Warn(fmt::format(
+      "--force-new-cluster: checking that the other members are lost before this member "
+      "continues alone: cluster={:x} member={:x}",
+      self.cluster_id(), self.member_id()));
+  cluster::ForceFacts facts{.self = self,
+                            .given_up = context.config.force_new_cluster,
+                            .discards_newer = context.config.force_discards_newer};
+  Revision highest_in_backups = 0;
+  int surveys = 0;  // The number of surveys that have found the cluster lost.
+  while (true) {
+    context.Report(cluster::StateOf(self),
+                   {fmt::format("to be sure that cluster {:x} is lost", self.cluster_id())});
+    const Seen seen = co_await AwaitSurvey(context, self);
+    facts.others.processes = seen;
+    if (context.config.marker != nullptr) {
+      const absl::StatusOr<cluster::Marker> marker = co_await context.ReadMarker();
+      if (!marker.ok()) {
+        context.Report(cluster::StateOf(self),
+                       {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
+        co_await context.Sleep(kSurveyPause);
+        continue;
+      }
+      facts.marker = *marker;
+    }
+    if (!context.active()) co_return absl::CancelledError();
+    const cluster::ForceDecision decision = cluster::DecideForceNewCluster(facts);
+    if (decision.kind == Kind::kRefused) co_return absl::FailedPreconditionError(decision.reason);
+    if (decision.kind == Kind::kOver) {
+      context.Warn(decision.reason);
+      co_return absl::OkStatus();
+    }
+    if (++surveys == kLossSurveys) break;
+    // Read the backups just before the last survey, because partitioned members may still upload.
+    if (surveys == kLossSurveys - 1) {
+      const auto found = co_await Await<BackupSurvey::Found>([&](auto done) {
+        backups.Read(self.cluster_id(), BackupSurvey::kTimeout, std::move(done));
+      });
+      facts.others.backups = found.ends;
+      highest_in_backups = found.highest;
+      for (const cluster::BackupEnd& end : found.ends) {
+        if (end.error.empty()) continue;
+        context.Warn("--force-new-cluster: cannot tell whether the backup has newer data: " +
+                     end.error);
+      }
+    }
+    co_await context.Sleep(kSurveyPause);
+  }
+  CO_ASSIGN_OR_RETURN(const auto restore,
+                      SnapshotOwnData(context, disk, facts, highest_in_backups));
+  co_return CreateCluster(context, disk, facts, restore);
+}
+
+Task<cluster::Unconfirmed> CheckSoleVoter(NodeContext& context, DataDirectory& disk,
+                                          cluster::NodeStatus self, cluster::LoneVoter voter) {
+  const NodeConfig& config = context.config;
+  const absl::Duration begun = context.runtime.Uptime();
+  LogLimit log_limit;
+  while (true) {
+    // Read the number and the names of the processes that could be other members.
+    std::optional<cluster::DesiredCount> desired;
+    if (config.desired != nullptr) {
+      const auto count = co_await context.AwaitOnLoop<cluster::DesiredCount>(
+          [&](auto done) { config.desired->Read(std::move(done)); });
+      desired = count;
+    }
+    const auto names = co_await context.AwaitOnLoop<absl::StatusOr<std::vector<std::string>>>(
+        [&](auto done) { cluster::ReadNames(config.names, std::move(done)); });
+    const cluster::Others others = FindOthers(*config.discovery, self.name(), desired, names);
+    const Seen seen = co_await Await<Seen>(
+        [&](auto done) { SurveyPeers(context, self, others.listed, std::move(done)); });
+    if (!context.active()) co_return absl::CancelledError();
+    const absl::Duration now = context.runtime.Uptime();
+    const cluster::LoneDecision decision = DecideMayLeadAlone(voter, others, seen, now - begun);
+    if (decision.kind == cluster::LoneDecision::Kind::kLeads) co_return decision.unconfirmed;
+    if (decision.kind == cluster::LoneDecision::Kind::kStale) {
+      disk.EndAsStale(decision.reason);
+      co_return absl::FailedPreconditionError(decision.reason);
+    }
+    if (log_limit.Allow(now))
+      context.Info("this member does not become leader yet; waiting " + decision.reason);
+    context.Report(cluster::StateOf(self), {decision.reason});
+    co_await context.Sleep(kSurveyPause);
+  }
+}
+
+}  // namespace kv

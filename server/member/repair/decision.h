@@ -1,0 +1,44 @@
+// Decides what a damaged member does next, and what it tells its operator. Pure.
+//
+// The Raft core repairs a damaged state without this decision (server/raft/repair.cc). So only a
+// damaged log or identity leads to an action here.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "server/member/cluster/node_status.h"
+#include "server/member/repair/history.h"
+
+namespace kv::repair {
+
+struct Facts {
+  cluster::NodeStatus self;
+  std::vector<cluster::PeerStatus> others;  // The responses since this member reported its damage.
+  History history;
+  bool votes = false;          // The member's replica runs.
+  bool readable = false;       // The member can serve serializable reads.
+  bool discovers = false;      // The member runs with --join, or in Kubernetes.
+  uint64_t missing_bytes = 0;  // The disk lacks about this much space for a snapshot.
+  std::string data_dir;
+  std::string backup_url;  // Empty if there is no continuous backup.
+  std::string backup_key_file;
+  bool confirmed = true;  // The damage was found again after a pause (TimeToConfirm).
+  std::string outage;     // See Recheck::outage.
+};
+
+struct Decision {
+  enum class Action {
+    kWait,
+    kGiveUpId,  // The cluster can do without this member, which must never vote again.
+    kRewrite,   // The cluster needs this member, which rewrites its files from memory.
+  };
+  Action action = Action::kWait;
+  bool needs_operator = false;
+  std::string next_step;  // Advice in whole sentences, with commands in backticks.
+};
+
+Decision DecideRepair(const Facts& facts);
+
+}  // namespace kv::repair

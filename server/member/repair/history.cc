@@ -1,0 +1,76 @@
+#include "server/member/repair/history.h"
+
+#include <utility>
+
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
+
+namespace kv::repair {
+namespace {
+
+constexpr char kHistoryKind[] = "kvd repairs";
+// This format appends the types of the findings. 0.3.0 ignores them, so it can still read the file.
+constexpr uint32_t kTypedHistoryFormat = 2;
+
+// This file is a second record of History::diverged, for when the first one is deleted or corrupt.
+// Only its existence counts. An intact history overrides it, because 0.3.0 does not remove it.
+std::string DivergedFileBeside(const std::string& path) {
+  return ParentDirectory(path) + "/diverged";
+}
+constexpr char kDivergedText[] = "its data differs from that of a majority of the voters";
+
+}  // namespace
+
+void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
+
+void History::UpdateSuspect(absl::Time now) {
+  // Use the absolute difference, because the clock may have gone back.
+  const bool is_third = repair_before != absl::UnixEpoch() &&
+                        absl::AbsDuration(now - repair_before) < absl::Hours(24);
+  suspect = damaged() && (suspect || is_third);
+}
+
+absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
+  const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
+  if (IsTransientDiskError(record.status())) {
+    return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
+                    Message(record.status()));
+  }
+  if (!record.ok() || !*record) {
+    ASSIGN_OR_RETURN(const bool was_outvoted, FileExists(env, DivergedFileBeside(path)));
+    if (!was_outvoted) return History();
+    return History{.state_damage = {kDivergedText, DiskErrorType::kCorrupt}, .diverged = true};
+  }
+  ByteReader reader((*record)->body);
+  History history{.state_damage = {std::string(reader.Bytes())},
+                  .log_damage = {std::string(reader.Bytes())},
+                  .diverged = reader.U8() != 0,
+                  .suspect = reader.U8() != 0,
+                  .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
+                  .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+  for (DiskFinding* finding : {&history.state_damage, &history.log_damage}) {
+    if ((*record)->format >= kTypedHistoryFormat) {
+      finding->type = static_cast<DiskErrorType>(reader.U8());
+    } else if (!finding->empty()) {
+      finding->type = TypeOfUntypedFinding(finding->text);
+    }
+  }
+  return history;
+}
+
+absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {
+  Record record{.kind = kHistoryKind, .format = kTypedHistoryFormat};
+  PutBytes(record.body, state_damage.text);
+  PutBytes(record.body, log_damage.text);
+  for (const bool flag : {diverged, suspect}) PutU8(record.body, flag ? 1 : 0);
+  for (const absl::Time time : {last_repair, repair_before}) {
+    PutU64(record.body, static_cast<uint64_t>(absl::ToUnixSeconds(time)));
+  }
+  for (const DiskErrorType type : {state_damage.type, log_damage.type})
+    PutU8(record.body, static_cast<uint8_t>(type));
+  RETURN_IF_ERROR(WriteRecord(env, path, record));
+  const std::string marker = DivergedFileBeside(path);
+  return diverged ? WriteFileAtomically(env, marker, kDivergedText) : RemoveFile(env, marker);
+}
+
+}  // namespace kv::repair

@@ -1,0 +1,72 @@
+// Recheck is the loop that reads a disk again after an error, and measures how long the error has
+// lasted. Startup uses it to repeat its inspection, and SelfRepair to verify the files of a running
+// member. Each round calls their function, which reads and then reports to Record.
+//
+// A transient error only counts against a file while the rest of the disk works. After each such
+// error, Recheck writes new files and reads them back. If that fails too, the disk is having an
+// outage, and the measurement starts over once the outage ends.
+//
+// It is used only on `loop`, which must stop before Recheck is destroyed. It blocks on the disk.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "absl/time/time.h"
+#include "base/runtime/runtime.h"
+#include "storage/disk/disk_error.h"
+
+namespace rocksdb {
+class Env;
+}
+
+namespace kv::repair {
+
+// How long every read must fail before a finding counts as damage.
+absl::Duration TimeToConfirm(const DiskFinding& finding);
+
+class Recheck {
+ public:
+  Recheck(Runtime& runtime, Loop& loop, rocksdb::Env* env, std::string data_dir)
+      : runtime_(runtime), loop_(loop), env_(env), data_dir_(std::move(data_dir)) {}
+
+  // Calls `read` after a pause, which is longer if the last read was slow. After an error, it first
+  // evicts the log and the small files from the page cache. Replaces any scheduled read.
+  void Schedule(Loop::Task read);
+  void Cancel() { ++round_; }  // Drops the scheduled read.
+
+  // Records what a read has found, which is empty if the files are sound. Returns for how long the
+  // reads have found this kind of error on an otherwise working disk.
+  absl::Duration Record(const DiskFinding& finding);
+  // Cancels the scheduled read, and starts to measure a new finding.
+  void Restart(const DiskFinding& finding);
+
+  // Returns why new files can't be written or read, once that has lasted for TimeToConfirm.
+  // Otherwise it returns an empty string.
+  const std::string& outage() const { return measured_.outage; }
+
+ private:
+  struct Measurement {
+    DiskFinding finding = {};
+    absl::Duration found_at = {};
+    // When the error was first seen on a working disk. Unset during an outage.
+    std::optional<absl::Duration> failing_since = {};
+    bool confirmed = false;
+    std::string outage = {};
+  };
+
+  void Probe();
+
+  Runtime& runtime_;
+  Loop& loop_;
+  rocksdb::Env* const env_;
+  const std::string data_dir_;
+  uint64_t round_ = 0;
+  std::optional<absl::Duration> read_begun_;  // Set while a scheduled read runs.
+  absl::Duration read_took_;
+  Measurement measured_;
+};
+
+}  // namespace kv::repair

@@ -1,0 +1,230 @@
+#include "server/member/self_repair.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/member/peer_watch.h"
+#include "server/replica/snapshot_transfer.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kFileCheckInterval = absl::Seconds(5);
+constexpr absl::Duration kHaltedSurveyInterval = absl::Seconds(1);
+
+}  // namespace
+
+void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
+  replica_ = &replica;
+  machine_ = &machine;
+  log_ = &log;
+  trusts_files_ = !disk_.had_state_damage();
+  if (context_.config.scrub_interval > absl::ZeroDuration()) {
+    scrubber_.emplace(context_.runtime, context_.config.scrub_interval, [&machine, &log] {
+      const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
+      return std::vector{unowned, machine.database()};
+    });
+  }
+  StartScrubber();
+  context_.After(kFileCheckInterval, [this] { CheckFiles(); });
+  OnChange();
+}
+
+void SelfRepair::Close() {
+  closed_ = true;
+  scrubber_.reset();
+  rechecks_.reset();
+}
+
+void SelfRepair::StartScrubber() {
+  if (!scrubber_) return;
+  const auto ended = [this](const absl::Status& result) {
+    if (!IsRunning() || absl::IsDataLoss(result)) return;
+    if (!result.ok()) {
+      return context_.Warn(
+          fmt::format("the scrubber could not read all files: {}", Message(result)));
+    }
+    health_.set_last_scrub_time(absl::ToUnixSeconds(context_.config.now()));
+    Publish();
+  };
+  scrubber_->Start(OnLoop(context_.handle, ended));
+}
+
+// Periodically looks for missing or damaged files. Each check reports damage as a side effect.
+void SelfRepair::CheckFiles() {
+  log_->database().CheckFilesExist().IgnoreError();
+  machine_->database()->CheckFilesExist().IgnoreError();
+  disk_.CheckSmallFiles();
+  // Keep damaged/ until this member has data again. Right after rejoining it has none.
+  const ReplicaStatus status = replica_->Status();
+  const bool has_data = status.applied != cluster::kFoundingPosition && status.core.leader != 0 &&
+                        status.core.members.IsVoter(replica_->id());
+  if (has_data && !disk_.history().damaged()) disk_.RemoveDamagedFilesIfShort();
+  context_.After(kFileCheckInterval, [this] { CheckFiles(); });
+}
+
+void SelfRepair::OnChange() {
+  if (closed_) return;
+  const repair::History& history = disk_.history();
+  const bool log_damaged = !history.log_damage.empty();
+  rewritten_ = rewritten_ && log_damaged;
+  if (IsRunning()) {
+    replica_->AllowRepair(false);
+    replica_->SetLogDamaged(log_damaged);
+    disk_.recheck().Restart(history.least_certain());
+  }
+  ++changes_;
+  most_free_bytes_ = 0;
+  if (!history.damaged()) {
+    health_.clear_next_step();
+    health_.clear_needs_operator();
+  }
+  Publish();
+  if (history.damaged()) Survey();
+}
+
+// Reads the files of the findings again, on another thread.
+void SelfRepair::ReadAgain() {
+  if (closed_) return;
+  if (!IsRunning()) return Survey();
+  if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
+  auto done = OnLoop(context_.handle, [this, change = changes_, history = disk_.history()](
+                                          bool log, bool state) {
+    // If a recheck can see this damage, a later one can also see its end.
+    trusts_files_ |= !state && !history.state_damage.empty() && !history.state_damage.transient();
+    const bool is_outdated = change != changes_ || history != disk_.history();
+    if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
+    const DiskFinding& finding = history.least_certain();
+    if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
+    Survey();
+  });
+  const bool checks_log = disk_.log_damaged() && disk_.CheckSmallFiles();
+  rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
+    bool state = false;
+    if (finding.kind == StateDamage::Kind::kLost) {
+      const auto opened = KvMachine::Open(ReadOnlyState(context_.env, context_.config));
+      state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
+    } else if (finding.kind != StateDamage::Kind::kNone) {
+      state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
+              machine_->database()->Recheck(finding.text).ok();
+    }
+    // A value may have been wrong before its file got a checksum.
+    if (state && !finding.transient()) {
+      const View view = machine_->Latest().WithCancel([this] { return !closed_; });
+      state = view.CheckValues(View::Values::kAll).ok();
+    }
+    done(checks_log && log_->database().Recheck({}).ok(), state);
+  });
+}
+
+// Returns true if a finding has ended, so that OnChange follows.
+bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
+  using Kind = StateDamage::Kind;
+  // A log that has lost entries is sound only after it was rewritten from memory.
+  const bool has_lost = disk_.damage_confirmed() && !disk_.history().log_damage.transient();
+  if (log_is_sound && (rewritten_ || !has_lost)) {
+    disk_.WithdrawLogDamage(/*repaired=*/has_lost);
+    StartScrubber();
+    return true;
+  }
+  const StateDamage::Finding finding = disk_.state_damage().finding();
+  if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
+  const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
+  if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
+  if (finding.kind <= Kind::kFiles) {
+    MARK("repair.error_has_passed");
+    trusts_files_ &= !wrong_bytes;
+    disk_.state_damage().Withdraw(finding.text);
+    StartScrubber();
+    return true;
+  }
+  // A stalled machine has dropped entries. A start replays them, so it needs a sound log.
+  if (disk_.log_damaged() && !log_is_sound) return false;
+  MARK("repair.stall_has_passed");
+  context_.Restart("repair: the state can be read again; kvd restarts");
+  return true;
+}
+
+void SelfRepair::Confirm() {
+  const repair::History& history = disk_.history();
+  replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
+  if (disk_.damage_confirmed()) return;
+  disk_.ConfirmDamage();
+  // Without its directory the flush would stall the state, whose keys can still be exported.
+  if (!FileExists(context_.env, disk_.Path("member")).value_or(true)) return;
+  // Flush the state from memory now, because the next start may be unable to replay the log.
+  machine_->Flush().IgnoreError();
+  // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
+  if (disk_.log_damaged() && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
+    log_->ReleaseBuffers().IgnoreError();
+}
+
+void SelfRepair::Survey() {
+  SurveyAll(context_, read_self_(), {}, [this, change = changes_](Seen others) {
+    if (closed_ || change != changes_) return;
+    Decide(std::move(others));
+    if (IsRunning()) return disk_.recheck().Schedule([this] { ReadAgain(); });
+    // Until the member runs, it is Startup that schedules the reads.
+    context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
+      if (!closed_ && change == changes_) Survey();
+    });
+  });
+}
+
+void SelfRepair::Decide(Seen others) {
+  using Action = repair::Decision::Action;
+  const NodeConfig& config = context_.config;
+  repair::Decision decision = repair::DecideRepair(
+      {.self = read_self_(),
+       .others = std::move(others),
+       .history = disk_.history(),
+       .votes = IsRunning(),
+       .readable = IsRunning() && machine_->IsTrusted(),
+       .discovers = config.discovery.has_value(),
+       .missing_bytes = MissingBytes(),
+       .data_dir = config.data_dir,
+       .backup_url = config.backup.url,
+       .backup_key_file = config.backup.key_file,
+       .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale,
+       .outage = disk_.recheck().outage()});
+  if (decision.next_step != health_.next_step())
+    context_.Warn("damaged disk: " + decision.next_step);
+  health_.set_next_step(std::move(decision.next_step));
+  health_.set_needs_operator(decision.needs_operator);
+  Publish();
+  if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
+  if (decision.action != Action::kRewrite || rewritten_) return;
+  rewritten_ = true;
+  disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
+}
+
+// Returns how many more free bytes are needed to receive a snapshot as large as the current state.
+uint64_t SelfRepair::MissingBytes() {
+  if (!IsRunning() || !context_.config.measure_disk) return 0;
+  const std::optional<DiskSpace> disk = context_.config.measure_disk();
+  if (!disk) return 0;
+  most_free_bytes_ = std::max(most_free_bytes_, disk->free);
+  const uint64_t needed = machine_->SizeOnDisk() + SnapshotReceiver::kReservedBytes;
+  return needed - std::min(needed, most_free_bytes_);
+}
+
+void SelfRepair::Publish() {
+  const repair::History& history = disk_.history();
+  const bool both = !history.log_damage.empty() && !history.state_damage.empty();
+  health_.set_damage(history.log_damage.text + (both ? "; " : "") + history.state_damage.text);
+  if (IsRunning() && history.damaged() &&
+      disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
+    *health_.mutable_damage() +=
+        fmt::format("; the member cannot apply any write after revision {}",
+                    machine_->applied_state().revision);
+  }
+  health_.set_last_repair_time(absl::ToUnixSeconds(history.last_repair));
+  context_.SetDiskHealth(health_);
+}
+
+}  // namespace kv

@@ -1,0 +1,62 @@
+// SelfRepair looks for damage on the disk of a node, reports it, and carries out the decisions of
+// server/member/repair. It works from the moment that the disk is loaded, also while the node is
+// halted. It runs on the node's loop. server/member/repair/README.md has the whole path of a
+// repair.
+#pragma once
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "server/member/context.h"
+#include "server/member/data_directory.h"
+#include "server/member/repair/decision.h"
+#include "server/member/repair/scrubber.h"
+
+namespace kv {
+
+class SelfRepair {
+ public:
+  using ReadSelf = std::function<cluster::NodeStatus()>;
+  SelfRepair(NodeContext& context, DataDirectory& disk, ReadSelf read_self)
+      : context_(context), disk_(disk), read_self_(std::move(read_self)) {}
+
+  // Begins to check the files of a running member. The arguments must live until Close.
+  void Watch(Replica& replica, KvMachine& machine, LogStore& log);
+  void OnChange();  // Call it when DataDirectory::history() has changed.
+  void Close();
+
+ private:
+  bool IsRunning() const { return replica_ != nullptr && context_.active(); }
+  void StartScrubber();
+  void CheckFiles();
+  void ReadAgain();
+  bool WithdrawIfPassed(bool log_is_sound, bool state_is_sound);
+  void Confirm();
+  void Survey();
+  void Decide(std::vector<cluster::PeerStatus> others);
+  uint64_t MissingBytes();
+  void Publish();
+
+  NodeContext& context_;
+  DataDirectory& disk_;
+  const ReadSelf read_self_;
+  Replica* replica_ = nullptr;  // The three pointers are null until Watch is called.
+  KvMachine* machine_ = nullptr;
+  LogStore* log_ = nullptr;
+  std::optional<repair::Scrubber> scrubber_;
+  std::unique_ptr<Loop> rechecks_;  // Reads the files of a finding again. Null until it is needed.
+  // Whether sound files disprove a finding of wrong bytes in the state. False after they have done
+  // so once, because some damage lies within files whose checksums are right.
+  bool trusts_files_ = true;
+  kvd::v1::DiskHealth health_;
+  uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
+  // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.
+  uint64_t most_free_bytes_ = 0;
+  bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
+  std::atomic<bool> closed_ = false;
+};
+
+}  // namespace kv

@@ -1,0 +1,534 @@
+#include "server/member/start_plan.h"
+
+#include <absl/strings/strip.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <array>
+
+#include "base/quoting.h"
+#include "base/status.h"
+#include "server/member/repair/recheck.h"
+#include "server/replica/forward.h"
+#include "storage/disk/disk_error.h"
+
+namespace kv {
+namespace {
+
+using cluster::State;
+using Step = StartPlan::Step;
+
+// Another start would fail too, so the init system must not try it.
+StartPlan RefuseForGood(std::string reason) {
+  return {.step = Step::kRefuse, .reason = std::move(reason), .exit_status = 2};
+}
+
+// The plan for a disk that cannot be read, or that contradicts itself or the settings. Under
+// discovery an exit would only cause a restart loop.
+StartPlan CannotUse(const absl::Status& error, const NodeConfig& config) {
+  const std::string text(Message(error));
+  if (!IsTransientDiskError(error)) {
+    return {.step = config.discovery ? Step::kHalt : Step::kRefuse,
+            .reason = text,
+            .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // A call has failed.
+  }
+  return {.step = Step::kHalt,
+          .reason = text + "; kvd reads the disk again, and goes on by itself if the error passes",
+          .unreadable = true};
+}
+
+// Fails if the identity contradicts the settings or the other files.
+absl::Status CheckIdentity(const DiskFacts& facts, const NodeConfig& config) {
+  const cluster::Identity& identity = facts.identity;
+  const State state = identity.state;
+  const bool renamed = state != State::kBlank && identity.name != config.name;
+  const auto& list = config.discovery ? config.discovery->slots : config.initial_cluster;
+  const bool listed = std::ranges::count(list, identity.name, &cluster::ListedMember::name) > 0;
+  // Allow a rename if the old name is no longer listed: with --join, names default to the host.
+  const bool has_moved = identity.initialized && !list.empty() && !listed;
+  if (config.discovery && renamed && !has_moved) {
+    return FailedPrecondition(
+        "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
+        config.data_dir, identity.name, config.name);
+  }
+  if (identity.claimed_by != 0 && identity.claimed_by != config.force_new_cluster)
+    return absl::FailedPreconditionError(DescribeClaim(identity, config));
+  if (state == State::kRemoved && !config.discovery) {
+    return FailedPrecondition(
+        "this member was removed from its cluster and cannot come back: member={:x} "
+        "cluster={:x}; move {} away and add it as a new one with \"kvctl member add {}\"",
+        identity.member_id, identity.cluster_id, config.data_dir, config.name);
+  }
+  if (state == State::kStale && !config.discovery && facts.history.log_damage.empty()) {
+    if (identity.superseded_by != 0) {
+      return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
+                                identity.cluster_id, identity.superseded_by,
+                                StaleNextStep(identity, config));
+    }
+    return FailedPrecondition("{} is older than what its member {:x} acknowledged: {}",
+                              config.data_dir, identity.member_id, StaleNextStep(identity, config));
+  }
+  if ((state == State::kBlank || state == State::kPromised) && facts.has_member) {
+    return FailedPrecondition(
+        "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
+        "the right one, or start with an empty data directory",
+        config.Path("identity"), ToString(state), config.Path("member"));
+  }
+  if (state == State::kPromised && config.initial_cluster_exists &&
+      !cluster::HoldsBackup(identity.record->founders())) {
+    return FailedPrecondition(
+        "{} has promised to found a cluster, and the founding has not finished; finish it with "
+        "--initial-cluster-state=new, or empty the data directory to join another cluster",
+        config.Path("identity"));
+  }
+  if (state == State::kMember && renamed && listed) {
+    return FailedPrecondition(
+        "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
+        "\"{}\"; correct --data-dir or --name",
+        config.data_dir, identity.name, config.name);
+  }
+  return absl::OkStatus();
+}
+
+// The command moves the files, not `dir`, which may be a mount point or impossible for kvd to
+// create again.
+std::string MoveFilesCommand(const std::string& dir, const std::string& aside) {
+  return fmt::format("mkdir -m 700 {1} && mv {0}/* {1}", ShellQuoted(dir), ShellQuoted(aside));
+}
+
+// A cluster of one, while the settings name other members (server/member/cluster/README.md).
+
+// Returns the operator's instructions, with each command on its own indented line.
+std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
+                               const std::vector<std::string>& client_urls) {
+  const std::string aside = fmt::format("{}-{:x}", config.data_dir, cluster_id);
+  const std::string move = MoveFilesCommand(config.data_dir, aside);
+  return fmt::format(
+      "{dir} holds a cluster of one that has data, but {flag} names other members. kvd has not "
+      "changed the data, and serves it again if you return to the earlier settings. The commands "
+      "below may need a shell of root.\n"
+      "To keep the data in the new cluster, follow these steps on one machine only. If that "
+      "cluster already runs, copy the keys with \"kvctl export\" and \"kvctl import\" instead.\n"
+      "1. Start kvd with the earlier settings. Stop all clients that write. Save a backup; add the "
+      "flags for TLS and users if kvctl needs them.\n"
+      "    kvctl --endpoints={endpoints} snapshot save {backup}\n"
+      "2. Stop kvd. Move its files aside, and restore the backup.\n"
+      "    {move}\n"
+      "    kvctl snapshot restore {backup} --data-dir={quoted_dir} --bump-revision=0\n"
+      "3. Start kvd with the new settings. The cluster begins with the data once all members run.\n"
+      "To discard the data, move the files aside, and start kvd again.\n"
+      "    {move}",
+      fmt::arg("dir", config.data_dir), fmt::arg("quoted_dir", ShellQuoted(config.data_dir)),
+      fmt::arg("flag", config.discovery ? "--join" : "--initial-cluster"),
+      fmt::arg("endpoints", ShellQuotedList(client_urls)),
+      fmt::arg("backup", ShellQuoted(aside + ".db")), fmt::arg("move", move));
+}
+
+bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Identity& identity) {
+  const bool founded_alone =
+      identity.state == State::kMember && identity.record && identity.record->founders_size() == 1;
+  const bool forced = identity.supersedes != 0 || config.force_new_cluster == identity.cluster_id;
+  if (!founded_alone || forced) return false;
+  const cluster::Founder& founder = identity.record->founders(0);
+  const bool renamed = founder.name() != config.name;
+  if (config.discovery) {
+    // If there is no data yet and the name is unchanged, assume that --join founded this cluster.
+    return !config.discovery->counts_slots() && (identity.initialized || renamed);
+  }
+  if (config.initial_cluster.size() < 2) return false;
+  const auto listed =
+      std::ranges::find(config.initial_cluster, founder.name(), &cluster::ListedMember::name);
+  if (listed == config.initial_cluster.end()) return true;
+  if (renamed) return false;  // CheckIdentity refuses the disk of another listed member.
+  // Return false after a restore on a correctly listed member: the others may be added later.
+  return founder.backup().empty() || !std::ranges::equal(listed->peer_urls, founder.peer_urls());
+}
+
+std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const NodeConfig& config) {
+  const cluster::Identity& identity = facts.identity;
+  StartPlan give_up{
+      Step::kGiveUp,
+      fmt::format("giving up the cluster of one on this disk, because it was never written to and "
+                  "the settings name other members: cluster={:x} data-dir={}",
+                  identity.cluster_id, config.data_dir)};
+  // A crash has interrupted this step.
+  if (identity.state == State::kMember && !facts.has_member && facts.moved_aside) return give_up;
+  if (!IsFoundedAloneButListsOthers(config, identity)) return std::nullopt;
+  if (IsTransientDiskError(facts.state_error)) return CannotUse(facts.state_error, config);
+  std::optional<MemberRecord> self;
+  if (identity.initialized) {
+    // Keep damaged data, because it may only appear to be empty.
+    if (!facts.holds || !facts.log_error.ok() || !facts.history.state_damage.empty())
+      return std::nullopt;
+    const raft::Members members = cluster::MembersIn(*facts.holds);
+    self = RecordOf(members, identity.member_id);
+    if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
+      return std::nullopt;
+  }
+  if (!config.initial_cluster_error.ok())
+    return RefuseForGood(std::string(Message(config.initial_cluster_error)));
+  if (!self || (!cluster::HoldsBackup(identity.record->founders()) && !facts.was_written))
+    return give_up;
+  return RefuseForGood(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
+}
+
+// A disk that has no log and no state yet.
+
+// Fails if `backup`, the content of restore/, contradicts the settings or the founding record.
+absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& facts,
+                                 const NodeConfig& config) {
+  const cluster::Identity& identity = facts.identity;
+  // With --restore-from, a coordinator replaces its own proposal, which it never committed.
+  const bool proposes_again = identity.state == State::kPromised && !config.restore_from.empty() &&
+                              identity.record->founders(0).name() == identity.name;
+  if (identity.state == State::kBlank || proposes_again) {
+    if (backup.empty() || !config.fetches_backup() || facts.restored_from == config.restore_from)
+      return absl::OkStatus();
+    return FailedPrecondition(
+        "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
+        "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
+        "data directory",
+        config.restore_from, config.data_dir, backup);
+  }
+  const cluster::Founder* self =
+      identity.record ? cluster::FindFounder(*identity.record, identity.name) : nullptr;
+  const std::string promised = self == nullptr ? "" : self->backup();
+  if (promised == backup) return absl::OkStatus();
+  if (!promised.empty()) {
+    return FailedPrecondition(
+        "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
+        "any more; empty the data directory and restore the backup again",
+        config.data_dir, promised, config.Path("restore"));
+  }
+  // Allow an unexpected backup in two cases. Bootstrap decides for a disk that has joined. A single
+  // founder has received it from a forced recovery, or from --restore-from under 0.3.0.
+  if (identity.state == State::kMember &&
+      (!identity.record || identity.record->founders_size() == 1)) {
+    return absl::OkStatus();
+  }
+  return FailedPrecondition(
+      "{} holds a backup to be restored, and a disk that is {} already; restore into an "
+      "empty data directory",
+      config.data_dir, ToString(identity.state));
+}
+
+StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
+  // kvd repeats a restore that it has begun itself. kvctl refuses a directory with an identity.
+  const bool repeats =
+      !config.restore_from.empty() ||
+      (config.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
+  if (!facts.restore_error.ok()) return CannotUse(facts.restore_error, config);
+  if (facts.restore_interrupted && (!repeats || facts.restore)) {
+    return CannotUse(
+        FailedPrecondition(
+            "{} was left by an interrupted restore; run the restore again, or remove the "
+            "directory to start without the backup",
+            config.Path(kUnfinishedRestore)),
+        config);
+  }
+  const std::string backup = facts.restore ? facts.restore->Describe() : "";
+  if (const absl::Status fits = CheckRestoredBackup(backup, facts, config); !fits.ok())
+    return CannotUse(fits, config);
+  // 0.3.0 became a member before it fetched the backup. Such a member has sent no Raft message.
+  const std::optional<cluster::FoundingRecord>& record = facts.identity.record;
+  if (!config.restore_from.empty() && !facts.restore && facts.identity.state == State::kMember &&
+      record && record->founders_size() == 1) {
+    return {Step::kGiveUp,
+            "giving up an unfinished cluster, because it lacks the backup of --restore-from"};
+  }
+  std::string reason = "this disk has no data; it ";
+  if (facts.restore) {
+    reason = fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
+                         OriginOf(facts.restore->cluster_id), backup);
+  } else if (config.initial_cluster_exists || facts.identity.state == State::kMember) {
+    reason += "becomes a member of its cluster";
+  } else {
+    if (config.discovery) reason += "joins the cluster if a member answers, and otherwise ";
+    reason += config.restore_from.empty() ? "founds an empty cluster"
+                                          : "founds a cluster from --restore-from";
+    if (MustAskBackup(config)) reason += ", unless there is a backup under --backup-url";
+  }
+  return {.step = Step::kBootstrap, .reason = reason, .removes_restore = facts.restore_interrupted};
+}
+
+// A disk that has, or had, the data of a member.
+
+// A crash can leave restore/ behind before the member first runs, or during a forced recovery,
+// whose restore has no SHA-256. Any other one comes from an operator, who expects its data.
+bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
+  if (restore.sha256.empty()) return true;
+  return facts.voting_error().ok() && facts.holds &&
+         cluster::ToPosition(facts.holds->last()) == cluster::kRestoredPosition &&
+         facts.holds->revision() == restore.revision + static_cast<Revision>(restore.bump);
+}
+
+// Chooses between the ways on, once all damage of the log and the identity is confirmed.
+StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
+  const cluster::Identity& identity = facts.identity;
+  const absl::Status& error = facts.voting_error();
+  const std::string who =
+      fmt::format("member {:x} of cluster {:x}", identity.member_id, identity.cluster_id);
+  if (identity.state == State::kRemoved) {
+    const bool returns = config.discovery && config.discovery->counts_slots();
+    return {Step::kRejoin,
+            who + " was removed; it joins again " +
+                (returns ? "when its slot is wanted" : "only with an empty directory")};
+  }
+  // After a fork, the order must name the successor.
+  const bool forked = identity.superseded_by != 0;
+  const bool ordered =
+      config.force_new_cluster == (forked ? identity.superseded_by : identity.cluster_id);
+  const bool refused = std::ranges::count(facts.refused_orders, config.force_order) > 0;
+  if (ordered && !refused) {
+    for (const absl::Status& part : {error, facts.log_error, facts.state_error}) {
+      if (IsTransientDiskError(part)) return CannotUse(part, config);
+    }
+    return {Step::kForce, who + " continues alone if the others are lost and have no newer data"};
+  }
+  if (identity.state == State::kMember && error.ok()) {
+    std::string reason = "this disk is " + who;
+    if (forked) reason += ", which was given up; it serves no clients";
+    if (!facts.state_error.ok()) reason += "; its state cannot be opened, and needs a repair";
+    if (ordered) {
+      reason +=
+          "; --force-new-cluster has no effect, because this order was refused before. "
+          "Remove it; \"kvctl recover plan\" prints a new order if the quorum is lost";
+    }
+    return {Step::kResume, reason};
+  }
+  repair::History history = facts.history;
+  if (!error.ok()) history.log_damage = DiskFinding::Of(error);
+  history.UpdateSuspect(config.now());
+  // After a fork, only an operator may give up the writes of this disk.
+  const bool needs_operator = !config.discovery ||
+                              (history.suspect && !history.log_damage.empty()) ||
+                              (forked && identity.state == State::kMember);
+  if (!needs_operator)
+    return {Step::kRejoin, who + " must not vote again, because this disk is damaged or outdated"};
+  if (IsTransientDiskError(error)) return CannotUse(error, config);
+  return {Step::kHalt, "this member has a damaged disk, and must not vote"};
+}
+
+StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
+                         absl::Duration failing_for) {
+  for (const absl::Status& error : {facts.log_error, facts.state_error}) {
+    const bool runs = facts.identity.state == State::kMember;
+    if (runs && !error.ok() && !IsDamage(error)) return CannotUse(error, config);
+  }
+  const DiskFinding damage =
+      IsDamage(facts.voting_error()) ? DiskFinding::Of(facts.voting_error()) : DiskFinding();
+  if (!facts.restore_error.ok() || (facts.restore && !IsLeftOver(*facts.restore, facts))) {
+    for (const absl::Status& part :
+         {facts.restore_error, facts.voting_error(), facts.state_error}) {
+      if (IsTransientDiskError(part)) return CannotUse(part, config);
+    }
+    return RefuseForGood(BackupBesideMember(config.data_dir));
+  }
+  if (!damage.empty() && failing_for < repair::TimeToConfirm(damage)) {
+    if (damage.transient()) return CannotUse(facts.voting_error(), config);
+    return {.step = Step::kHalt,
+            .reason = "the disk seems damaged, so kvd reads it again",
+            .unreadable = true};
+  }
+  StartPlan plan = DecideWayOn(facts, config);
+  plan.damage_confirmed = !damage.empty();
+  plan.unreadable |= damage.transient();
+  plan.removes_restore = plan.acts() && (facts.restore || facts.restore_interrupted);
+  return plan;
+}
+
+// The continuous backup.
+
+cluster::BackupVerdict WaitBesideBackup(
+    const std::string& finding, std::string_view step,
+    std::string_view alternative =
+        "To start without that backup, restart all members with a new --backup-url (create the "
+        "folder of a file:// URL first), and without any leftover --restore-from") {
+  return {
+      fmt::format("an operator, because {}. Next: if the members should have data, stop them, and "
+                  "check their mounts. Otherwise {}. {}",
+                  finding, step, alternative)};
+}
+
+// --restore-from acts only once: if a cluster has already run with it, the flag is a leftover, and
+// that cluster's backup is newer than the source, unless it is the source.
+cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
+                                            const NodeConfig& config) {
+  const bool has_only_source =
+      ends.size() == 1 && config.backup.restore_cluster_id == 0 &&
+      absl::StripSuffix(config.restore_from, "/") == absl::StripSuffix(config.backup.url, "/");
+  // A leftover --restore-to-* names a state before that backup, so the restore fails. Without a
+  // bump, however, the backup begins at exactly that revision.
+  if (has_only_source && config.restore_order.bump > 0) return {};
+  for (const cluster::BackupEnd& end : ends) {
+    if (!end.used_restore_setting || end.cluster_id == config.backup.restore_cluster_id) continue;
+    return WaitBesideBackup(
+        fmt::format(
+            "--restore-from may be left over from an earlier restore: {} has a backup of {}",
+            end.url,
+            end.error.empty() ? DescribeBackup(end)
+                              : fmt::format("cluster {:x} ({})", end.cluster_id, end.error)),
+        "remove the --restore-* flags (Helm: restore.enabled=false), and follow \"kvctl recover "
+        "plan\"",
+        has_only_source
+            ? fmt::format("To restore anyway, add --restore-cluster-id={:x}", end.cluster_id)
+            : fmt::format("To restore anyway and lose that cluster's writes, move the folder "
+                          "{:016x} out of the backup",
+                          end.cluster_id));
+  }
+  return {};
+}
+
+}  // namespace
+
+// The first rule that applies decides. CompleteConfig has refused a directory of etcd that kvd
+// cannot convert, because it needs that directory's list of members (storage/etcd/directory.h).
+StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
+                      absl::Duration failing_for) {
+  if (config.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
+  const absl::Status supported = CheckMachineVersion(
+      "the data in " + config.data_dir, facts.machine_version.value_or(config.machine_version),
+      config.machine_version);
+  if (!supported.ok())
+    return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
+  if (!facts.error.ok()) return CannotUse(facts.error, config);
+  if (facts.of_etcd && config.fetches_backup()) {
+    return RefuseForGood(config.etcd_dir +
+                         " has data of etcd; remove --restore-from, or use an empty directory");
+  }
+  if (facts.of_etcd)
+    return {Step::kConvert, "converting the data of etcd: data-dir=" + config.etcd_dir};
+  if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
+  if (const absl::Status fits = CheckIdentity(facts, config); !fits.ok())
+    return CannotUse(fits, config);
+  return facts.identity.initialized ? DecideWithData(facts, config, failing_for)
+                                    : DecideWithoutData(facts, config);
+}
+
+std::string_view ToString(StartPlan::Step step) {
+  constexpr std::array kNames = {"refuse",    "halt",   "halt",  "convert", "give up",
+                                 "bootstrap", "rejoin", "force", "resume"};
+  return kNames.at(static_cast<size_t>(step));
+}
+
+std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& config) {
+  if (identity.superseded_by != 0) {
+    if (!config.discovery) {
+      return fmt::format(
+          "to join the new cluster, run \"kvctl member add {} --peer-urls={}\" on one of its "
+          "members, and start with an empty data directory and --initial-cluster-state=existing; "
+          "keep {} if you may still need its data",
+          config.name, fmt::join(config.peer_urls, ","), config.data_dir);
+    }
+    return fmt::format(
+        "its next start asks to join the new cluster as a new member; the old data is kept in "
+        "{}{:x}",
+        config.Path(kSupersededPrefix), identity.member_id);
+  }
+  if (config.discovery) {
+    return fmt::format(
+        "an old copy of it was restored, or it lost synced data. This member stops. Its next start "
+        "asks to join as a new member. The old data in {} is kept until a leader accepts it",
+        config.data_dir);
+  }
+  return fmt::format(
+      "an old copy of it was restored, or it lost synced data. It must not vote any more. If "
+      "\"kvctl status\" on a live member shows this member as up, it runs on another disk, so "
+      "leave it alone. Otherwise run \"kvctl member remove {:x}\" and \"kvctl member add {}\" "
+      "there, then start with an empty data directory instead of {}",
+      identity.member_id, config.name, config.data_dir);
+}
+
+std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config) {
+  const std::string& dir = config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
+  const std::string start =
+      config.discovery ? "Start kvd with the old cluster's running members in --join."
+                       : "Start kvd with all members of the old cluster in --initial-cluster, and "
+                         "with --initial-cluster-state=existing.";
+  std::string rejoin = "2. " + start;
+  if (!config.discovery && identity.claimed_as != 0) {
+    rejoin = fmt::format(
+        "2. On a member of the old cluster, check that \"kvctl status\" shows this member as down, "
+        "and replace it.\n"
+        "    kvctl member remove {:x}\n"
+        "    kvctl member add {} --peer-urls={}\n"
+        "3. {}",
+        identity.claimed_as, ShellQuoted(config.name), ShellQuotedList(config.peer_urls), start);
+  }
+  return fmt::format(
+      "this member bootstrapped an empty cluster, but cluster {old:x} then contacted it as one of "
+      "its members, so it has probably lost its data and serves no clients. First check the mount "
+      "of {dir}.\n"
+      "To rejoin that old cluster with an empty disk, follow these steps. If it has no quorum, as "
+      "with two members, first run \"kvctl recover plan\" on one of its members.\n"
+      "1. Move this member's files aside, as root if necessary. They have any writes since the "
+      "bootstrap.\n"
+      "    {move}\n"
+      "{rejoin}\n"
+      "If you do want a new cluster, stop the old cluster's members, and start this one with "
+      "--force-new-cluster={name}={old:x}",
+      fmt::arg("old", identity.claimed_by), fmt::arg("dir", dir),
+      fmt::arg("move", MoveFilesCommand(dir, fmt::format("{}-{:x}", dir, identity.cluster_id))),
+      fmt::arg("rejoin", rejoin), fmt::arg("name", config.name));
+}
+
+bool MustAskBackup(const NodeConfig& config) {
+  return !config.backup.url.empty() && config.restore_from != kRestoreFromKvctl;
+}
+
+cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
+                                          const cluster::RecoveryFacts& seen,
+                                          const NodeConfig& config, absl::Duration unchanged_for) {
+  const std::vector<cluster::BackupEnd>& ends = seen.backups;
+  if (ends.front().absent && !facts.automatic_restore) return {};
+  for (const cluster::BackupEnd& end : ends) {
+    // --restore-from needs only the `head` objects, which can be read without their keys.
+    if (end.error.empty() || (config.fetches_backup() && end.cluster_id != 0)) continue;
+    return WaitBesideBackup(
+        "the backup cannot be read: " + end.error,
+        end.cluster_id == 0
+            ? "correct that error"
+            : "correct that error, or move the folder of that cluster out of the backup");
+  }
+  if (config.fetches_backup()) return DecideForRestoreFrom(ends, config);
+  const std::vector<cluster::BackupEnd> candidates = RestoreCandidates(seen);
+  if (candidates.size() != 1 || !candidates.front().complete) {
+    std::vector<std::string> described;
+    for (const cluster::BackupEnd& end : candidates)
+      described.push_back(DescribeBackup(end) + (end.complete ? "" : " with missing objects"));
+    return WaitBesideBackup(
+        fmt::format("{} has no single unbroken history, so it is unclear which state there is the "
+                    "newest: {}",
+                    ends.front().url, fmt::join(described, ", or ")),
+        "run \"kvctl recover plan\", which prints the commands that restore each");
+  }
+  const cluster::BackupEnd& newest = candidates.front();
+  const std::string found =
+      fmt::format("{} has a backup of cluster {:x}", newest.url, newest.cluster_id);
+  if (config.on_total_loss != OnTotalLoss::kRestore) {
+    return WaitBesideBackup(found,
+                            "restore it: start all members with --bootstrap-on-total-loss=restore");
+  }
+  for (const auto& [who, status] : seen.processes) {
+    if (!status.ok() || (status->cluster_id() == 0 && !status->unreadable())) continue;
+    return {
+        fmt::format("an operator, because {} may still have the data of cluster {:x}. Next: move "
+                    "{} away, and add this member to that cluster again. If that cluster is lost, "
+                    "restart this member",
+                    who.name, newest.cluster_id, config.data_dir)};
+  }
+  if (facts.automatic_restore && facts.restore->revision != newest.revision) {
+    return {
+        "an operator, because the backup has changed since kvd restored it. Next: check the "
+        "mounts; to restore it again, move the files of all members away"};
+  }
+  // A cluster that is cut off from this process may still upload.
+  const absl::Duration quiet = std::max(3 * config.backup.interval, absl::Seconds(5));
+  return {
+      .wait = fmt::format("{}; kvd restores it when it has not grown for {} s, and all founders "
+                          "answer without data",
+                          found, absl::ToInt64Seconds(quiet)),
+      .restore = unchanged_for >= quiet ? newest.cluster_id : 0};
+}
+
+}  // namespace kv

@@ -1,0 +1,408 @@
+#include "server/member/startup.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/status.h"
+#include "server/member/cluster/hello.h"
+#include "server/member/peer_watch.h"
+#include "server/member/refusal.h"
+#include "server/replica/recovery.h"
+#include "server/replica/serve_on_loop.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kLockRetry = absl::Seconds(1);
+constexpr absl::Duration kSpacePoll = absl::Seconds(1);
+// The least time between two starts, in case that the disk fills up again at once.
+constexpr absl::Duration kFullDiskPause = absl::Seconds(3);
+constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
+constexpr absl::Duration kStorePoll = absl::Seconds(5);
+constexpr absl::Duration kStoreTimeout = absl::Minutes(1);
+constexpr absl::Duration kHaltLogInterval = absl::Seconds(10);
+constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
+
+// Tries to create about as many files as a start does. Many file systems do not report their
+// inodes.
+bool HasFreeInodes(rocksdb::Env* env, const std::string& scratch) {
+  constexpr int kInodes = 32;
+  absl::Status made = CreateDirectory(env, scratch);
+  for (int i = 0; i < kInodes && made.ok(); ++i)
+    made = CreateDirectory(env, fmt::format("{}/{}", scratch, i));
+  RemoveDirectory(env, scratch).IgnoreError();
+  return !absl::IsResourceExhausted(made);
+}
+
+}  // namespace
+
+void Startup::Start() {
+  using enum StartPlan::Step;
+  if (context_.phase() == NodePhase::kStopping) return;
+  // Another process may be changing the files. Without LOCK there is none, and a refusal should
+  // create nothing.
+  if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
+  facts_ = Inspect(context_.env, context_.config);
+  const absl::Duration failing_for = disk_.recheck().Record(DiskFinding::Of(facts_.voting_error()));
+  const StartPlan plan = DecideStart(facts_, context_.config, failing_for);
+  // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
+  if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)
+    return context_.Restart("the cause of the halt has gone; kvd restarts");
+  const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
+  if (std::exchange(plan_, plan) != plan) Execute();
+  if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
+}
+
+bool Startup::Lock() {
+  const absl::StatusOr<bool> locked = disk_.locked() ? true : disk_.TryLock();
+  if (!locked.ok()) done_(locked.status());
+  if (locked.value_or(true)) return locked.ok();
+  if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
+    context_.Warn(
+        fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
+                    context_.config.data_dir));
+  }
+  Later(kLockRetry, [this] { Start(); });
+  return false;
+}
+
+void Startup::Execute() {
+  using enum StartPlan::Step;
+  const StartPlan plan = *plan_;
+  DropBootstrap();
+  disk_.recheck().Cancel();
+  halt_reason_.clear();
+  context_.Enter(NodePhase::kStarting);
+  // A halted member needs the lock too, because it tells its peers what it holds.
+  const bool needs_lock = plan.acts() || (plan.step != kRefuse && facts_.has_member);
+  if ((needs_lock && !disk_.locked()) || (plan.acts() && facts_.lacks_layout))
+    return PrepareDirectory(plan);
+  if (plan.acts()) context_.Info("start: " + plan.reason);
+  absl::Status status = disk_.Load(facts_, plan);
+  // Opening the peer port may store its keys, so that needs the lock.
+  const bool listens =
+      status.ok() && disk_.locked() && plan.step != kRefuse && plan.step != kGiveUp;
+  if (listens && !std::exchange(ports_open_, true)) status = Listen();
+  if (!status.ok()) return done_(status);
+  switch (plan.step) {
+    case kRefuse:
+      return done_(plan.exit_status == 2 ? FinalRefusal(plan.reason)
+                                         : absl::FailedPreconditionError(plan.reason));
+    case kHalt:
+      return Halt(plan.reason);
+    case kAwaitSpace:
+      return AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
+    case kConvert:
+      return PrepareDirectory(plan);
+    case kGiveUp:
+      if (status = disk_.MakeBlank(); !status.ok()) return done_(status);
+      plan_.reset();
+      return Start();
+    case kForce:
+      return Force();
+    case kRejoin:
+      // A stale disk may be the last copy, so a recovery plan needs its revision.
+      if (disk_.identity().state == cluster::State::kStale && !plan.unreadable)
+        disk_.ReplayLog().IgnoreError();
+      return BecomeMember();
+    case kBootstrap:
+      return BecomeMember();
+    case kResume:
+      return OpenData();
+  }
+}
+
+// Creates or converts the directory if the plan allows it, and takes the lock. Then plans again,
+// because another process may have changed the files since the inspection.
+void Startup::PrepareDirectory(const StartPlan& plan) {
+  plan_.reset();
+  if (plan.step == StartPlan::Step::kConvert) {
+    context_.Info(plan.reason);
+    context_.Report(cluster::State::kBlank, {"the conversion of etcd's data"});
+  }
+  const absl::Status created = plan.acts() ? disk_.Create() : absl::OkStatus();
+  if (!created.ok()) return done_(created);
+  if (Lock()) Later({}, [this] { Start(); });
+}
+
+// Runs `task` after `pause`, also if the node is halted, unless it has begun something else.
+void Startup::Later(absl::Duration pause, Loop::Task task) {
+  context_.loop->PostAfter(pause, [this, drivers = drivers_, task = std::move(task)]() mutable {
+    if (drivers == drivers_ && context_.phase() != NodePhase::kStopping) std::move(task)();
+  });
+}
+
+// Waits after a failed read. Any other error ends the process.
+void Startup::Fail(const absl::Status& error) {
+  if (!absl::IsDataLoss(error) || !IsTransientDiskError(error)) return done_(error);
+  plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
+  Halt(plan_->reason);
+  // No inspection shows whether new files can be read, so try that again without a restart.
+  if (!disk_.identity().initialized) plan_.reset();
+  disk_.recheck().Schedule([this] { Start(); });
+}
+
+void Startup::AwaitSpace(absl::Duration earliest) {
+  // Unfinished snapshots may be what fills the disk. Each start deletes them anyway.
+  for (const char* folder : {"member/incoming", "member/outgoing"}) {
+    RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
+  }
+  const DiskSpace disk = context_.config.measure_disk().value_or(DiskSpace());
+  // A start may write the whole log once more, into the state.
+  const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
+  if (context_.runtime.Uptime() >= earliest && disk.free >= mib << 20 &&
+      HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
+    return context_.Restart("the disk has free space again; kvd restarts");
+  }
+  kvd::v1::DiskHealth health;
+  health.set_awaited_free_bytes(mib << 20);
+  context_.SetDiskHealth(health);
+  Halt(fmt::format(
+      "waiting for {} MiB of free space and for free inodes in {}, because the disk was full", mib,
+      context_.config.data_dir));
+  Later(kSpacePoll, [this, earliest] { AwaitSpace(earliest); });
+}
+
+void Startup::Force() {
+  ForceNewCluster(context_, disk_, backups_, node_status()).Start([this](const auto& outcome) {
+    if (!context_.active()) return;
+    if (outcome.ok() && !disk_.identity().initialized) return OpenData();
+    if (IsTransientDiskError(outcome)) return Fail(outcome);
+    if (const absl::Status recorded = disk_.RefuseOrder(); !recorded.ok()) return done_(recorded);
+    if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
+      plan_.reset();
+      return Start();
+    }
+    const bool stays_up = context_.config.discovery.has_value();
+    stays_up ? Halt(std::string(Message(outcome))) : done_(outcome);
+  });
+}
+
+void Startup::BecomeMember() {
+  bootstrap_ = std::make_unique<BootstrapDriver>(context_, disk_, MakeBootstrapOptions(),
+                                                 std::bind_front(&Startup::OnBootstrapped, this));
+  if (MustAskBackup(context_.config)) AskBackup();
+  bootstrap_->Start();
+}
+
+void Startup::OnBootstrapped(const cluster::Bootstrap::Output& last) {
+  if (!context_.active()) return;
+  if (!last.halt.ok()) return done_(last.halt);
+  // Post these two steps, because they replace the driver whose input is still being handled.
+  if (last.begin_anew) return Later({}, [this] { BeginAnew(); });
+  if (last.restore) return Later({}, [this, id = *last.restore] { StageBackup(id); });
+  OpenData(bootstrap_->bootstrap().joined());
+}
+
+void Startup::DropBootstrap() {
+  ++drivers_;
+  if (bootstrap_ == nullptr) return;
+  bootstrap_->Close();
+  // Keep the old driver alive, because its next tick is already posted.
+  context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
+}
+
+cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
+  const NodeConfig& config = context_.config;
+  cluster::BootstrapOptions options{.name = config.name,
+                                    .list = config.initial_cluster,
+                                    .discovery = config.discovery,
+                                    .peer_urls = disk_.peer_urls(),
+                                    .client_urls = config.client_urls,
+                                    .token_hash = cluster::HashToken(config.initial_cluster_token),
+                                    .config_hash = {},
+                                    .version = config.version,
+                                    .machine_version = config.machine_version,
+                                    .cluster_exists = config.initial_cluster_exists,
+                                    .backup = disk_.backup(),
+                                    .log_damaged = disk_.log_damaged(),
+                                    .asks_backup = MustAskBackup(config),
+                                    .automatic_restore = facts_.automatic_restore.has_value(),
+                                    .needs_backup = !config.restore_from.empty()};
+  if (config.discovery) {
+    options.discovery->has_marker = config.marker != nullptr;
+    options.discovery->limit = config.reconciler.limit();
+  } else {
+    options.config_hash =
+        cluster::HashConfiguration(config.initial_cluster_token, config.initial_cluster);
+  }
+  return options;
+}
+
+void Startup::BeginAnew() {
+  DropBootstrap();
+  disk_.recheck().Cancel();
+  if (const absl::Status blank = disk_.MakeBlank(); !blank.ok()) return done_(blank);
+  context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
+                            disk_.identity().node_uuid));
+  BecomeMember();
+}
+
+// Reads the backup until the disk is a member. After an automatic restore, it also asks the members
+// that the backup names, because the settings may not list them.
+void Startup::AskBackup() {
+  if (disk_.identity().cluster_id != 0) return;
+  const auto decide = [this, drivers = drivers_,
+                       asked = context_.runtime.Uptime()](const cluster::RecoveryFacts& seen) {
+    if (drivers != drivers_ || !context_.active()) return;
+    if (std::exchange(backup_ends_, seen.backups) != seen.backups)
+      backup_since_ = context_.runtime.Uptime();
+    bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, context_.config, asked - backup_since_));
+    Later(kStorePoll, [this] { AskBackup(); });
+  };
+  backups_.Read(0, kStoreTimeout, [this, decide](const BackupSurvey::Found& found) {
+    if (!facts_.automatic_restore) return decide({{}, found.ends});
+    SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
+              [=, this](const Seen& processes) {
+                // A silent process keeps its last answer, because it may only be restarting.
+                cluster::RecoveryFacts seen{{}, found.ends};
+                for (const cluster::PeerStatus& peer : processes) {
+                  if (peer.node_status.ok()) last_answers_.insert_or_assign(peer.who.name, peer);
+                }
+                for (const auto& [name, peer] : last_answers_) seen.processes.push_back(peer);
+                decide(seen);
+              });
+  });
+}
+
+// Fills restore/, and then plans again, so that the disk bootstraps like one that kvctl has
+// restored. See Bootstrap::Output::restore for `cluster_id`.
+void Startup::StageBackup(uint64_t cluster_id) {
+  const absl::Duration begun = context_.runtime.Uptime();
+  const absl::StatusOr<bool> staged = disk_.StageBackup(cluster_id);
+  if (staged.ok() && !*staged) {
+    const std::string wanted = fmt::format(
+        "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < "
+        "FILE\" on the machine or in the pod of \"{}\"",
+        context_.config.data_dir, context_.config.name);
+    if (wait_log_limit_.Allow(begun)) context_.Info("waiting for " + wanted);
+    context_.Report(disk_.identity().state, {wanted});
+    return Later(kBackupPoll, [this, cluster_id] { StageBackup(cluster_id); });
+  }
+  plan_.reset();
+  if (staged.ok()) return Start();
+  Halt(std::string(Message(staged.status())));
+  // A damaged backup must not be downloaded all the time.
+  Later(2 * kStorePoll + 10 * (context_.runtime.Uptime() - begun), [this] { Start(); });
+}
+
+void Startup::OpenData(const std::optional<raft::Members>& joined) {
+  DropBootstrap();
+  const cluster::Identity& identity = disk_.identity();
+  context_.Info(fmt::format("member of the cluster: cluster={:x} member={:x} name={}",
+                            identity.cluster_id, identity.member_id, identity.name));
+  const bool may_be_old =
+      context_.config.discovery && identity.initialized && identity.superseded_by == 0;
+  absl::Status ready = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
+  // An order that was set before this disk joined its cluster must not act at a later start.
+  if (context_.config.force_new_cluster == identity.cluster_id) ready.Update(disk_.RefuseOrder());
+  absl::StatusOr<MemberData> data =
+      ready.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : ready;
+  if (!data.ok()) return Fail(data.status());
+  if (!may_be_old) return done_(std::move(data));
+  const cluster::LoneVoter voter{.cluster_id = identity.cluster_id,
+                                 .members = NewestMembers(data->stored),
+                                 .last_index = data->Summary().last().index()};
+  if (!voter.members.IsSoleVoter(identity.member_id)) return done_(std::move(data));
+  unchecked_data_ = *std::move(data);
+  CheckSoleVoter(context_, disk_, node_status(), voter).Start([this](const auto& unconfirmed) {
+    if (!unconfirmed.ok()) return;  // The process is ending.
+    unchecked_data_->unconfirmed = *unconfirmed;
+    done_(*std::exchange(unchecked_data_, std::nullopt));
+  });
+}
+
+void Startup::Halt(std::string reason) {
+  if (reason == halt_reason_) return;
+  DropBootstrap();
+  halt_reason_ = std::move(reason);
+  context_.Enter(NodePhase::kHalted);
+  context_.Report(cluster::State::kHalted, {halt_reason_});
+  LogHalt();
+}
+
+void Startup::LogHalt() {
+  context_.Warn("HALTED: " + halt_reason_);
+  Later(kHaltLogInterval, [this] { LogHalt(); });
+}
+
+void Startup::Close() {
+  calls_->Close();
+  if (bootstrap_) bootstrap_->Close();
+}
+
+// Requests from other processes and from operators.
+
+absl::Status Startup::Listen() {
+  calls_->Open(context_.loop.get());
+  const auto serve = [this](const char* method, auto answer) {
+    context_.network.Handle(method, ServeOnLoop(calls_, answer));
+  };
+  serve(cluster::kHelloCall,
+        [this](const std::string& request, absl::Duration, PeerCompletion caller) {
+          caller.Answer(AnswerHello(request));
+        });
+  serve(cluster::kPrepareCall, [this](const std::string& request, absl::Duration,
+                                      PeerCompletion caller) {
+    const absl::StatusOr<cluster::FoundingRecord> record = cluster::DecodeRecordRequest(request);
+    if (!record.ok()) return caller.Answer(record.status());
+    if (bootstrap_) return bootstrap_->OnPrepare(*record, std::move(caller));
+    caller.Answer(cluster::EncodeVerdict(
+        FailedPrecondition("is {}", ToString(cluster::StateOf(node_status())))));
+  });
+  // A running member replaces this handler.
+  serve(cluster::kJoinCall, [this](const std::string&, absl::Duration, PeerCompletion caller) {
+    caller.Answer(cluster::RetryJoin(
+        node_status().backup().empty()
+            ? "it does not run as a member of a cluster yet"
+            : "it holds a restored backup and waits to create a new cluster; to take "
+              "part in that, an empty disk needs --initial-cluster-state=new"));
+  });
+  return context_.config.disk_taken ? context_.config.disk_taken() : absl::OkStatus();
+}
+
+absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
+  ASSIGN_OR_RETURN(const cluster::Hello hello, cluster::DecodeHello(request));
+  const NodeConfig& config = context_.config;
+  if (hello.to_name() == config.name) {
+    if (bootstrap_) bootstrap_->OnHello(hello.self());
+    return cluster::EncodeHello(node_status());
+  }
+  // The process has called itself, for example through NAT or an alias of its host.
+  if (hello.self().name() == config.name && config.discovery && !config.discovery->counts_slots()) {
+    return NotFound(
+        "the address belongs to \"{}\", which is the name of this process; if the entry of --join "
+        "means this machine, set --name={}",
+        config.name, hello.to_name());
+  }
+  return NotFound("the address belongs to \"{}\"; check {}", config.name,
+                  config.discovery ? "the names of the others" : "--initial-cluster");
+}
+
+cluster::NodeStatus Startup::node_status() const {
+  cluster::NodeStatus status = bootstrap_ ? bootstrap_->bootstrap().node_status()
+                                          : StatusOf(MakeBootstrapOptions(), disk_.identity());
+  if (!halt_reason_.empty()) status.set_state(kvd::internal::HALTED);
+  add_running_status_(status);
+  return status;
+}
+
+std::vector<cluster::ListedMember> Startup::likely_peers() const {
+  if (bootstrap_) return bootstrap_->bootstrap().peers();
+  const std::optional<cluster::Discovery>& discovery = context_.config.discovery;
+  if (!discovery || !discovery->counts_slots()) return {};
+  return discovery->Slots(0, discovery->founders_max);
+}
+
+void Startup::Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done) {
+  if (bootstrap_) return bootstrap_->Forget(cluster_id, std::move(done));
+  const cluster::Identity& identity = disk_.identity();
+  std::move(done)(identity.initialized
+                      ? FailedPrecondition("\"{}\" is a member of cluster {:x} and holds its data",
+                                           context_.config.name, identity.cluster_id)
+                      : Unavailable("this process is starting or halted; see \"kvctl status\""));
+}
+
+}  // namespace kv

@@ -1,0 +1,375 @@
+#include "server/member/state_check.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "proto/internal/parse.h"
+#include "server/replica/forward.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kCallTimeout = absl::Seconds(30);
+constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
+constexpr absl::Duration kProposalTimeout = absl::Seconds(10);
+// The pause after a check is at least kPauseFactor * hashing time, so hashing uses about 5%.
+constexpr int kPauseFactor = 20;
+// From this cluster version on, every member serves kStateVerdictCall.
+constexpr uint32_t kVerdictCallVersion = 4;
+
+bool AreComparable(const StateHash& one, const StateHash& other) {
+  const bool same_moment =
+      one.index() == other.index() && (one.index() != 0 || one.revision() == other.revision());
+  return same_moment && one.compacted() == other.compacted();
+}
+
+bool Agree(const StateHash& one, const StateHash& other) {
+  return AreComparable(one, other) && one.hash() == other.hash();
+}
+
+// The members that agree with a hash. Better support compares as greater.
+struct Support {
+  bool witnessed = false;
+  size_t members = 0;
+  friend auto operator<=>(const Support&, const Support&) = default;
+};
+
+Support SupportOf(const StateHash& hash, const std::map<MemberId, StateHash>& answers) {
+  bool witnessed = false;
+  std::vector<std::vector<MemberId>> seen;
+  for (const auto& [member, answer] : answers) {
+    if (!Agree(answer, hash)) continue;
+    std::vector<MemberId> holders(answer.sources().begin(), answer.sources().end());
+    holders.push_back(member);
+    for (const auto& other : seen)
+      witnessed |= std::ranges::find_first_of(holders, other) == holders.end();
+    seen.push_back(std::move(holders));
+  }
+  return {witnessed, seen.size()};
+}
+
+std::map<MemberId, StateHash> WithoutStandbys(const raft::Members& members,
+                                              std::map<MemberId, StateHash> answers) {
+  std::erase_if(answers, [&](const auto& each) { return IsStandby(members, each.first); });
+  return answers;
+}
+
+// Returns the members that differ, and whether each is outvoted.
+std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& members,
+                                       const std::map<MemberId, StateHash>& answers) {
+  const StateHash& own = answers.at(leader);
+  std::map<MemberId, StateHash> deciding = WithoutStandbys(members, answers);
+  deciding.emplace(leader, own);  // It may not have applied its promotion yet.
+  std::map<MemberId, bool> divergent;
+  for (const MemberId id : DivergentMembers(leader, deciding))
+    divergent[id] = IsOutvoted(id, members, deciding);
+  const auto agrees = [&](MemberId id) {
+    return answers.contains(id) && Agree(answers.at(id), own);
+  };
+  if (!divergent.empty() || !raft::IsQuorum(members, agrees)) return divergent;
+  for (const auto& [id, answer] : answers) {
+    if (AreComparable(answer, own) && !agrees(id)) divergent[id] = true;
+  }
+  return divergent;
+}
+
+}  // namespace
+
+std::vector<MemberId> DivergentMembers(MemberId leader,
+                                       const std::map<MemberId, StateHash>& answers) {
+  const StateHash& own = answers.at(leader);
+  StateHash right = own;
+  for (const auto& [member, answer] : answers) {
+    if (!AreComparable(answer, own)) continue;
+    if (SupportOf(answer, answers) > SupportOf(right, answers)) right = answer;
+  }
+  std::vector<MemberId> differing;
+  for (const auto& [member, answer] : answers) {
+    if (AreComparable(answer, own) && answer.hash() != right.hash()) differing.push_back(member);
+  }
+  return differing;
+}
+
+bool IsOutvoted(MemberId member, const raft::Members& members,
+                const std::map<MemberId, StateHash>& answers) {
+  const StateHash& own = answers.at(member);
+  bool outvoted = false;
+  for (const auto& other : answers) {
+    const StateHash& hash = other.second;
+    if (hash.version() != own.version()) return false;
+    const auto agrees = [&](MemberId id) {
+      return answers.contains(id) && Agree(answers.at(id), hash);
+    };
+    outvoted |= AreComparable(hash, own) && hash.hash() != own.hash() &&
+                raft::IsQuorum(members, agrees) && SupportOf(hash, answers).witnessed;
+  }
+  return outvoted;
+}
+
+void StateCheck::Start() {
+  context_.network.Handle(kStateHashCall,
+                          ServeOnLoop(context_.handle, std::bind_front(&StateCheck::Serve, this)));
+  context_.network.Handle(
+      kStateVerdictCall,
+      ServeOnLoop(context_.handle, std::bind_front(&StateCheck::ServeVerdict, this)));
+  Run().Start([](const absl::Status&) {});
+}
+
+void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
+                       PeerCompletion caller) {
+  kvd::internal::StateHashRequest message;
+  if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
+    return caller.Answer(NotFound("the request is for another member"));
+  }
+  if (message.has_outvoted() || message.has_confirmed()) {
+    VerifyVerdict(request);
+    return caller.Answer(std::string());
+  }
+  auto answer = [caller = std::move(caller)](const absl::StatusOr<StateHash>& hash) mutable {
+    hash.ok() ? caller.Answer(hash->SerializeAsString()) : caller.Answer(hash.status());
+  };
+  const Revision revision = message.revision();
+  const Index index = message.index();
+  if (revision <= machine_.applied_state().revision && index <= machine_.applied().index)
+    return Hash(revision, index, std::move(answer));
+  // This member is behind. Catch up with a linearizable read, then hash.
+  replica_.Read(kCatchUpMax,
+                OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
+                  Hash(revision, index, std::move(answer));
+                }));
+}
+
+void StateCheck::Hash(Revision revision, Index index,
+                      absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
+  const std::weak_ptr<const Database> state = machine_.database();
+  if (machine_.health() != raft::Health::kSound) return std::move(done)(DamagedMemberError());
+  const auto rest =
+      index != 0 ? machine_.StateAt(index) : KvMachine::CheckedState{.revision = revision};
+  const absl::StatusOr<View> view = rest.ok() ? machine_.At(rest->revision) : rest.status();
+  if (!view.ok()) return std::move(done)(view.status());
+  // The view keeps its data alive, even if the machine is destroyed meanwhile.
+  const auto compute = [=, version = context_.config.version]() -> absl::StatusOr<StateHash> {
+    ASSIGN_OR_RETURN(const uint32_t of_keys, view->Hash());
+    ASSIGN_OR_RETURN(const uint32_t of_rest, rest->hash());
+    ASSIGN_OR_RETURN(const auto row, view->GetMetadata(kSourcesRow));
+    StateHash hash;
+    hash.set_revision(view->revision());
+    hash.set_hash(of_keys + of_rest);
+    hash.set_version(version);
+    hash.set_index(index);
+    // The hash covers a wrong compacted revision, so that must not exempt a member from the check.
+    const Revision compacted = view->applied_state().compacted;
+    if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
+    ByteReader reader(row ? std::string_view(*row) : "");
+    while (reader.ok() && !reader.AtEnd()) hash.add_sources(reader.U64());
+    return hash;
+  };
+  auto hashed = [this, state,
+                 done = std::move(done)](const absl::StatusOr<StateHash>& hash) mutable {
+    if (!hash.ok()) return std::move(done)(hash.status());
+    hashed_ = state;
+    own_ = hash->SerializeAsString();
+    std::move(done)(hash);
+  };
+  context_.work->Post(
+      [compute, then = OnLoop(context_.handle, std::move(hashed))]() mutable { then(compute()); });
+}
+
+Task<> StateCheck::Run() {
+  absl::Duration pause = context_.config.state_check_interval;
+  while (true) {
+    co_await context_.Sleep(pause);
+    // Each member first checks its own large values.
+    if (machine_.health() == raft::Health::kSound) {
+      const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
+      co_await context_.AwaitOnLoop<bool>([&](auto done) {
+        context_.work->Post(
+            [view = machine_.Latest().WithCancel(wanted), done = std::move(done)]() mutable {
+              done(view.CheckValues(View::Values::kNew).ok());  // The view reports damage.
+            });
+      });
+    }
+    const absl::StatusOr<absl::Duration> at_least = co_await Compare();
+    pause = std::max(context_.config.state_check_interval, *at_least);
+  }
+}
+
+Task<absl::Duration> StateCheck::Compare() {
+  while (replica_.leading() && machine_.health() == raft::Health::kSound) {
+    // The members of an idle cluster are at one index anyway, and its log should not grow.
+    Index index = machine_.applied().index;
+    if (busy_) {
+      const ProposalResult result = co_await Await<ProposalResult>(
+          [&](auto done) { Propose(/*mismatch=*/false, std::move(done)); });
+      if (result.error != ReplicaError::kNone) co_return absl::ZeroDuration();
+      index = result.position.index;
+    }
+    const absl::Duration begun = context_.runtime.Uptime();
+    const auto own = co_await Await<absl::StatusOr<StateHash>>(
+        [&](auto done) { Hash(0, index, std::move(done)); });
+    const absl::Duration took = context_.runtime.Uptime() - begun;
+    if (absl::IsAborted(own.status()) && !std::exchange(busy_, true)) continue;
+    if (!own.ok()) {
+      context_.Warn(
+          fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
+      co_return kPauseFactor* took;
+    }
+    Round round{own->revision(), machine_.members(), {{replica_.id(), *own}}};
+    std::vector<MemberId> ids = round.members.All();
+    std::ranges::sort(ids, {},
+                      [&](MemberId id) { return std::pair(IsStandby(round.members, id), id); });
+    kvd::internal::StateHashRequest request;
+    request.set_revision(round.revision);
+    request.set_index(index);
+    for (const MemberId id : ids) {
+      request.set_to_member_id(id);
+      const MemberRecord record = RecordOf(round.members, id).value_or(MemberRecord());
+      for (const std::string& url : record.peer_urls) {
+        if (record.node_uuid.empty() || round.answers.contains(id)) break;
+        const auto answer =
+            co_await context_.AwaitOnLoop<absl::StatusOr<std::string>>([&](auto done) {
+              context_.network.Call(url, kStateHashCall, request.SerializeAsString(),
+                                    kCallTimeout + 2 * took, std::move(done));
+            });
+        if (const auto hash = ParseAnswer<StateHash>(answer)) round.answers[id] = *hash;
+      }
+    }
+    // If the log grew in a round without a command, the answers that decide a vote may be missing.
+    const bool grew = replica_.Status().last.index != index;
+    if (!std::exchange(busy_, grew) && grew) continue;
+    if (!Evaluate(round)) co_return kPauseFactor* took;
+    co_await context_.Sleep(context_.config.replica.tick);
+  }
+  differed_.clear();
+  co_return absl::ZeroDuration();
+}
+
+void StateCheck::Propose(bool mismatch, Replica::ProposalDone done) {
+  kvd::internal::StateCheck body;
+  body.set_mismatch(mismatch);
+  auto then = [done = std::move(done)](const ProposalResult& result) mutable {
+    std::move(done)(result);
+  };
+  replica_.Propose(
+      EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kWholeHashVersion),
+      kProposalTimeout, OnLoop(context_.handle, std::move(then)), Replica::Route::kThisLeader);
+}
+
+bool StateCheck::Evaluate(const Round& round) {
+  const std::map<MemberId, bool> before = differed_;
+  for (const auto& [member, answer] : round.answers) {
+    if (AreComparable(answer, round.answers.at(replica_.id()))) differed_.erase(member);
+  }
+  ConfirmSources(round);
+  bool repeat = false;
+  for (const auto& each : FindDivergent(replica_.id(), round.members, round.answers)) {
+    MARK("state_check.member_differs");
+    const MemberId member = each.first;
+    const bool outvoted = each.second;
+    const auto earlier = before.find(member);
+    if (earlier == before.end() || earlier->second != outvoted) {
+      differed_[member] = outvoted;
+      repeat = true;
+    } else if (outvoted) {
+      context_.Warn(
+          fmt::format("data corruption: the data of member {:x} differs from that of a majority at "
+                      "revision {}; that member counts as damaged",
+                      member, round.revision));
+      // Record the mismatch first, because an outvoted leader can propose nothing.
+      Propose(/*mismatch=*/true,
+              [=, this](const auto&) { Tell(round, member, Verdict::kOutvoted); });
+    } else {
+      differed_[member] = false;
+      context_.Warn(fmt::format(
+          "data corruption: the keys, leases, users or quotas of member {:x} differ from those of "
+          "other members at revision {}; writes are refused while the alarm CORRUPT is raised. "
+          "This member may be the only one that is right. Next: run \"kvctl status\"; you may "
+          "have to restore a backup",
+          member, round.revision));
+      Raise(member);
+    }
+  }
+  return repeat;
+}
+
+void StateCheck::ConfirmSources(const Round& round) {
+  const auto counts = [&](MemberId id) { return !IsStandby(round.members, id); };
+  const auto all = static_cast<size_t>(std::ranges::count_if(round.members.All(), counts));
+  const auto deciding = WithoutStandbys(round.members, round.answers);
+  for (const auto& [member, answer] : round.answers) {
+    const Support support = SupportOf(answer, deciding);
+    if (!answer.sources().empty() && (support.witnessed || support.members == all))
+      Tell(round, member, Verdict::kConfirmed);
+  }
+}
+
+// If the call fails, a later check repeats it.
+void StateCheck::Tell(const Round& round, MemberId member, Verdict verdict) {
+  if (member == replica_.id()) return OnVerdict(round.answers.at(member), verdict);
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(member);
+  *(verdict == Verdict::kOutvoted ? request.mutable_outvoted() : request.mutable_confirmed()) =
+      round.answers.at(member);
+  verdicts_[member] = request.SerializeAsString();
+  const MemberRecord record = RecordOf(round.members, member).value_or(MemberRecord());
+  for (const std::string& url : record.peer_urls) {
+    context_.network.Call(url, kStateHashCall, verdicts_[member], kCallTimeout,
+                          [](const absl::StatusOr<std::string>&) {});
+  }
+}
+
+void StateCheck::VerifyVerdict(const std::string& claimed) {
+  const MemberId leader = replica_.leader();
+  const std::optional<MemberRecord> record = RecordOf(replica_.Status().core.members, leader);
+  if (!record || leader == replica_.id()) return;
+  const auto answered = [this, claimed](const absl::StatusOr<std::string>& answer) {
+    // A leader that runs 0.3.0 can't be asked, so its verdicts count as they did in that release.
+    if (!answer.ok() && machine_.cluster_version() >= kVerdictCallVersion) return;
+    kvd::internal::StateHashRequest verdict;
+    if (!ParseFromPeer(answer.value_or(claimed), verdict)) return;
+    if (verdict.has_outvoted()) OnVerdict(verdict.outvoted(), Verdict::kOutvoted);
+    if (verdict.has_confirmed()) OnVerdict(verdict.confirmed(), Verdict::kConfirmed);
+  };
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(replica_.id());
+  for (const std::string& url : record->peer_urls) {
+    context_.network.Call(url, kStateVerdictCall, request.SerializeAsString(), kCallTimeout,
+                          OnLoop(context_.handle, answered));
+  }
+}
+
+void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeout*/,
+                              PeerCompletion caller) {
+  kvd::internal::StateHashRequest message;
+  const bool exists = ParseFromPeer(request, message) && verdicts_.contains(message.to_member_id());
+  caller.Answer(exists ? verdicts_.at(message.to_member_id()) : std::string());
+}
+
+void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
+  if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.database()) return;
+  if (verdict == Verdict::kConfirmed) return machine_.ForgetSources(hashed_.lock().get());
+  MARK("state_check.member_is_outvoted");
+  machine_.options().damage->Report(
+      StateDamage::Kind::kDiverged,
+      {fmt::format("its data differs from that of a majority of the voters at revision {}",
+                   hash.revision()),
+       DiskErrorType::kCorrupt});
+}
+
+void StateCheck::Raise(MemberId member) {
+  const RaisedAlarm raised{.type = etcdserverpb::CORRUPT, .member = member};
+  if (machine_.maintenance().Raised(raised)) return;
+  // No retry: the next check finds the difference again.
+  replica_.Propose(RaiseAlarmCommand(raised), kProposalTimeout, [](const ProposalResult&) {});
+  Propose(/*mismatch=*/true, [](const ProposalResult&) {});
+}
+
+}  // namespace kv

@@ -1,0 +1,2 @@
+add_subdirectory(http)
+add_subdirectory(tls)

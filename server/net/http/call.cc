@@ -1,0 +1,135 @@
+#include "server/net/http/call.h"
+
+#include "server/net/http/call_session.h"
+#include "server/net/http/loop.h"
+#include "server/net/http/plain_http.h"
+
+namespace kv::api {
+namespace {
+
+// Memory of a call besides its messages, in the transport and in its service.
+constexpr size_t kCallBytes = 2 << 10;
+// What a call needs in addition if it takes a stream of requests, and if it is not gRPC.
+constexpr size_t kStreamCallBytes = 1 << 10;
+constexpr size_t kPlainCallBytes = 1 << 10;
+constexpr size_t kProgressBytes = 64 << 10;
+
+// Returns the message size, or 0 below 1 KiB, so that small messages skip the shared counters.
+int64_t LargeBytes(const Outgoing& outgoing) {
+  constexpr size_t kLargeBytes = 1 << 10;
+  const size_t bytes = outgoing.message ? outgoing.message->size() : 0;
+  return bytes < kLargeBytes ? 0 : static_cast<int64_t>(bytes);
+}
+
+}  // namespace
+
+HttpCall::HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<ConnectionMemory> memory)
+    : loop_(loop), event_loop_(loop->event_loop()), session_(session) {
+  memory_.connection = std::move(memory);
+}
+
+HttpCall::~HttpCall() = default;
+
+void HttpCall::Post(Task task) { event_loop_->Post(std::move(task)); }
+
+bool HttpCall::within_message() const {
+  return plain_ == nullptr ? in_.within_message() : plain_->splitter.bytes() > 0;
+}
+
+void HttpCall::Send(Outgoing outgoing) {
+  if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
+  CountQueued(0, LargeBytes(outgoing));
+  if (outgoing.status) {
+    // Pass the final part in `last_`, because a task that captures only `self` needs no allocation.
+    last_ = std::move(outgoing);
+    Post([self = shared_from_this()] { self->DeliverQueued(std::move(self->last_)); });
+  } else {
+    Post([self = shared_from_this(), outgoing = std::move(outgoing)]() mutable {
+      self->DeliverQueued(std::move(outgoing));
+    });
+  }
+}
+
+// Counts a response while it is posted to the loop.
+void HttpCall::CountQueued(int64_t before, int64_t after) {
+  if (before == after) return;
+  memory_.connection->ResizeResponse(before, after);
+  memory_.connection->Add(after - before);
+}
+
+void HttpCall::DeliverQueued(Outgoing outgoing) {
+  CountQueued(LargeBytes(outgoing), 0);
+  Deliver(std::move(outgoing));
+}
+
+void HttpCall::RunOnLoop(Task task) {
+  if (event_loop_->IsCurrent()) {
+    std::move(task)();
+  } else {
+    event_loop_->Post(std::move(task));
+  }
+}
+
+void HttpCall::Read(Next next) {
+  RunOnLoop([self = shared_from_this(), next = std::move(next)]() mutable {
+    if (self->session_ != nullptr) {
+      self->session_->Read(*self, std::move(next));
+    } else {
+      self->loop_->Defer(std::move(next), std::nullopt);
+    }
+  });
+}
+
+void HttpCall::Fail(absl::Status status) {
+  RunOnLoop([self = shared_from_this(), status = std::move(status)] {
+    if (self->open_) self->session_->Fail(*self, status);
+  });
+}
+
+void HttpCall::OnGone(Task task) {
+  RunOnLoop([self = shared_from_this(), task = std::move(task)]() mutable {
+    if (!self->running_) return;
+    if (self->open_ && !self->ended_) {
+      self->on_gone_ = std::move(task);
+    } else {
+      self->loop_->Defer(std::move(task));
+    }
+  });
+}
+
+void HttpCall::Deliver(Outgoing outgoing) {
+  const bool ends = outgoing.status.has_value();
+  if (ends) {
+    running_ = false;
+    next_ = nullptr;
+    on_gone_ = nullptr;
+    loop_->CallEnded();
+  }
+  if (session_ != nullptr) return session_->Deliver(*this, std::move(outgoing));
+  if (outgoing.ready) loop_->Defer(std::move(outgoing.ready), false);
+  Recount();
+}
+
+void HttpCall::Recount() {
+  size_t bytes = in_.bytes();
+  if (plain_ != nullptr) bytes += plain_->splitter.bytes();
+  if (out_.message) bytes += out_.message->size();
+  const int64_t before = std::exchange(large_out_bytes_, LargeBytes(out_));
+  memory_.connection->ResizeResponse(before, large_out_bytes_);
+  if (running_) {
+    bytes += request_bytes_ + (method_->takes_stream ? kStreamCallBytes : 0) +
+             (plain_ != nullptr ? kPlainCallBytes : 0);
+  }
+  if (open_) bytes += status_bytes_;
+  if (running_ || open_) bytes += kCallBytes + kept_header_bytes_;
+  loop_->Recount(*memory_.connection, std::exchange(held_bytes_, bytes), bytes);
+}
+
+void HttpCall::Progress(size_t bytes) {
+  progress_bytes_ += bytes;
+  if (progress_bytes_ < kProgressBytes) return;
+  progress_bytes_ = 0;
+  last_progress_ = loop_->now();
+}
+
+}  // namespace kv::api

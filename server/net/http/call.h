@@ -1,0 +1,187 @@
+// One call of a client, and the table of methods. The adapters (server/api/rpc/adapters.h) use only
+// RpcCall and RpcMethod.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <utility>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/net/http/call_context.h"
+#include "server/net/http/client_memory.h"
+#include "server/net/http/grpc_wire.h"
+#include "server/net/http/http2_endpoint.h"
+
+namespace kv {
+class EventLoop;
+}  // namespace kv
+
+namespace kv::api {
+
+class CallSession;
+class Http1Session;
+class Http2Session;
+class HttpLoop;
+struct PlainHttp;
+class RpcCall;
+
+// The size limit for a request, a token or a URL from a client that has not authenticated.
+inline constexpr size_t kAnonymousBytesMax = 8 << 10;
+
+struct RpcMethod {
+  // If true, the method starts when the request headers are complete, with an empty `message`, and
+  // reads its messages from the call. Otherwise it starts when the client has sent one message and
+  // closed its side of the stream.
+  bool takes_stream = false;
+  std::function<void(std::shared_ptr<RpcCall> call, std::string message)> start;
+  // The messages of a JSON method are JSON texts. With kJsonLines, it may send more than one.
+  enum class Format { kGrpc, kJson, kJsonLines };
+  Format format = Format::kGrpc;
+  // Checks the credentials of a request that grows beyond kAnonymousBytesMax on an anonymous
+  // connection. The request is held back until `done` runs on the connection's loop, and an error
+  // ends the call. If this is null, the port has no users, and any request identifies its client.
+  using Checked = absl::AnyInvocable<void(absl::Status) &&>;
+  std::function<void(std::shared_ptr<RpcCall> call, Checked done)> authenticate = nullptr;
+  // How long a call may last if its client sets no earlier deadline.
+  absl::Duration timeout = absl::InfiniteDuration();
+  // Whether a gRPC method gets Call::metadata. No method of kvd does, but gRPC's interoperability
+  // tests need it (tests/system/transport).
+  bool has_metadata = false;
+};
+
+struct PathHash {
+  using is_transparent = void;
+  size_t operator()(std::string_view path) const { return std::hash<std::string_view>()(path); }
+};
+// The methods by their path, /package.Service/Method. The method kAnyPath serves all other paths. A
+// JSON method with a path such as /v3/ serves the unknown paths that begin with it.
+inline constexpr std::string_view kAnyPath = "*";
+using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equal_to<>>;
+
+// The next part of a call's response: a message, the final status, or both in this order.
+struct Outgoing {
+  std::optional<std::string> message;
+  absl::AnyInvocable<void(bool) &&> ready;  // Gets true once sent, or false if the client left.
+  std::optional<absl::Status> status;
+  std::unique_ptr<SharedTail> tail = nullptr;  // The rest of `message`. Only for gRPC.
+};
+
+inline Outgoing OnlyStatus(absl::Status status) {
+  return {std::nullopt, nullptr, std::move(status)};
+}
+
+// A call as its service sees it.
+//
+// The functions may be called from any thread, also after the client, its connection or the
+// whole server is gone. Callbacks run on the connection's loop, never from within the function that
+// they were passed to. A service must send exactly one status for each call; until then the call
+// counts as running and keeps the server from stopping.
+class RpcCall {
+ public:
+  using Next = absl::AnyInvocable<void(std::optional<std::string>) &&>;
+  using Task = absl::AnyInvocable<void() &&>;
+
+  virtual ~RpcCall() = default;
+
+  const Call& call() const { return call_; }
+  // Change the result only on the connection's loop, before the service starts.
+  Call& call() { return call_; }
+
+  virtual void Send(Outgoing outgoing) = 0;
+  // Ends the call for the client. The service must still send its own status, which is dropped.
+  virtual void Fail(absl::Status status) = 0;
+  // Calls `next` with the next message, or with nullopt once the client has finished or is gone.
+  virtual void Read(Next next) = 0;
+  // Calls `task` when the client is gone, unless the service sends its status first.
+  virtual void OnGone(Task task) = 0;
+  // Runs `task` on the connection's loop. After the call's status, the task may be dropped.
+  virtual void Post(Task task) = 0;
+
+ protected:
+  Call call_;  // Constant once the service has started.
+};
+
+// One request and its response: an HTTP/2 stream, or one exchange on an HTTP/1 connection.
+class HttpCall final : public RpcCall,
+                       public std::enable_shared_from_this<HttpCall>,
+                       private Http2Stream {
+ public:
+  HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<ConnectionMemory> memory);
+  ~HttpCall() override;
+
+  void Send(Outgoing outgoing) override;
+  void Fail(absl::Status status) override;
+  void Read(Next next) override;
+  void OnGone(Task task) override;
+  void Post(Task task) override;
+
+ private:
+  friend class CallSession;
+  friend class Http1Session;
+  friend class Http2Session;
+
+  enum class Verb { kPost, kGet, kHead, kOptions, kOther };
+
+  void RunOnLoop(Task task);
+  void Deliver(Outgoing outgoing);
+  void CountQueued(int64_t before, int64_t after);
+  void DeliverQueued(Outgoing outgoing);
+  void Recount();  // Updates the memory that the loop counts for this call.
+  // Records that the client has sent or received `bytes` more bytes.
+  void Progress(size_t bytes);
+  bool within_message() const;  // The client has sent a part of a message.
+  // All memory of the call, including what its service holds.
+  int64_t bytes() const { return static_cast<int64_t>(held_bytes_) + memory_.service_bytes; }
+
+  HttpLoop* const loop_;  // It outlives all running calls. Use it only on its own thread.
+  const std::shared_ptr<EventLoop> event_loop_;
+
+  const RpcMethod* method_ = nullptr;
+
+  std::atomic<bool> cancelled_ = false;  // The loop sets it when it drops the response.
+  CallMemory memory_;
+  Outgoing last_;  // The final part of the response, while it is posted to the loop.
+
+  // Only the loop's thread uses the fields below.
+  CallSession* session_;                       // Null once the session has dropped the call.
+  size_t index_ = 0;                           // The position in CallSession::calls_.
+  bool open_ = true;                           // Whether the stream is open.
+  std::optional<absl::Duration> deadline_at_;  // The client's deadline, as an uptime.
+  absl::Duration last_progress_;      // When the client last sent or took a message or 64 KiB.
+  size_t progress_bytes_ = 0;         // The bytes transferred since `last_progress_`.
+  size_t kept_header_bytes_ = 0;      // The size of the header values that the call has copied.
+  std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
+  Verb verb_ = Verb::kOther;
+  bool host_listed_ = false;  // Whether HttpOptions::allowed_hosts has the request's host.
+  bool is_grpc_ = false;
+  bool from_etcd_client_ = false;  // It has `client-api-version`, which etcd's Go client sends.
+  bool resumable_ = false;         // A reset must tell the client to open the stream again.
+  absl::Status refusal_;           // Why the call cannot start.
+  size_t held_bytes_ = 0;          // The memory that the loop counts for this call.
+  int64_t large_out_bytes_ = 0;    // The size of `out_`, as reported to ResizeResponse.
+  size_t request_bytes_ = 0;       // The size of the message that the service works on.
+  size_t status_bytes_ = 0;        // The size of the final headers, until they are sent.
+  bool authenticating_ = false;    // RpcMethod::authenticate has not answered yet.
+  bool running_ = false;           // The service has started and has not sent its status.
+  bool ended_ = false;             // The status for the client is already chosen.
+
+  MessageDeframer in_;
+  bool in_closed_ = false;  // The client has closed its side of the stream.
+  Next next_;
+  Task on_gone_;
+
+  bool headers_sent_ = false;  // The response headers are sent or queued.
+  Outgoing out_;
+  absl::Duration out_since_;  // When `out_` got its message.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,86 @@
+// The facts about a call that a service gets besides the request.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/principal.h"
+#include "base/runtime/fair_queue.h"
+#include "base/runtime/phases.h"
+#include "server/net/http/trace_parent.h"
+
+namespace kv::api {
+
+struct CallMemory;
+
+// Tells whether a client still waits for the response: false once it has disconnected, has
+// cancelled the call, or its deadline has passed. Lets long work stop early. Copies may be called
+// from any thread.
+class ClientWaits {
+ public:
+  ClientWaits() = default;  // Always returns true, for calls that did not come from the network.
+  explicit ClientWaits(std::weak_ptr<const std::atomic<bool>> cancelled)
+      : cancelled_(std::move(cancelled)) {}
+
+  bool operator()() const {
+    const auto cancelled = cancelled_.lock();
+    return cancelled == nullptr || !cancelled->load(std::memory_order_relaxed);
+  }
+
+ private:
+  std::weak_ptr<const std::atomic<bool>> cancelled_;  // Valid until the service responds.
+};
+
+// The prefix of WaitingPort's Unavailable errors. It tells clients that the request did not run.
+inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
+
+// The sender of a call, for logs and statistics.
+struct ClientName {
+  std::string_view address;
+  uint16_t port = 0;
+  std::string_view user;  // Empty if the client has not logged in.
+};
+
+// gRPC's custom metadata. Values are as on the wire, so they are base64 if the key ends in "-bin".
+// A service may add to `headers` until its first message, and to `trailers` until its status, but
+// only on the connection's loop. Their keys must be literals in lower case.
+struct CustomMetadata {
+  std::multimap<std::string, std::string> request;  // Without the keys that Call has a field for.
+  std::vector<std::pair<std::string_view, std::string>> headers;
+  std::vector<std::pair<std::string_view, std::string>> trailers;
+};
+
+struct Call {
+  ClientName client() const { return {address, port, principal.user}; }
+
+  absl::Duration timeout = absl::InfiniteDuration();  // Time left when the call arrived.
+  std::string token;             // The metadata `token`, or else `authorization` without "Bearer ".
+  std::string address;           // The client's address, for the log.
+  std::string common_name;       // The name in the verified client certificate, if there is one.
+  uint16_t port = 0;             // The client's port, or 0 for a Unix socket.
+  bool require_leader = false;   // The client has sent the metadata `hasleader: true`.
+  bool local = false;            // The client has connected over the loopback interface.
+  bool anonymous = false;        // The connection was anonymous when the call arrived.
+  bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
+  bool long_running = false;     // A service sets it to raise the server's timeout.
+  Principal principal;           // The Authenticator sets it before the service starts.
+  size_t fields_max = SIZE_MAX;  // The limit on the fields of a request, including nested ones.
+  size_t response_bytes_max = SIZE_MAX;  // The largest response that the transport can send.
+  ClientWaits client_waits;
+  ConnectionId connection;
+  TraceParent trace_parent = {};
+  std::weak_ptr<CallMemory> memory;  // The account for memory that a service holds (HeldMemory).
+  // The service records the durations of its phases here, before it responds. Null for streams.
+  Phases* phases = nullptr;
+  std::shared_ptr<CustomMetadata> metadata;  // Null unless RpcMethod::has_metadata is set.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,621 @@
+#include "server/net/http/call_session.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "absl/strings/match.h"
+#include "base/check.h"
+#include "base/status.h"
+#include "base/status_tag.h"
+#include "base/text.h"
+#include "base/x509/names.h"
+#include "server/net/http/loop.h"
+#include "server/net/http/plain_http.h"
+
+namespace kv::api {
+
+using absl::StatusCode;
+
+namespace {
+
+// Longer error texts are cut, because clients refuse long headers. A text may quote the request.
+constexpr size_t kStatusBytesMax = 2 << 10;
+// If a call holds at least 1/kHeavyCall of its connection's memory, Shed drops that call instead of
+// the connection. So a client with large requests and many watches keeps its watches.
+constexpr int64_t kHeavyCall = 64;
+constexpr size_t kQuotedBytesMax = 64;      // Of a header value that an error repeats.
+constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
+// A closed connection may have 100 000 calls. To end them at once would pause all other clients.
+constexpr size_t kCancelsPerBatch = 1024;
+constexpr absl::Duration kResponseTime = absl::Minutes(1);
+
+absl::Status Shortened(const absl::Status& status) {
+  const std::string_view text = Message(status);
+  if (text.size() <= kStatusBytesMax) return status;
+  size_t size = kStatusBytesMax;
+  while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Keeps characters of UTF-8 whole.
+  return MakeStatus(status.code(), "{}...", text.substr(0, size));
+}
+
+// etcd's Go client repeats a write at another member only after this exact text (its retry.go).
+absl::Status ForEtcdClient(const absl::Status& status) {
+  if (!kTryAnotherMemberTag.IsOn(status)) return status;
+  return absl::UnavailableError("there is no connection available");
+}
+
+const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
+  const auto found = methods.find(path);
+  return found == methods.end() ? nullptr : &found->second;
+}
+
+}  // namespace
+
+HttpCall& CallSession::NewCall() {
+  auto call = std::make_shared<HttpCall>(loop_, this, connection_->memory());
+  authority_.clear();
+  call->index_ = calls_.size();
+  call->call_.local = connection_->peer().local;
+  call->call_.address = connection_->peer().text;
+  call->call_.port = connection_->peer().port;
+  call->call_.connection = {.client = connection_->memory()->client(), .session = this};
+  call->call_.anonymous = connection_->memory()->anonymous();
+  call->call_.fields_max = loop_->options().message_fields_max;
+  call->last_progress_ = loop_->now();
+  if (const tls::Stream* tls = connection_->tls()) call->call_.common_name = tls->common_name();
+  call->call_.client_waits =
+      ClientWaits(std::shared_ptr<const std::atomic<bool>>(call, &call->cancelled_));
+  call->call_.memory = std::shared_ptr<CallMemory>(call, &call->memory_);
+  call->Recount();
+  calls_.push_back(std::move(call));
+  return *calls_.back();
+}
+
+void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_view value) {
+  if (name == ":path") {
+    OnPath(call, value);
+  } else if (name == ":method") {
+    using enum HttpCall::Verb;
+    call.verb_ = value == "POST"      ? kPost
+                 : value == "GET"     ? kGet
+                 : value == "HEAD"    ? kHead
+                 : value == "OPTIONS" ? kOptions
+                                      : kOther;
+  } else if (name == ":authority" || name == "host") {
+    const std::vector<std::string>& hosts = loop_->options().allowed_hosts;
+    call.host_listed_ = !hosts.empty() && IsHostAllowed(hosts, value);
+    authority_ = value.substr(0, kAuthorityBytesMax);
+  } else if (name == "content-type") {
+    call.is_grpc_ = IsGrpc(value);
+  } else if (name == "grpc-timeout") {
+    if (const auto timeout = ParseTimeout(value)) {
+      call.call_.timeout = *timeout;
+      call.deadline_at_ = call.loop_->now() + *timeout;
+    } else {
+      call.refusal_ = InternalError("malformed grpc-timeout: {}", value.substr(0, kQuotedBytesMax));
+    }
+  } else if (name == "grpc-encoding") {
+    if (value == "gzip") {
+      call.in_.AcceptGzip();
+    } else if (value != "identity") {
+      call.refusal_ = Unimplemented(
+          "this server cannot decompress messages with grpc-encoding {}; it accepts {}",
+          value.substr(0, kQuotedBytesMax), kGrpcEncodings);
+    }
+  } else if (name == "origin" && call.plain_ != nullptr) {
+    call.plain_->origin = value.substr(0, kAnonymousBytesMax);
+    call.kept_header_bytes_ += call.plain_->origin.size();
+  } else if (name == "sec-fetch-site" && call.plain_ != nullptr) {
+    call.plain_->same_origin = value == "same-origin";
+  } else {
+    OnMetadata(call, name, value);
+  }
+}
+
+void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_view value) {
+  constexpr std::string_view kJsonPrefix = "grpc-metadata-";
+  constexpr absl::string_view kBearer = "bearer ";
+  if (call.plain_ != nullptr && name.starts_with(kJsonPrefix))
+    name.remove_prefix(kJsonPrefix.size());
+  // No valid token is this long, so cutting it changes no answer. Services and the JSON gateway
+  // each keep a copy of it.
+  const auto keep_token = [&call](std::string_view token) {
+    call.call_.token = token.substr(0, kAnonymousBytesMax);
+    call.kept_header_bytes_ += call.call_.token.size() * (call.plain_ == nullptr ? 2 : 3);
+  };
+  if (name == "hasleader") {
+    call.call_.require_leader = value == "true";
+  } else if (name == "token" && !value.empty()) {
+    keep_token(value);
+  } else if (name == "authorization" && call.call_.token.empty()) {
+    const bool bearer = absl::StartsWithIgnoreCase({value.data(), value.size()}, kBearer);
+    if (bearer) value.remove_prefix(kBearer.size());
+    keep_token(value);
+  } else if (name == "client-api-version") {
+    call.from_etcd_client_ = true;
+    call.call_.api_version_ok = Utf8Bytes(value) == value.size();
+  } else if (name == "traceparent") {
+    call.call_.trace_parent = ParseTraceParent(value);
+  } else if (call.call_.metadata != nullptr) {
+    call.call_.metadata->request.emplace(name, value);
+    call.kept_header_bytes_ += name.size() + value.size();
+  }
+}
+
+void CallSession::OnPath(HttpCall& call, std::string_view path) {
+  call.method_ = FindMethod(loop_->methods(), path);
+  if (call.method_ != nullptr && call.method_->format == RpcMethod::Format::kGrpc) {
+    if (call.method_->has_metadata) call.call_.metadata = std::make_shared<CustomMetadata>();
+    return;
+  }
+  call.method_ = nullptr;
+  call.plain_ = std::make_unique<PlainHttp>();
+  OnTarget(call, path);
+}
+
+void CallSession::OnTarget(HttpCall& call, std::string_view target) {
+  if (target.size() > kAnonymousBytesMax) {
+    call.refusal_ = InvalidArgument("the URL is longer than {} bytes", kAnonymousBytesMax);
+  }
+  call.plain_->target = target.substr(0, kAnonymousBytesMax);
+  call.kept_header_bytes_ += call.plain_->target.size();
+}
+
+// Prevents CSRF: a browser lets any page post to any address, even with its client certificate.
+bool CallSession::IsOriginAllowed(const HttpCall& call) const {
+  const PlainHttp& plain = *call.plain_;
+  const HttpOptions& options = loop_->options();
+  const tls::Stream* tls = connection_->tls();
+  if (std::ranges::count(options.allowed_origins, plain.origin) > 0) return true;
+  const bool same_host = plain.origin == (tls != nullptr ? "https://" : "http://") + authority_;
+  if (tls != nullptr && tls->has_certificate()) return options.serves_pages && same_host;
+  if (!options.checks_origin || std::ranges::count(options.allowed_origins, "*") > 0) return true;
+  if (!options.serves_pages) return false;
+  // A proxy may change the host. Browsers send this header only over HTTPS and to localhost.
+  if (plain.same_origin) return true;
+  // Requests for scripts have an origin too. Without them, the console cannot show the refusal.
+  if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
+    return true;
+  // An attacker can point the name of a page at this member (DNS rebinding).
+  return same_host &&
+         (tls != nullptr || call.host_listed_ || IsHostAllowed(options.own_hosts, authority_) ||
+          tls::IsAddress(std::string(HostOfAuthority(authority_))));
+}
+
+// Checks the headers of a non-gRPC request, and looks up its JSON method. If there is none, Route
+// responds after the body has arrived, so that an HTTP/1 connection can be reused.
+void CallSession::OnPlainHeaders(HttpCall& call) {
+  PlainHttp& plain = *call.plain_;
+  const HttpOptions& options = loop_->options();
+  if (connection_->serves() == Serves::kOnlyGrpc) {
+    return Respond(call, {404, "this URL serves only gRPC; use --listen-client-http-urls\n"});
+  }
+  // Refuse unlisted hosts to prevent DNS rebinding. With TLS, the browser checks the host itself.
+  if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
+    return Respond(
+        call,
+        {421,
+         "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
+  }
+  if (!plain.origin.empty() && !IsOriginAllowed(call)) {
+    const std::string text = "kvd refuses requests from web pages of " +
+                             plain.origin.substr(0, kAuthorityBytesMax) +
+                             "; to allow them, add that origin to --cors";
+    return Respond(call, {403, R"({"message":)" + QuoteJson(text) + "}\n", "application/json"});
+  }
+  plain.AddCors(options.allowed_origins);
+  if (!call.refusal_.ok()) {
+    return Fail(call, absl::InvalidArgumentError(call.refusal_.message()));
+  }
+  const RpcMethods& methods = loop_->methods();
+  const std::string path = ParseTarget(plain.target).path;
+  const RpcMethod* method = FindMethod(methods, path);
+  if (method == nullptr || method->format == RpcMethod::Format::kGrpc) {
+    method = FindMethod(methods, path.substr(0, path.find('/', 1) + 1));
+    if (method == nullptr) method = FindMethod(methods, kAnyPath);
+  } else if (call.verb_ != HttpCall::Verb::kPost) {
+    call.refusal_ = absl::UnimplementedError("Method Not Allowed");
+    method = nullptr;
+  }
+  call.method_ = call.verb_ == HttpCall::Verb::kOptions ? nullptr : method;
+  call.Recount();
+  if (call.method_ == nullptr) return;
+  plain.streams = call.method_->format == RpcMethod::Format::kJsonLines;
+  if (!call.method_->takes_stream) return;
+  plain.splitter.AcceptMany();
+  Start(call, {});
+}
+
+void CallSession::Route(HttpCall& call) {
+  if (call.verb_ == HttpCall::Verb::kOptions) return Respond(call, {200, ""});
+  if (!call.refusal_.ok()) return Fail(call, call.refusal_);
+  HttpRequest request = ParseTarget(call.plain_->target);
+  request.call = &call.call_;
+  const HttpRoutes& routes = loop_->routes();
+  auto route = routes.find(request.path);
+  if (const size_t slash = request.path.rfind('/'); route == routes.end() && slash > 0) {
+    route = routes.find(request.path.substr(0, slash + 1));
+  }
+  const bool reads = call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
+  // "/" exists only for browsers. A client that posts to it gets etcd's response.
+  if (route == routes.end() || (!reads && request.path == "/"))
+    return Respond(call, {404, "404 page not found\n"});
+  if (!reads) {
+    call.plain_->headers.emplace_back("Allow", "GET, HEAD");
+    return Respond(call, {405, "Method Not Allowed\n"});
+  }
+  call.plain_->respond_by = loop_->now() + loop_->options().handler_timeout;
+  route->second(request, [self = call.shared_from_this()](HttpResponse response) {
+    self->Post([self, response = std::move(response)]() mutable {
+      if (self->open_) self->session_->Respond(*self, std::move(response));
+    });
+  });
+}
+
+void CallSession::Respond(HttpCall& call, HttpResponse response) {
+  if (std::exchange(call.ended_, true)) return;
+  call.last_progress_ = call.out_since_ = loop_->now();
+  call.plain_->code = response.code;
+  call.plain_->streams = false;
+  std::ranges::move(response.headers, std::back_inserter(call.plain_->headers));
+  if (!response.body.empty()) {
+    call.plain_->headers.emplace_back("Content-Type", response.content_type);
+    call.plain_->headers.emplace_back("X-Content-Type-Options", "nosniff");
+    call.out_.message = std::move(response.body);
+  }
+  SubmitStatus(call, absl::OkStatus());
+  call.Recount();
+  SendSoon();
+}
+
+// Base64 makes a request a third larger.
+size_t CallSession::JsonBytesMax() const { return loop_->options().message_bytes_max / 3 * 4; }
+
+void CallSession::OnData(HttpCall& call, std::string_view bytes) {
+  if (call.ended_) return;
+  // On an idle stream, the timeout restarts with the first bytes of a message.
+  if (call.running_ && !call.within_message() && !call.out_.message) {
+    call.last_progress_ = loop_->now();
+  }
+  call.Progress(bytes.size());
+  if (call.method_ == nullptr) return;  // No route reads a body.
+  absl::Status status = call.plain_ == nullptr
+                            ? call.in_.Add(bytes, loop_->options().message_bytes_max)
+                            : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
+  if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream &&
+      call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
+    status = Unimplemented("this method takes one message, not several");
+  }
+  if (status.code() == StatusCode::kResourceExhausted) ++loop_->options().counts->too_large;
+  if (!status.ok()) return Fail(call, status);
+  if (connection_->memory()->anonymous()) LimitAnonymous(call);
+  PassInput(call);
+  call.Recount();
+}
+
+void CallSession::LimitAnonymous(HttpCall& call) {
+  const std::shared_ptr<ConnectionMemory>& memory = connection_->memory();
+  if (!call.method_->authenticate) return memory->SetClient(memory->client());
+  const size_t bytes =
+      std::max(call.in_.largest(), call.plain_ ? call.plain_->splitter.bytes() : 0);
+  if (bytes <= kAnonymousBytesMax || std::exchange(call.authenticating_, true)) return;
+  const std::shared_ptr<HttpCall> self = call.shared_from_this();
+  call.method_->authenticate(self, [self](absl::Status status) {
+    self->loop_->Defer([self, status = std::move(status)] {
+      self->authenticating_ = false;
+      if (self->open_ && !self->ended_) self->session_->OnAuthenticated(*self, status);
+    });
+  });
+}
+
+void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
+  if (status.ok()) {
+    PassInput(call);
+  } else if (call.plain_ == nullptr || call.in_closed_ || call.running_ || call.headers_sent_) {
+    return Fail(call, status);
+  } else {
+    // Many HTTP clients read nothing until they have sent the body, so Route answers at its end.
+    call.refusal_ = status;
+    call.method_ = nullptr;
+    DropInput(call);
+  }
+  call.Recount();
+  OpenWindow(call);
+  SendSoon();
+}
+
+void CallSession::OnEndOfStream(HttpCall& call) {
+  if (std::exchange(call.in_closed_, true) || call.ended_) return;
+  if (call.plain_ != nullptr) {
+    if (call.method_ == nullptr) return Route(call);
+    call.plain_->splitter.Finish(call.in_);
+  }
+  PassInput(call);
+}
+
+// Gives the service what has arrived: the next message of a stream, or a whole request.
+void CallSession::PassInput(HttpCall& call) {
+  if (call.authenticating_) return;
+  if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
+  if (!call.in_closed_) return;
+  if (call.in_.within_message()) {
+    Fail(call, InternalError("the request ends within a message"));
+  } else if (call.method_->takes_stream) {
+    if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
+  } else if (call.in_.count() == 0) {
+    Fail(call, Unimplemented("this method takes one message, not none"));
+  } else {
+    std::string message = call.in_.Take();
+    call.request_bytes_ = message.size();
+    Start(call, std::move(message));
+  }
+}
+
+void CallSession::PassMessage(HttpCall& call, HttpCall::Next next) {
+  std::string message = call.in_.Take();
+  call.request_bytes_ = message.size();
+  loop_->Defer(std::move(next), std::move(message));
+}
+
+void CallSession::Start(HttpCall& call, std::string message) {
+  call.running_ = true;
+  call.memory_.request_bytes = message.size();
+  ++running_calls_;
+  loop_->CallStarted();
+  call.Recount();
+  if (const absl::Duration timeout = call.method_->timeout; timeout < call.call_.timeout) {
+    call.deadline_at_ = loop_->now() + timeout;
+  }
+  call.method_->start(call.shared_from_this(), std::move(message));
+}
+
+void CallSession::Read(HttpCall& call, HttpCall::Next next) {
+  KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
+  const bool is_held_back = call.authenticating_ && call.open_ && !call.ended_;
+  if (is_held_back) {
+    call.next_ = std::move(next);
+  } else if (call.in_.count() > 0) {
+    PassMessage(call, std::move(next));
+    call.Recount();
+    OpenWindow(call);
+    SendSoon();
+  } else if (!call.open_ || call.in_closed_ || call.ended_) {
+    loop_->Defer(std::move(next), std::nullopt);
+  } else {
+    call.next_ = std::move(next);
+  }
+}
+
+void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
+  loop_->Responded();
+  const bool ends = outgoing.status.has_value();
+  if (ends) --running_calls_;
+  if (!call.open_ || call.ended_) {
+    if (outgoing.ready) loop_->Defer(std::move(outgoing.ready), false);
+    call.Recount();
+    if (ends && !call.open_) Remove(call);
+    return;
+  }
+  call.ended_ = ends;
+  if (ends && call.from_etcd_client_) outgoing.status = ForEtcdClient(*outgoing.status);
+  if (ends) outgoing.status = Shortened(*outgoing.status);
+  call.last_progress_ = call.out_since_ = loop_->now();
+  if (outgoing.message) {
+    KV_CHECK(!call.out_.message, "a service wrote a message before the previous one was sent");
+    call.out_ = std::move(outgoing);
+    call.sent_bytes = 0;
+    Submit(call);
+  } else if (ends) {
+    SubmitStatus(call, *outgoing.status);
+  }
+  call.Recount();
+  SendSoon();
+}
+
+void CallSession::SubmitStatus(HttpCall& call, const absl::Status& status) {
+  call.out_.status = status;
+  call.status_bytes_ = 2 * Message(status).size();  // The headers hold a copy of the text.
+  Submit(call);
+}
+
+// Sends `call.out_`. Without gRPC's trailers, an error becomes the body or a stream's last line.
+void CallSession::Submit(HttpCall& call) {
+  if (call.plain_ == nullptr) return SubmitOutput(call);
+  PlainHttp& plain = *call.plain_;
+  std::optional<std::string>& message = call.out_.message;
+  const absl::Status status = call.out_.status.value_or(absl::OkStatus());
+  if (plain.code == 0) plain.BeginJson(message ? absl::OkStatus() : status);
+  if (!status.ok() && (plain.streams || plain.code != 200)) {
+    (message ? plain.last_line : message.emplace()) = plain.ErrorBody(status);
+  }
+  if (!call.headers_sent_ && !plain.streams) {
+    plain.headers.emplace_back("Content-Length", std::to_string(message ? message->size() : 0));
+  }
+  if (call.verb_ == HttpCall::Verb::kHead) message.reset();
+  SubmitOutput(call);
+}
+
+void CallSession::OnMessageSent(HttpCall& call) {
+  call.out_.message.reset();
+  call.out_.tail.reset();
+  if (call.plain_ != nullptr && !call.plain_->last_line.empty()) {
+    call.out_.message = std::exchange(call.plain_->last_line, {});
+  }
+  call.sent_bytes = 0;
+  if (call.out_.ready) loop_->Defer(std::exchange(call.out_.ready, nullptr), true);
+  call.Recount();
+}
+
+void CallSession::Fail(HttpCall& call, const absl::Status& status) {
+  if (std::exchange(call.ended_, true)) return;
+  call.last_progress_ = loop_->now();
+  // Reset the stream if no status can be sent: a message is half sent, or flow control blocks it.
+  const bool blocked =
+      call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
+  if (call.sent_bytes > 0 || call.framed_bytes > 0 || blocked) return ResetStream(call);
+  Cancel(call);
+  SubmitStatus(call, Shortened(status));
+  call.Recount();
+  SendSoon();
+}
+
+void CallSession::ResetStream(HttpCall& call) {
+  Cancel(call);
+  // Clear the timers, so that Tick does not reset the stream again while the reset is still queued.
+  call.deadline_at_.reset();
+  call.last_progress_ = loop_->now();
+  SubmitReset(call);
+  call.Recount();
+  SendSoon();
+}
+
+// std::exchange frees the buffers. An assignment would keep their capacity.
+void CallSession::DropInput(HttpCall& call) {
+  std::exchange(call.in_, {});
+  if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
+}
+
+void CallSession::Cancel(HttpCall& call) {
+  call.cancelled_.store(true, std::memory_order_relaxed);
+  if (call.out_.ready) call.loop_->Defer(std::move(call.out_.ready), false);
+  call.out_ = {};
+  DropInput(call);
+  if (call.next_) call.loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
+  if (call.on_gone_) call.loop_->Defer(std::exchange(call.on_gone_, nullptr));
+}
+
+void CallSession::OnStreamClose(HttpCall& call) {
+  call.open_ = false;
+  Cancel(call);
+  call.Recount();
+  if (!call.running_) Remove(call);
+}
+
+void CallSession::Remove(HttpCall& call) {
+  const std::shared_ptr<HttpCall> removed = std::move(calls_[call.index_]);
+  removed->session_ = nullptr;
+  if (removed->index_ + 1 < calls_.size()) {
+    calls_.back()->index_ = removed->index_;
+    calls_[removed->index_] = std::move(calls_.back());
+  }
+  calls_.pop_back();
+  if (draining_) SendSoon();  // The session may be finished.
+}
+
+void CallSession::OnClose() {
+  for (const auto& call : calls_) {
+    call->open_ = false;
+    call->session_ = nullptr;
+  }
+  CancelFrom(0, std::exchange(calls_, {}));
+}
+
+void CallSession::CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>> calls) {
+  const size_t end = std::min(calls.size(), first + kCancelsPerBatch);
+  for (size_t i = first; i < end; ++i) {
+    const std::shared_ptr<HttpCall> call = std::move(calls[i]);
+    Cancel(*call);
+    call->Recount();
+  }
+  if (end == calls.size()) return;
+  EventLoop& loop = *calls.back()->event_loop_;
+  loop.PostAfter(absl::ZeroDuration(),
+                 [end, calls = std::move(calls)]() mutable { CancelFrom(end, std::move(calls)); });
+}
+
+CallSession::Unsent CallSession::Tick() {
+  const absl::Duration now = loop_->now();
+  Unsent unsent;
+  // Iterate backwards, because a call that ends may be removed.
+  for (size_t i = calls_.size(); i-- > 0;) {
+    HttpCall& call = *calls_[i];
+    if (call.out_.message) {
+      unsent.any = true;
+      if (now >= call.out_since_ + kResponseTime ||
+          (now >= call.last_progress_ + kStallTime && IsOwnWindowClosed(call))) {
+        unsent.stalled_bytes +=
+            call.large_out_bytes_ + (call.out_.tail ? std::ssize(call.out_.tail->bytes()) : 0);
+      }
+    }
+    const absl::Status status = CheckTime(call);
+    if (!status.ok()) Drop(call, status);
+  }
+  return unsent;
+}
+
+absl::Status CallSession::CheckTime(const HttpCall& call) const {
+  if (!call.open_) return absl::OkStatus();
+  const HttpOptions& options = loop_->options();
+  const absl::Duration now = loop_->now();
+  if (call.deadline_at_ && now >= *call.deadline_at_) {
+    return MakeStatus(StatusCode::kDeadlineExceeded, "the deadline of the call has passed");
+  }
+  if (call.plain_ != nullptr && call.plain_->respond_by && !call.ended_) {
+    if (now < *call.plain_->respond_by) return absl::OkStatus();
+    return Unavailable("no response within {}", absl::FormatDuration(options.handler_timeout));
+  }
+  const bool sends = !call.ended_ && (!call.running_ || call.within_message());
+  if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
+    return MakeStatus(call.running_ ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded,
+                      "the server received only a part of the request within {}",
+                      absl::FormatDuration(options.idle_call_timeout));
+  }
+  // An unread message holds only memory, and the budget evicts its client if others need that. But
+  // a stream of responses to one request may also keep old files of the store.
+  const bool holds_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
+  const bool reads = call.out_.message ? holds_files : call.ended_;
+  const absl::Duration timeout =
+      call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
+  if (reads && now >= call.last_progress_ + timeout) {
+    return Unavailable("the client did not read the response for {}",
+                       absl::FormatDuration(timeout));
+  }
+  return absl::OkStatus();
+}
+
+void CallSession::Drop(HttpCall& call, const absl::Status& status) {
+  call.resumable_ = !absl::IsDeadlineExceeded(status);
+  if (call.ended_) {
+    ResetStream(call);
+  } else {
+    Fail(call, status);
+  }
+}
+
+std::string_view CallSession::user() const {
+  for (const auto& call : calls_) {
+    if (!call->call_.principal.user.empty()) return call->call_.principal.user;
+  }
+  return {};
+}
+
+bool CallSession::Shed() {
+  HttpCall* heaviest = nullptr;
+  int64_t dropped_bytes = 0;  // The memory of cancelled calls, which their services will soon free.
+  for (const auto& call : calls_) {
+    if (call->cancelled_) {
+      // Count only running calls. The others keep their memory until the client reads or times out.
+      if (call->running_) dropped_bytes += call->bytes();
+    } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
+      heaviest = call.get();
+    }
+  }
+  const int64_t bytes = connection_->memory()->bytes();
+  if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
+    // A running call gets DEADLINE_EXCEEDED, because its write may have happened. UNAVAILABLE would
+    // make etcd's clients retry a read at once. But only that status makes them resume a stream.
+    StatusCode code = StatusCode::kResourceExhausted;
+    if (heaviest->running_) {
+      const bool streams = heaviest->method_->takes_stream || heaviest->headers_sent_;
+      code = streams ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded;
+    }
+    Drop(*heaviest, MakeStatus(code,
+                               "the server has no memory left for clients, and this request holds "
+                               "the most, {} bytes; ask for less at a time",
+                               heaviest->bytes()));
+    return true;
+  }
+  return dropped_bytes >= bytes / 2;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,112 @@
+// The calls of one connection: their headers, messages, memory and time limits. This is the part
+// that HTTP/1 and HTTP/2 share. Http1Session and Http2Session add the framing.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "server/net/http/call.h"
+#include "server/net/http/connection.h"
+#include "server/net/http/routes.h"
+
+namespace kv::api {
+
+class CallSession {
+ public:
+  CallSession(HttpLoop* loop, HttpConnection* connection) : loop_(loop), connection_(connection) {}
+  CallSession(const CallSession&) = delete;
+  CallSession& operator=(const CallSession&) = delete;
+  virtual ~CallSession() = default;
+
+  // HttpConnection's interface. It must close if Receive, FillOutput or Shed returns false.
+  virtual bool Receive(std::string_view bytes) = 0;
+  // Writes the next output, if any, into the loop's out_buffer, up to its capacity.
+  virtual bool FillOutput() = 0;
+  // Drops the call with the most memory. Returns false if dropping calls frees too little.
+  virtual bool Shed();
+  // A response is stalled if the client has kept its stream's window closed for this long, or has
+  // not read it within a minute.
+  static constexpr absl::Duration kStallTime = absl::Seconds(2);
+  struct Unsent {
+    bool any = false;  // Whether a response is not sent yet.
+    int64_t stalled_bytes = 0;
+  };
+  // Checks the timeouts, and must be called several times within the shortest one.
+  virtual Unsent Tick();
+  virtual void Drain() = 0;         // Accepts no more requests; finishes after the last response.
+  virtual void AskToReconnect() {}  // See HttpServer::AskClientsToReconnect.
+  virtual void OnClose();           // The connection is closed.
+  virtual bool wants_input() const = 0;
+  virtual size_t bytes() const = 0;   // Memory besides that of calls, which count themselves.
+  virtual bool finished() const = 0;  // There will be no more input or output.
+  virtual bool idle() const = 0;      // No request is in progress.
+  std::string_view user() const;      // The user of one of the calls. Empty if none has a login.
+
+  // HttpCall calls these three functions.
+  void Deliver(HttpCall& call, Outgoing outgoing);
+  void Read(HttpCall& call, HttpCall::Next next);
+  // Ends the call for the client with this status. A later status of its service is dropped.
+  void Fail(HttpCall& call, const absl::Status& status);
+
+ protected:
+  // The steps of a call, in order. Header names are in lower case.
+  HttpCall& NewCall();
+  void OnHeader(HttpCall& call, std::string_view name, std::string_view value);
+  static void OnTarget(HttpCall& call, std::string_view target);  // Only for plain calls.
+  void OnPlainHeaders(HttpCall& call);
+  void OnData(HttpCall& call, std::string_view bytes);
+  void OnEndOfStream(HttpCall& call);
+  void Start(HttpCall& call, std::string message);
+  void Respond(HttpCall& call, HttpResponse response);  // Ends a plain call that has no service.
+  void OnMessageSent(HttpCall& call);
+  void ResetStream(HttpCall& call);  // Ends a call without a status.
+  void OnStreamClose(HttpCall& call);
+
+  size_t JsonBytesMax() const;  // The limit for one request.
+  void SendSoon() { connection_->SendSoon(); }
+
+  // Sends the call's output. The first output is preceded by the response headers.
+  virtual void SubmitOutput(HttpCall& call) = 0;
+  virtual void SubmitReset(HttpCall& call) = 0;
+  virtual bool IsWindowClosed(const HttpCall&) const { return false; }
+  virtual bool IsOwnWindowClosed(const HttpCall&) const { return false; }  // Not the connection's.
+  virtual void OpenWindow(HttpCall&) {}  // The service has taken a message.
+
+  HttpLoop* const loop_;
+  HttpConnection* const connection_;
+  // Calls whose stream is open or whose service is running.
+  std::vector<std::shared_ptr<HttpCall>> calls_;
+  uint32_t running_calls_ = 0;
+  bool draining_ = false;
+
+ private:
+  void OnPath(HttpCall& call, std::string_view path);
+  static void OnMetadata(HttpCall& call, std::string_view name, std::string_view value);
+  bool IsOriginAllowed(const HttpCall& call) const;
+  void Route(HttpCall& call);
+  void LimitAnonymous(HttpCall& call);
+  void OnAuthenticated(HttpCall& call, const absl::Status& status);
+  void PassInput(HttpCall& call);
+  static void DropInput(HttpCall& call);
+  void PassMessage(HttpCall& call, HttpCall::Next next);
+  void Submit(HttpCall& call);
+  void SubmitStatus(HttpCall& call, const absl::Status& status);
+
+  // Fails if the call has passed its deadline, or if it waits too long for its client.
+  absl::Status CheckTime(const HttpCall& call) const;
+  // Ends the call for the client, with this status if one can still be sent.
+  void Drop(HttpCall& call, const absl::Status& status);
+  static void Cancel(HttpCall& call);  // Tells the service that the client is gone.
+  // Cancels the calls from the index `first` on, in several batches of their loop if they are many.
+  static void CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>> calls);
+  void Remove(HttpCall& call);
+
+  std::string authority_;  // :authority or Host of the newest request.
+};
+
+}  // namespace kv::api

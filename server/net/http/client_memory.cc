@@ -1,0 +1,248 @@
+#include "server/net/http/client_memory.h"
+
+#include <algorithm>
+#include <tuple>
+#include <utility>
+
+#include "base/mark.h"
+
+namespace kv::api {
+namespace {
+
+constexpr int64_t kAnonymousPart = 16;  // Anonymous connections may always keep 1/16 of the budget.
+constexpr int64_t kResponsePart = 8;    // Responses may always take 1/8, whatever else fills it.
+// Under rule 3, a connection that does not read its responses counts this many times.
+constexpr int64_t kUnreadFactor = 8;
+// A response of this size never waits, because it is hardly larger than the memory of its call.
+constexpr int64_t kTinyBytes = 4 << 10;
+constexpr int64_t kSmallBytes = 64 << 10;
+constexpr size_t kWaitingCallBytes = 2 << 10;
+
+}  // namespace
+
+void MemoryBudget::Add(int64_t bytes) {
+  const int64_t held = held_bytes_.fetch_add(bytes, std::memory_order_relaxed) + bytes;
+  if (bytes > 0 && held > bytes_max_) Enforce(/*evict_slow_readers=*/false);
+}
+
+void MemoryBudget::Review() {
+  if (was_short_.exchange(false)) Enforce(/*evict_slow_readers=*/true);
+  const MutexLock lock(mutex_);
+  std::erase_if(clients_, [](const auto& client) { return client.second.use_count() == 1; });
+}
+
+void MemoryBudget::Enforce(bool evict_slow_readers) {
+  Losers losers;  // It outlives the lock, because ~ConnectionMemory locks `mutex_`.
+  {
+    const MutexLock lock(mutex_);
+    if (evict_slow_readers) PickSlowReaders(losers);
+    int64_t anonymous = 0;
+    int64_t others = 0;
+    for (const ConnectionMemory* each : connections_) {
+      (each->anonymous() ? anonymous : others) += each->bytes();
+    }
+    const int64_t anonymous_max = std::max(bytes_max_ / 2 - others, bytes_max_ / kAnonymousPart);
+    PickLargest(/*anonymous=*/true, anonymous - anonymous_max, losers);
+    PickLargest(/*anonymous=*/false, others + std::min(anonymous, anonymous_max) - bytes_max_,
+                losers);
+  }
+  for (const auto& loser : losers) loser->shed_(loser);
+}
+
+void MemoryBudget::PickSlowReaders(Losers& losers) {
+  // The serial number breaks ties, so that the choice does not depend on the hash set's order.
+  std::vector<std::tuple<int64_t, int64_t, ConnectionMemory*>> slow;
+  int64_t slow_bytes = 0;
+  int64_t all_bytes = 0;
+  for (ConnectionMemory* each : connections_) {
+    if (each->anonymous()) continue;  // Nobody waits for its responses.
+    const int64_t bytes = each->response_bytes();
+    all_bytes += bytes;
+    if (each->reads_) continue;
+    slow_bytes += bytes;
+    slow.emplace_back(bytes, each->serial_, each);
+  }
+  // If most of the room goes to clients that read, the waiting responses get their turn anyway.
+  if (slow_bytes <= all_bytes / 2) return;
+  std::ranges::sort(slow, std::greater<>());
+  for (const auto& [bytes, serial, connection] : slow) {
+    if (slow_bytes <= std::min(all_bytes, response_bytes()) / 8) break;
+    MARK("memory.slow_reader_is_evicted");
+    slow_bytes -= bytes;
+    connections_.erase(connection);
+    connection->reason_ = ConnectionMemory::Reason::kSlowReader;
+    if (auto loser = connection->weak_from_this().lock()) losers.push_back(std::move(loser));
+  }
+}
+
+// Repeatedly picks the heaviest connection of the heaviest client, until they hold `excess` bytes.
+void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Losers& losers) {
+  if (excess <= 0) return;
+  using enum ConnectionMemory::Reason;
+  std::vector<std::tuple<int64_t, int64_t, ConnectionMemory*>> ranked;
+  for (ConnectionMemory* each : connections_) {
+    if (each->anonymous() == anonymous) ranked.emplace_back(each->Weight(), each->serial_, each);
+  }
+  // A connection's rank is what its client still holds when it is that client's heaviest.
+  std::ranges::sort(ranked);
+  std::unordered_map<uint64_t, int64_t> clients;
+  for (auto& [rank, serial, connection] : ranked) {
+    // Age only orders the connections of one address. Addresses compete with their bytes.
+    rank = clients[connection->client()] += anonymous ? connection->bytes() : rank;
+  }
+  std::ranges::sort(ranked, std::greater<>());
+  for (const auto& [rank, serial, connection] : ranked) {
+    if (excess <= 0) break;
+    excess -= connection->bytes();
+    connections_.erase(connection);
+    connection->reason_ = anonymous ? kAnonymous : kLargestHolder;
+    if (auto loser = connection->weak_from_this().lock()) losers.push_back(std::move(loser));
+  }
+}
+
+size_t MemoryBudget::SizeClass(int64_t bytes) const {
+  return bytes <= std::min(kSmallBytes, bytes_max_ / 16) ? 0 : 1;
+}
+
+void MemoryBudget::CountResponses(Responses* client, size_t size_class, int64_t more) {
+  if (client == nullptr || more == 0) return;
+  responses_[size_class] += more;
+  const int64_t before = (*client)[size_class].fetch_add(more);
+  if (before == 0) ++recipients_[size_class];
+  if (before + more == 0) --recipients_[size_class];
+}
+
+void MemoryBudget::Enter(ConnectionMemory* connection) {
+  const MutexLock lock(mutex_);
+  connections_.insert(connection);
+}
+
+void MemoryBudget::Leave(ConnectionMemory* connection) {
+  const MutexLock lock(mutex_);
+  connections_.erase(connection);
+}
+
+ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address,
+                                   Shed shed)
+    : budget_(std::move(budget)),
+      serial_(budget_->connections_opened_++),
+      shed_(std::move(shed)),
+      client_(address) {
+  budget_->Enter(this);
+}
+
+// An honest client is anonymous only briefly. Weighting by age tells it from a flood of connections
+// even if they are just as small and come from the same address.
+int64_t ConnectionMemory::Weight() const {
+  constexpr int64_t kAgeMax = 1 << 20;
+  if (anonymous_) return bytes() * std::min(budget_->connections_opened_ - serial_, kAgeMax);
+  return reads_ ? bytes() : kUnreadFactor * bytes();
+}
+
+void ConnectionMemory::SetClient(uint64_t client) {
+  std::shared_ptr<MemoryBudget::Responses> total;
+  {
+    const MutexLock lock(budget_->mutex_);
+    auto& entry = budget_->clients_[client];
+    if (entry == nullptr) entry = std::make_shared<MemoryBudget::Responses>();
+    total = entry;
+  }
+  const MutexLock lock(mutex_);
+  for (size_t size_class = 0; size_class < responses_.size(); ++size_class) {
+    budget_->CountResponses(client_responses_.get(), size_class, -responses_[size_class]);
+    budget_->CountResponses(total.get(), size_class, responses_[size_class]);
+  }
+  client_responses_ = std::move(total);
+  client_ = client;
+  anonymous_ = false;
+}
+
+void ConnectionMemory::Add(int64_t bytes) {
+  service_bytes_.fetch_add(bytes, std::memory_order_relaxed);
+  budget_->Add(bytes);
+}
+
+void ConnectionMemory::ResizeResponse(int64_t before, int64_t after) {
+  if (before == after) return;
+  const MutexLock lock(mutex_);
+  for (const auto& [size, more] : {std::pair{after, after}, {before, -before}}) {
+    responses_[budget_->SizeClass(size)] += more;
+    budget_->CountResponses(client_responses_.get(), budget_->SizeClass(size), more);
+  }
+}
+
+bool ConnectionMemory::HasRoom(size_t bytes) {
+  MemoryBudget& budget = *budget_;
+  const auto wanted = static_cast<int64_t>(bytes);
+  if (wanted <= std::min(kTinyBytes, budget.bytes_max_ / 64)) return true;
+  const size_t size_class = budget.SizeClass(wanted);
+  const std::shared_ptr<MemoryBudget::Responses> client = client_responses();
+  if (client == nullptr) return true;  // Rule 2 limits anonymous connections.
+  const int64_t own = (*client)[size_class];
+  const int64_t reserve = budget.bytes_max_ / kResponsePart;
+  if (own + wanted <= reserve / (std::max(budget.recipients_[size_class].load(), 0) + 1))
+    return true;
+  // The client's own responses count twice, so the more it holds, the sooner it waits (Choudhury
+  // and Hahne, "Dynamic queue length thresholds", 1998).
+  const int64_t room = std::max((budget.bytes_max_ - budget.held_bytes()) / 2, reserve);
+  if (own + budget.responses_[size_class] <= room) return true;
+  budget.was_short_ = waited_ = true;
+  return false;
+}
+
+bool ConnectionMemory::IsBusy(size_t bytes) const {
+  return std::cmp_greater(bytes, kTinyBytes) && reads_ &&
+         response_bytes() > budget_->bytes_max_ / 8;
+}
+
+size_t WaitingBytes(const std::weak_ptr<CallMemory>& call) {
+  const std::shared_ptr<CallMemory> memory = call.lock();
+  if (memory == nullptr) return kWaitingCallBytes;
+  return kWaitingCallBytes + memory->request_bytes + static_cast<size_t>(memory->service_bytes);
+}
+
+void HeldMemory::Resize(size_t bytes) {
+  const auto before = static_cast<int64_t>(std::exchange(bytes_, bytes));
+  const int64_t more = static_cast<int64_t>(bytes) - before;
+  if (call_ == nullptr || more == 0) return;
+  if (use_ == Use::kResponses) call_->connection->ResizeResponse(before, before + more);
+  call_->service_bytes.fetch_add(more, std::memory_order_relaxed);
+  call_->connection->Add(more);
+}
+
+SharedTail::Buffer SharedTail::Share(const CallMemory& call, std::string bytes) {
+  ConnectionMemory& connection = *call.connection;
+  const auto count = [budget = connection.budget_, client = connection.client_responses(),
+                      size_class = connection.budget_->SizeClass(std::ssize(bytes))](int64_t more) {
+    budget->CountResponses(client.get(), size_class, more);
+    budget->Add(more);
+  };
+  count(std::ssize(bytes));
+  return {new std::string(std::move(bytes)), [count](const std::string* buffer) {
+            count(-std::ssize(*buffer));
+            delete buffer;
+          }};
+}
+
+// The reserve has the same size class as the response.
+SharedTail::SharedTail(const CallMemory& call, Buffer buffer)
+    : connection_(call.connection),
+      buffer_(std::move(buffer)),
+      reserved_bytes_(std::min<int64_t>(std::ssize(*buffer_), kSmallBytes + 1)) {
+  connection_->shared_bytes_ += std::ssize(*buffer_);
+  connection_->ResizeResponse(0, reserved_bytes_);
+  connection_->Add(reserved_bytes_);
+}
+
+SharedTail::~SharedTail() {
+  OnSending();
+  connection_->shared_bytes_ -= std::ssize(*buffer_);
+}
+
+void SharedTail::OnSending() {
+  if (reserved_bytes_ == 0) return;
+  connection_->ResizeResponse(reserved_bytes_, 0);
+  connection_->Add(-std::exchange(reserved_bytes_, 0));
+}
+
+}  // namespace kv::api

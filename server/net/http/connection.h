@@ -1,0 +1,100 @@
+// One client's connection: the socket, its encryption, its buffers and its time limit. A
+// CallSession, which is created when the first bytes arrive, handles the protocol. Both belong to
+// one loop.
+//
+//   kOpen ──session finished, all sent──▶ kClosing ──client closed, or 1 s later──▶ kClosed
+//
+// kClosing exists because closing a socket that holds unread bytes would reset the connection, and
+// the client might lose the last response.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "absl/time/time.h"
+#include "base/runtime/poller.h"
+#include "base/socket_address.h"
+#include "server/net/http/client_memory.h"
+#include "server/net/http/server.h"
+#include "server/net/http/socket.h"
+
+namespace kv::api {
+
+class CallSession;
+class HttpLoop;
+
+class HttpConnection {
+ public:
+  HttpConnection(HttpLoop* loop, tls::Established connection, Serves serves);
+
+  // Sends until there is no more output, the socket is full, or the time slice is used up.
+  void Send();
+  void Continue();  // Resumes the I/O that did not fit into the previous time slice.
+  void Tick();
+  void AskToReconnect();
+  void Drain();  // Closes after the last response.
+  void Close();  // Closes at once. The kernel still sends what the socket has taken.
+  void Abort();  // Closes at once, and drops the output that the client has not received.
+  void ReportRefusal(std::string_view limit) const { Report(Refusals::Kind::kRefused, limit); }
+
+  // Makes the loop call Send at the end of this batch.
+  void SendSoon();
+  // Sets the uptime at which to close. Replaces the previous deadline, at first the handshake's.
+  void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
+
+  bool idle() const;  // No request is in progress.
+  int fd() const { return socket_.fd(); }
+  const tls::Stream* tls() const { return socket_.tls(); }  // Null without TLS.
+  const RemoteAddress& peer() const { return peer_; }
+  Serves serves() const { return serves_; }
+  const std::shared_ptr<ConnectionMemory>& memory() const { return memory_; }
+  bool closed() const { return stage_ == Stage::kClosed; }
+
+ private:
+  enum class Stage { kOpen, kClosing, kClosed };
+
+  void OnEvent(uint32_t events);
+  void Receive();
+  bool Consume(std::string_view received, absl::Duration began);
+  bool Process(std::string_view plain, absl::Duration began);
+  std::optional<size_t> SendNext();
+  void ContinueLater();
+  bool WantsInput() const;
+  void CheckSocket();  // Asks the kernel how much its buffers hold.
+  void Recount();      // Updates the memory that is counted for the connection itself.
+  void Report(Refusals::Kind kind, std::string_view limit) const;
+  void Shed();
+
+  HttpLoop* const loop_;
+  Socket socket_;
+  const RemoteAddress peer_;
+  const Serves serves_;
+  const std::shared_ptr<ConnectionMemory> memory_;
+  Stage stage_ = Stage::kOpen;
+  std::shared_ptr<CallSession> session_;  // Created at the first input, to save memory.
+  std::string first_bytes_;               // The input, while it is too short to tell the protocol.
+  std::string unprocessed_;               // Input for the next batch, decrypted.
+  // The state of the socket's buffers in the kernel, at the last CheckSocket.
+  size_t unread_bytes_ = 0;   // Output that the client has not received.
+  size_t waiting_bytes_ = 0;  // Input that waits while the session accepts none.
+  size_t sent_bytes_ = 0;     // Output that was sent since the last CheckSocket.
+  absl::Duration ticked_at_;
+  absl::Duration behind_;           // How long the client has not reached the minimum rate.
+  int64_t progress_bytes_ = 0;      // The output that it has received in that time.
+  absl::Duration starved_;          // How long its responses have been waiting for memory.
+  int64_t large_output_bytes_ = 0;  // The buffered output, as reported to ResizeResponse.
+  size_t held_bytes_ = 0;           // The memory that the loop counts for this connection.
+  uint32_t events_;                 // The events that epoll watches for.
+  bool sending_soon_ = false;
+  // Set when the time slice has run out. The loop calls Continue later for the remaining I/O.
+  bool continues_later_ = false;
+  bool has_more_input_ = false;
+  bool has_more_output_ = false;
+  absl::Duration close_at_;
+  const std::unique_ptr<SocketWatch> watch_;
+};
+
+}  // namespace kv::api

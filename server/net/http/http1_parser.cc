@@ -1,0 +1,248 @@
+// Boost.Beast parses the syntax. This file adds the rules of RFC 9112 that Beast leaves to its
+// caller (Host, the target), and those that Boost 1.74 and 1.83 do not check (Transfer-Encoding,
+// control characters in chunk extensions, the size of chunk extensions and trailers).
+#include "server/net/http/http1_parser.h"
+
+#include <arpa/inet.h>
+#include <fmt/format.h>
+#include <netinet/in.h>
+
+#include <algorithm>
+#include <boost/beast/core/string.hpp>
+#include <boost/beast/http/basic_parser.hpp>
+#include <boost/beast/http/error.hpp>
+#include <boost/beast/http/status.hpp>
+#include <boost/version.hpp>
+#include <cstdint>
+#include <string>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+
+namespace kv::api {
+namespace {
+
+namespace beast = boost::beast;
+
+// The limit for the lines between two chunks, and for the last chunk with its trailers.
+constexpr size_t kChunkLinesBytesMax = 4 << 10;
+constexpr std::string_view kCrlf = "\r\n";
+
+std::string_view StdView(beast::string_view text) { return {text.data(), text.size()}; }
+
+bool IsDigit(char c) { return c >= '0' && c <= '9'; }
+bool IsControl(char c) { return c != '\t' && absl::ascii_iscntrl(static_cast<unsigned char>(c)); }
+
+// Whether `text` has only the characters that RFC 3986 allows in a host name, and those of `more`.
+bool IsUriText(std::string_view text, std::string_view more) {
+  constexpr std::string_view kPunctuation = "-._~!$&'()*+,;=";
+  const auto is_hex = [text](size_t at) {
+    return at < text.size() && absl::ascii_isxdigit(static_cast<unsigned char>(text[at]));
+  };
+  for (size_t i = 0; i < text.size(); ++i) {
+    const char c = text[i];
+    if (!absl::ascii_isalnum(static_cast<unsigned char>(c)) && kPunctuation.find(c) == text.npos &&
+        more.find(c) == text.npos && !(c == '%' && is_hex(i + 1) && is_hex(i + 2))) {
+      return false;
+    }
+  }
+  return true;
+}
+
+// Whether `text` is HOST or HOST:PORT. An IPv6 address is in brackets.
+bool IsHostAndPort(std::string_view text) {
+  const size_t colon = text.find_last_not_of("0123456789");
+  if (colon != text.npos && text[colon] == ':') text = text.substr(0, colon);
+  if (!text.starts_with('[') || !text.ends_with(']')) return IsUriText(text, "");
+  text = text.substr(1, text.size() - 2);
+  const size_t zone = std::min(text.find('%'), text.size());
+  in6_addr address{};
+  return inet_pton(AF_INET6, std::string(text.substr(0, zone)).c_str(), &address) == 1 &&
+         IsUriText(text.substr(zone), "%");
+}
+
+class BeastParser final : public Http1Parser, private beast::http::basic_parser<true> {
+ public:
+  explicit BeastParser(Listener* listener) : listener_(listener) {
+    header_limit(UINT32_MAX);  // TakeLine enforces the limits.
+    body_limit(UINT64_MAX);    // The session limits each message. A stream has no limit.
+  }
+
+  size_t Parse(std::string_view input) override {
+    size_t used = 0;
+    while (used < input.size() && !is_done() && refusal_code_ == 0) {
+      used += data_left_ > 0 ? Put(input.substr(used)) : TakeLine(input.substr(used));
+      if (refusal_code_ != 0) listener_->OnRequestRefused(refusal_code_, refusal_);
+    }
+    return used;
+  }
+
+  size_t bytes() const override { return sizeof *this + lines_.capacity() + url_host_.capacity(); }
+
+ private:
+  using Error = beast::error_code;
+  using Text = beast::string_view;
+
+  // Consumes up to one line of headers or chunk framing. Beast gets only whole lines, because with
+  // partial lines it finds some errors only at the next empty line, which may never come. An
+  // assertion in Boost before 1.86 also fails if the last chunk arrives byte by byte.
+  size_t TakeLine(std::string_view input) {
+    const std::string_view part = input.substr(0, std::min(input.find('\n'), input.size() - 1) + 1);
+    lines_ += part;
+    line_bytes_ += part.size();
+    const bool too_long = line_bytes_ > (in_body_ ? kChunkLinesBytesMax : kHeadBytesMax);
+    if (!begun_ && !too_long && kCrlf.starts_with(lines_)) {  // RFC 9112, section 2.2.
+      if (lines_ == kCrlf) lines_.clear();
+      return part.size();
+    }
+    if (!std::exchange(begun_, true)) listener_->OnRequestBegin();
+    const bool begins_line = std::exchange(at_line_start_, part.ends_with('\n'));
+    if (too_long && in_body_) {
+      Refuse(400, fmt::format("chunk extensions and trailers are limited to {} bytes",
+                              kChunkLinesBytesMax));
+    } else if (too_long) {
+      Refuse(431, fmt::format("request line and headers are limited to {} bytes", kHeadBytesMax));
+    } else if (begins_line && (part.front() == ' ' || part.front() == '\t')) {
+      Refuse(400, "a line must not begin with white space");
+    } else if (at_line_start_ && !lines_.ends_with(kCrlf)) {
+      Refuse(400, "a line must end with CR LF");
+    } else if (at_line_start_) {
+      lines_.erase(0, Put(lines_));
+      if (lines_.empty()) lines_.shrink_to_fit();
+      // Refuse if Beast still waits after an empty line, as it does for an unclosed quoted string.
+      if (lines_.ends_with("\r\n\r\n")) Refuse(400, "a line is incomplete");
+    }
+    return part.size();
+  }
+
+  size_t Put(std::string_view input) {
+    Error error;
+    const size_t used = put(boost::asio::const_buffer(input.data(), input.size()), error);
+    if (error && error != beast::http::error::need_more) Refuse(400, error.message());
+    return used;
+  }
+
+  // Records the first error. Beast keeps parsing, but the listener gets no more of the request.
+  void Refuse(int code, std::string reason) {
+    if (refusal_code_ != 0) return;
+    refusal_code_ = code;
+    refusal_ = std::move(reason);
+  }
+
+  // Validates the request target, and reduces a URL to its path and query (RFC 9112, section 3.2).
+  void on_request_impl(beast::http::verb verb, Text method, Text sent_target, int version,
+                       Error&) override {
+    head_.is_http11 = version == 11;
+    std::string target(StdView(sent_target));
+    const std::string scheme = absl::AsciiStrToLower(target.substr(0, target.find("://")));
+    if (scheme.size() < target.size() && (scheme == "http" || scheme == "https")) {
+      target.erase(0, scheme.size() + 3);
+      url_host_ = target.substr(0, target.find_first_of("/?"));
+      target.erase(0, url_host_.size());
+      if (!target.starts_with('/')) target.insert(target.begin(), '/');
+      if (url_host_.empty() || url_host_.starts_with(':') || !IsHostAndPort(url_host_)) {
+        return Refuse(400, "the host of the URL is invalid");
+      }
+    }
+    if (verb == beast::http::verb::connect) return Refuse(400, "CONNECT is not supported");
+    if (!target.starts_with('/') && (target != "*" || verb != beast::http::verb::options)) {
+      return Refuse(400, "the target must be a path that begins with /, or a URL");
+    }
+    if (!IsUriText(target, ":@/?")) {
+      return Refuse(400, "the target has a character that must be percent-encoded");
+    }
+    listener_->OnRequestLine(StdView(method), target);
+  }
+
+  void on_field_impl(beast::http::field field, Text name, Text sent_value, Error&) override {
+    if (in_body_) return;  // Trailers are ignored.
+    std::string_view value = StdView(sent_value);
+    if (field == beast::http::field::host) {
+      if (std::exchange(has_host_, true)) Refuse(400, "the header Host must appear only once");
+      if (!IsHostAndPort(value)) Refuse(400, "the header Host must be HOST or HOST:PORT");
+      if (!url_host_.empty()) value = url_host_;
+    } else if (field == beast::http::field::content_length) {
+      if (!std::ranges::all_of(value, IsDigit)) Refuse(400, "Content-Length must be one number");
+    } else if (field == beast::http::field::transfer_encoding) {
+      CheckTransferEncoding(absl::AsciiStrToLower(std::string(value)));
+    } else if (field == beast::http::field::expect) {
+      head_.expects_continue = head_.is_http11 && beast::iequals(sent_value, "100-continue");
+    }
+    if (refusal_code_ != 0) return;
+    listener_->OnRequestHeader(absl::AsciiStrToLower(std::string(StdView(name))), value);
+  }
+
+  // Allows only "chunked" (RFC 9112, sections 6.1 and 6.3). Beast itself refuses a repeated
+  // "chunked", and "chunked" together with Content-Length.
+  void CheckTransferEncoding(std::string_view value) {
+    if (!head_.is_http11) return Refuse(400, "HTTP/1.0 has no Transfer-Encoding");
+    // A list such as "gzip, chunked" is valid but unsupported (501). Anything else gets 400.
+    if (value != "chunked") Refuse(chunked() ? 501 : 400, "Transfer-Encoding must be \"chunked\"");
+  }
+
+  void on_header_impl(Error&) override {
+    if (!has_host_ && head_.is_http11) Refuse(400, "HTTP/1.1 requires the header Host");
+    if (refusal_code_ != 0) return;
+    if (!has_host_ && !url_host_.empty()) listener_->OnRequestHeader("host", url_host_);
+    in_body_ = true;
+    line_bytes_ = 0;
+    data_left_ = content_length().value_or(0);
+    head_.keep_alive = keep_alive();
+    head_.upgrades = head_.is_http11 && upgrade() && data_left_ == 0 && !chunked();
+    listener_->OnRequestHead(head_);
+  }
+
+  void on_chunk_header_impl(uint64_t size, Text extensions, Error&) override {
+    if (std::ranges::any_of(StdView(extensions), IsControl)) {
+      Refuse(400, "a chunk extension has a control character");
+    }
+    data_left_ = size;
+  }
+
+  size_t on_body_impl(Text data, Error&) override {
+    data_left_ -= data.size();
+    line_bytes_ = 0;
+    listener_->OnRequestData(StdView(data));
+    return data.size();
+  }
+  size_t on_chunk_body_impl(uint64_t, Text data, Error& error) override {
+    return on_body_impl(data, error);
+  }
+
+  void on_finish_impl(Error&) override {
+    if (refusal_code_ == 0) listener_->OnRequestEnd();
+  }
+
+  void on_response_impl(int, Text, int, Error&) override {}
+  void on_body_init_impl(const boost::optional<uint64_t>&, Error&) override {}
+#if BOOST_VERSION >= 109000
+  void on_trailer_field_impl(beast::http::field, Text, Text, Error&) override {}
+#endif
+
+  Listener* const listener_;
+  bool begun_ = false;
+  bool in_body_ = false;
+  bool at_line_start_ = true;
+  std::string lines_;       // The input that Beast has not taken yet.
+  size_t line_bytes_ = 0;   // The size of the headers so far, or of the lines since the last data.
+  uint64_t data_left_ = 0;  // The remaining bytes of the body or the chunk.
+
+  Head head_;
+  bool has_host_ = false;
+  std::string url_host_;  // The host of a target that is a URL. It replaces the header Host.
+
+  int refusal_code_ = 0;  // The HTTP status of the refusal, or 0 if the request is valid so far.
+  std::string refusal_;
+};
+
+}  // namespace
+
+std::unique_ptr<Http1Parser> Http1Parser::Make(Listener* listener) {
+  return std::make_unique<BeastParser>(listener);
+}
+
+std::string_view ReasonPhrase(int code) {
+  return StdView(beast::http::obsolete_reason(static_cast<beast::http::status>(code)));
+}
+
+}  // namespace kv::api

@@ -1,0 +1,217 @@
+#include "server/net/http/http1_session.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "server/net/http/loop.h"
+#include "server/net/http/plain_http.h"
+
+namespace kv::api {
+namespace {
+
+constexpr size_t kEarlyBytesMax = 16 << 10;  // The limit for pipelined requests that wait.
+
+// The last message has told the client the error.
+std::string CloseFrameFor(const absl::Status& status) {
+  return websocket::CloseFrame(status.ok()                   ? websocket::kNormalClosure
+                               : absl::IsUnavailable(status) ? websocket::kGoingAway
+                                                             : websocket::kPolicyViolation,
+                               "");
+}
+
+}  // namespace
+
+Http1Session::Http1Session(HttpLoop* loop, HttpConnection* connection)
+    : CallSession(loop, connection), parser_(Http1Parser::Make(this)) {}
+
+bool Http1Session::Receive(std::string_view bytes) {
+  input_ += bytes;
+  Parse();
+  return true;
+}
+
+void Http1Session::Parse() {
+  if (input_.empty() || (draining_ && call_ == nullptr)) return;
+  if (frames_ == nullptr) input_.substr(parser_->Parse(input_)).swap(input_);
+  if (frames_ != nullptr) frames_->Parse(std::exchange(input_, {}));
+}
+
+// Keeps reading while a service runs, because only a read detects that the client disconnected.
+bool Http1Session::wants_input() const {
+  if (input_.size() >= kEarlyBytesMax) return false;
+  if (call_ == nullptr) return !draining_ && input_.empty();
+  if (call_->in_closed_) return call_->running_;
+  return !call_->running_ || call_->in_.count() == 0;
+}
+
+size_t Http1Session::bytes() const {
+  // Assume the maximum size for incomplete headers, because HttpCall does not count them yet.
+  return input_.size() + framing_.size() + parser_->bytes() +
+         (in_headers_ ? Http1Parser::kHeadBytesMax : 0);
+}
+
+void Http1Session::OnRequestBegin() {
+  call_ = &NewCall();
+  call_->plain_ = std::make_unique<PlainHttp>();
+  handshake_ = {};
+  in_headers_ = true;
+  connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);
+}
+
+void Http1Session::OnRequestLine(std::string_view method, std::string_view target) {
+  OnHeader(*call_, ":method", method);
+  OnTarget(*call_, target);
+}
+
+void Http1Session::OnRequestHeader(std::string_view name, std::string_view value) {
+  const std::string_view token = handshake_.OnHeader(name, value);
+  token.empty() ? OnHeader(*call_, name, value) : OnHeader(*call_, "token", token);
+}
+
+void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
+  if (call_->ended_) return;  // The call was dropped while its headers arrived.
+  in_headers_ = false;
+  is_http11_ = head.is_http11;
+  if (!loop_->options().reuse_connections || !head.keep_alive) draining_ = true;
+  connection_->CloseAt(absl::InfiniteDuration());
+  if (head.upgrades && handshake_.requested() && call_->verb_ == HttpCall::Verb::kGet &&
+      call_->plain_->target.starts_with("/v3"))
+    return Upgrade();
+  OnPlainHeaders(*call_);
+  if (head.expects_continue && !call_->headers_sent_) framing_ += "HTTP/1.1 100 Continue\r\n\r\n";
+}
+
+void Http1Session::OnRequestEnd() {
+  if (frames_ == nullptr) OnEndOfStream(*call_);
+}
+
+void Http1Session::OnRequestRefused(int code, std::string_view reason) {
+  draining_ = true;  // Close afterwards, because the start of the next request is unknown.
+  const std::string text = fmt::format("invalid HTTP/1 request: {}", reason);
+  if (call_->running_) return Fail(*call_, absl::InvalidArgumentError(text));
+  Respond(*call_, {code, text + '\n'});
+}
+
+void Http1Session::Upgrade() {
+  draining_ = true;
+  if (auto refusal = handshake_.Refusal()) return Respond(*call_, *std::move(refusal));
+  // Any web page may open a WebSocket, so the request must pass all checks of a POST.
+  call_->verb_ = HttpCall::Verb::kPost;
+  OnPlainHeaders(*call_);
+  if (call_->method_ == nullptr || std::exchange(call_->headers_sent_, true)) return;
+  call_->plain_->code = 101;
+  chunked_ = false;
+  framing_ += handshake_.Response();
+  websocket::Parser::Listener* const listener = this;
+  frames_ = std::make_unique<websocket::Parser>(listener, JsonBytesMax());
+}
+
+void Http1Session::OnMessageData(std::string_view bytes) {
+  if (!call_->in_closed_) OnData(*call_, bytes);
+}
+
+void Http1Session::OnMessageEnd() {
+  // An incomplete object ends a stream too. The JSON parser then refuses it.
+  if (!call_->method_->takes_stream || call_->within_message()) OnEndOfStream(*call_);
+}
+
+void Http1Session::OnPing(std::string_view payload) {
+  pong_ = websocket::FrameHeader(websocket::Opcode::kPong, payload.size()).append(payload);
+}
+
+void Http1Session::OnCloseFrame(uint16_t code, std::string_view reason) {
+  close_ = websocket::CloseFrame(code, reason);
+  connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);  // It may not read.
+}
+
+void Http1Session::SubmitOutput(HttpCall& call) {
+  if (std::exchange(call.headers_sent_, true)) return;
+  const PlainHttp& plain = *call.plain_;
+  chunked_ = plain.streams && is_http11_;
+  if (plain.streams && !chunked_) draining_ = true;  // In HTTP/1.0, a stream ends with the socket.
+  if (call.ended_ && (!call.in_closed_ || call.running_)) draining_ = true;
+  framing_ += fmt::format("HTTP/1.1 {} {}\r\n", plain.code, ReasonPhrase(plain.code));
+  for (const auto& [name, value] : plain.headers)
+    framing_ += fmt::format("{}: {}\r\n", name, value);
+  if (chunked_) framing_ += "Transfer-Encoding: chunked\r\n";
+  framing_ += draining_ ? "Connection: close\r\n\r\n" : "Connection: keep-alive\r\n\r\n";
+}
+
+void Http1Session::SubmitReset(HttpCall&) {
+  reset_ = true;
+  connection_->CloseAt(loop_->now());  // Closes even if a full socket blocks FillOutput.
+}
+
+bool Http1Session::FillOutput() {
+  if (reset_) return false;
+  const std::string& out = loop_->out_buffer();
+  while (out.size() < out.capacity()) {
+    if (!framing_.empty()) {
+      framing_.erase(0, Write(framing_));
+    } else if (!pong_.empty() && !in_chunk_) {
+      framing_.swap(pong_);
+    } else if (call_ != nullptr && call_->out_.message && (close_.empty() || in_chunk_)) {
+      WriteMessage(*call_);
+    } else if (call_ != nullptr && (call_->out_.status || !close_.empty())) {
+      EndResponse();
+    } else {
+      break;
+    }
+  }
+  return true;
+}
+
+size_t Http1Session::Write(std::string_view bytes) {
+  std::string& out = loop_->out_buffer();
+  const size_t size = std::min(bytes.size(), out.capacity() - out.size());
+  out += bytes.substr(0, size);
+  return size;
+}
+
+// Each message of a stream is exactly one chunk or frame, because some clients do not join them.
+void Http1Session::WriteMessage(HttpCall& call) {
+  std::string_view message = *call.out_.message;
+  if (frames_ != nullptr && message.ends_with('\n')) message.remove_suffix(1);
+  if ((chunked_ || frames_ != nullptr) && !std::exchange(in_chunk_, true)) {
+    framing_ += chunked_ ? fmt::format("{:x}\r\n", message.size())
+                         : websocket::FrameHeader(websocket::Opcode::kText, message.size());
+    return;
+  }
+  const size_t written = Write(message.substr(call.sent_bytes));
+  call.Progress(written);
+  call.sent_bytes += written;
+  if (call.sent_bytes < message.size()) return;
+  if (std::exchange(in_chunk_, false) && chunked_) framing_ += "\r\n";
+  OnMessageSent(call);
+}
+
+void Http1Session::EndResponse() {
+  if (chunked_) framing_ += "0\r\n\r\n";
+  if (frames_ != nullptr) framing_ += close_.empty() ? CloseFrameFor(*call_->out_.status) : close_;
+  if (!call_->in_closed_ || call_->running_) draining_ = true;
+  OnStreamClose(*std::exchange(call_, nullptr));
+  if (draining_) return;
+  parser_ = Http1Parser::Make(this);
+  if (input_.empty()) return;
+  // Parse in the next batch, so that many requests in one packet do not delay other connections.
+  loop_->event_loop()->Post([weak = weak_from_this()] {
+    const std::shared_ptr<Http1Session> self = weak.lock();
+    if (self == nullptr || self->connection_->closed()) return;
+    self->Parse();
+    self->SendSoon();
+  });
+}
+
+void Http1Session::Drain() {
+  draining_ = true;
+  if (call_ != nullptr && in_headers_) OnStreamClose(*std::exchange(call_, nullptr));
+}
+
+void Http1Session::OnClose() {
+  call_ = nullptr;
+  CallSession::OnClose();
+}
+
+}  // namespace kv::api

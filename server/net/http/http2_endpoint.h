@@ -1,0 +1,150 @@
+// One end of an HTTP/2 connection that carries gRPC, for the client port (Http2Session) and for the
+// peer port (GrpcStream). No other class drives libnghttp2.
+//
+// It parses and writes frames, checks requests, frames outgoing messages and their status, controls
+// the flow, and detects floods. Its owner decides what the streams mean. Bytes go in, and bytes
+// come out: it uses no socket, thread or clock, so the simulation runs it, too. Not thread-safe.
+// Sources: RFC 9113, and PROTOCOL-HTTP2.md of the gRPC project.
+#pragma once
+
+#include <nghttp2/nghttp2.h>
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/net/http/flood_guard.h"
+#include "server/net/http/http2_request_check.h"
+
+namespace kv::api {
+
+// The state of one stream. HttpCall inherits from it, which saves an allocation per stream. It must
+// stay alive until OnStreamClose or Detach.
+struct Http2Stream {
+  int32_t id = 0;
+  Http2RequestCheck check;
+  bool malformed = false;       // The request has failed `check`.
+  size_t header_bytes = 0;      // The size of the received headers.
+  size_t unconsumed_bytes = 0;  // Received bytes for which the window is not yet opened.
+  size_t sent_bytes = 0;        // The sent part of the current message, with its prefix.
+  size_t framed_bytes = 0;      // Size of the DATA frame that nghttp2 sends next.
+};
+
+class Http2Endpoint {
+ public:
+  struct Options {
+    bool is_client = false;
+    FloodGuard::Calls calls = FloodGuard::Calls::kMany;
+    uint32_t streams_max = 0;       // How many streams the other end may open.
+    int32_t window_bytes = 0;       // The receive window of each stream, and of the connection.
+    uint32_t header_bytes_max = 0;  // The limit for the headers of one stream.
+    absl::Duration ping_interval_min = absl::ZeroDuration();
+  };
+
+  using Headers = std::span<const std::pair<std::string_view, std::string>>;
+
+  // What a stream has to send next.
+  struct Body {
+    const std::string* message = nullptr;  // Null if no message is ready.
+    const absl::Status* status = nullptr;  // If not null, the stream ends after `message`.
+    bool is_grpc = true;                   // If false, there are no prefixes and no trailers.
+    std::string_view tail = {};            // The rest of `message`.
+    Headers trailers = {};                 // Custom metadata that is sent with `status`.
+
+    size_t size() const { return message->size() + tail.size(); }
+  };
+
+  // Callbacks from Receive, FillOutput and RejectFlood. They may call the endpoint's other methods.
+  class Owner {
+   public:
+    virtual ~Owner() = default;
+    virtual void OnSettings() {}
+    virtual void OnFlood(std::string_view reason) = 0;  // Further input is dropped.
+
+    // The input events of a stream, in order. OnHeader reports trailers only if `is_client` is set.
+    virtual Http2Stream* OnRequest() = 0;  // Returns null to refuse the stream.
+    virtual void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) = 0;
+    // The headers are complete. They are valid, unless `error` says that they are too large.
+    virtual void OnHeaders(Http2Stream& stream, const absl::Status& error) = 0;
+    virtual void OnData(Http2Stream& stream, std::string_view bytes) = 0;  // See OpenWindow.
+    virtual void OnEndOfStream(Http2Stream& stream) = 0;
+    virtual void OnMalformed(Http2Stream& stream) = 0;  // No input follows. Call Reset.
+    virtual void OnStreamClose(Http2Stream& stream, std::string_view reason) = 0;
+
+    // The output of a stream. The message is copied only once, into the output of FillOutput.
+    virtual Body NextBody(Http2Stream& stream) = 0;
+    virtual void OnSent(Http2Stream& stream, size_t bytes, bool message_ends) = 0;
+    // The response is complete. Returns whether to reset the stream, so that the client stops.
+    virtual bool OnResponseSent(Http2Stream&) { return false; }
+  };
+
+  Http2Endpoint(Owner* owner, const Options& options);
+  ~Http2Endpoint() { nghttp2_session_del(session_); }
+  Http2Endpoint(const Http2Endpoint&) = delete;
+  Http2Endpoint& operator=(const Http2Endpoint&) = delete;
+
+  // Receive and FillOutput return false if the connection must close at once. `now` is the uptime.
+  bool Receive(std::string_view bytes, absl::Duration now);
+  // Appends frames to `output`, up to `room` bytes. The first frame may exceed `room`.
+  bool FillOutput(std::string& output, size_t room);
+
+  // Each of the next four functions sends a stream's headers. The body comes from NextBody.
+  void Request(Http2Stream& stream, std::string_view method, std::string_view authority);
+  void Respond(const Http2Stream& stream, Headers metadata = {});
+  void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);
+  void RespondPlain(const Http2Stream& stream, int code, Headers headers, bool has_body);
+
+  // Tells the endpoint that NextBody has new output.
+  void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
+  // Grants flow-control credit for the bytes passed to OnData, so the other end may send more.
+  void OpenWindow(Http2Stream& stream);
+  // gRPC reports a reset as CANCELLED, or with `resumable` as INTERNAL. etcd's clients resume a
+  // watch only after the latter.
+  void Reset(const Http2Stream& stream, bool resumable = false);
+  void Detach(const Http2Stream& stream);  // Stops all Owner callbacks for the stream.
+  bool IsWindowClosed(const Http2Stream& stream) const;  // Whether flow control blocks the output.
+  bool IsOwnWindowClosed(const Http2Stream& stream) const;  // The same without the connection's.
+  bool HasSentAll(const Http2Stream& stream) const;
+
+  void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
+  // Sends GOAWAY, so that the other end opens no more streams.
+  void GoAway(uint32_t code = NGHTTP2_NO_ERROR, std::string_view reason = {});
+  void RejectFlood(std::string_view reason);  // Sends GOAWAY with the reason, and calls OnFlood.
+
+  bool flooded() const { return flooded_; }
+  bool expects_input() const { return nghttp2_session_want_read(session_) != 0; }
+  bool has_output() const { return nghttp2_session_want_write(session_) != 0; }
+  size_t queued_frames() const { return nghttp2_session_get_outbound_queue_size(session_); }
+  size_t bytes() const;  // Estimated memory of queued frames and incomplete headers.
+
+ private:
+  struct Callbacks;
+
+  Http2Stream* Find(int32_t id) const;  // Null if the stream was refused or is detached.
+  void OnBeginRequest(int32_t id);
+  void OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame);
+  // Calls OnMalformed unless `valid` is true. Returns whether the request is still valid.
+  bool Require(Http2Stream& stream, bool valid);
+  bool HasRoomFor(size_t bytes);  // Whether a frame fits into the output. Counts the frame.
+
+  Owner* const owner_;
+  const Options options_;
+  nghttp2_session* session_ = nullptr;
+  FloodGuard flood_guard_;
+  bool flooded_ = false;
+  bool in_headers_ = false;  // The header block of a request is incomplete.
+  size_t open_requests_ = 0;
+  absl::Duration now_;  // The uptime of the last input.
+
+  // These fields are valid only during FillOutput.
+  std::string* output_ = nullptr;
+  size_t room_ = 0;
+  int frames_left_ = 0;
+};
+
+}  // namespace kv::api

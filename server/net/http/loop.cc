@@ -1,0 +1,246 @@
+#include "server/net/http/loop.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <unordered_map>
+#include <utility>
+
+#include "base/descriptors.h"
+#include "base/status.h"
+#include "server/net/http/connection.h"
+
+namespace kv::api {
+namespace {
+
+constexpr size_t kInBytes = 16 << 10;
+constexpr size_t kOutBytes = 256 << 10;
+constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
+// Only a tick shows that a client has emptied its socket, which makes room for other responses.
+constexpr absl::Duration kFastTick = absl::Milliseconds(50);
+constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
+constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
+constexpr size_t kAnonymousPart = 16;   // Anonymous clients may always keep 1/16 of them.
+
+// The totals of all loops of the process.
+std::atomic<int> open_connections = 0;
+std::atomic<uint64_t> shortages = 0;
+
+// Returns the interval for checking timeouts: 1/16 of the shortest timeout, from 10 ms to 1 s.
+absl::Duration TickOf(const HttpOptions& options) {
+  const absl::Duration shortest =
+      std::min({options.handshake_timeout, options.idle_call_timeout, options.handler_timeout,
+                options.keepalive_interval, options.keepalive_timeout});
+  return std::clamp(shortest / 16, absl::Milliseconds(10), absl::Seconds(1));
+}
+
+}  // namespace
+
+uint64_t DescriptorShortages() { return shortages.load(std::memory_order_relaxed); }
+
+size_t HandshakesMax(const HttpOptions& options) {
+  if (options.tls == nullptr) return 0;
+  return std::min({options.connections_max, static_cast<size_t>(ShareDescriptors().clients) / 4,
+                   options.memory_bytes_max / 4 / tls::Handshaker::kWaitingBytesMax});
+}
+
+HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
+                   const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget)
+    : runtime_(runtime),
+      options_(options),
+      methods_(methods),
+      routes_(routes),
+      budget_(std::move(budget)),
+      tick_(TickOf(options)),
+      open_max_(ShareDescriptors().clients - static_cast<int>(HandshakesMax(options))),
+      in_buffer_(kInBytes) {
+  out_buffer_.reserve(kOutBytes);
+  // Poll and run inline only on a port that serves RPCs. The admin port's handlers may be slow.
+  const bool fast = !methods->empty();
+  std::shared_ptr<Loop> loop = runtime->NewLoop(
+      options.thread_name,
+      {.after_batch = [this] { FinishBatch(); }, .polls = fast, .runs_inline = fast});
+  event_loop_ = {loop, &AsEventLoop(*loop)};
+}
+
+HttpLoop::~HttpLoop() = default;
+
+void HttpLoop::Listen(Descriptor listener, std::function<void(Descriptor)> on_accept) {
+  auto accept = [this, on_accept = std::move(on_accept)](absl::StatusOr<Descriptor> socket) {
+    if (!socket.ok()) return ReportShortage(Message(socket.status()));
+    const int open = open_connections;
+    if (open >= open_max_) ReportShortage(fmt::format("{} are open", open));
+    on_accept(*std::move(socket));
+  };
+  event_loop_->Post([this, listener = std::move(listener), accept = std::move(accept)]() mutable {
+    listeners_.push_back(AcceptOn(*event_loop_, std::move(listener), std::move(accept)));
+  });
+}
+
+void HttpLoop::Adopt(tls::Established connection, Serves serves) {
+  event_loop_->Post([this, serves, connection = std::move(connection)]() mutable {
+    if (stage_ != Stage::kServing) return;
+    MakeRoom();
+    connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection), serves));
+    ++open_connections;
+    TickAfter(tick_);
+  });
+}
+
+void HttpLoop::ConnectionClosed() {
+  ++closed_;
+  --open_connections;
+}
+
+void HttpLoop::MakeRoom() {
+  // A server with `connections_max`, such as the admin port, ignores the process-wide limit.
+  const size_t open = connections_.size() - closed_;
+  const bool is_full = options_.connections_max != SIZE_MAX ? open >= options_.connections_max
+                                                            : open_connections >= open_max_;
+  if (!is_full || open == 0) return;
+  // Close several connections at once, to amortize the scan over all connections below.
+  const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
+  // Anonymous connections go first, unless they are few. Otherwise idle ones go before busy ones.
+  const auto count_open = [this](auto is) {
+    return std::ranges::count_if(connections_,
+                                 [&](const auto& c) { return !c->closed() && is(*c); });
+  };
+  std::function<bool(const HttpConnection&)> loses = [](const HttpConnection& connection) {
+    return connection.memory()->anonymous();
+  };
+  if (std::cmp_less_equal(count_open(loses), open / kAnonymousPart)) loses = &HttpConnection::idle;
+  if (count_open(loses) < count) loses = [](const HttpConnection&) { return true; };
+  // Close the oldest connections of the clients that have the most. Idle and busy ones are counted
+  // separately, so that a flood of one kind can't evict the other kind at the same address.
+  struct Candidate {
+    size_t newer;  // The number of newer connections of the same client and kind.
+    size_t index;
+  };
+  std::vector<Candidate> group;
+  std::unordered_map<uint64_t, std::array<size_t, 2>> seen;
+  for (size_t i = connections_.size(); i-- > 0;) {
+    const HttpConnection& connection = *connections_[i];
+    if (connection.closed() || !loses(connection)) continue;
+    group.push_back({seen[connection.memory()->client()][connection.idle() ? 0 : 1]++, i});
+  }
+  const auto last = group.begin() + count;
+  std::ranges::nth_element(group, last, [](const Candidate& a, const Candidate& b) {
+    return a.newer != b.newer ? a.newer > b.newer : a.index < b.index;
+  });
+  for (auto loser = group.begin(); loser != last; ++loser) {
+    connections_[loser->index]->ReportRefusal("open files");
+    connections_[loser->index]->Close();
+  }
+}
+
+void HttpLoop::AskClientsToReconnect() {
+  event_loop_->Post([this] {
+    for (const auto& connection : connections_) connection->AskToReconnect();
+  });
+}
+
+void HttpLoop::BeginStop(absl::Duration grace) {
+  event_loop_->Post([this, grace] {
+    stage_ = Stage::kStopping;
+    listeners_.clear();
+    for (const auto& connection : connections_) connection->Drain();
+    TickAfter(absl::ZeroDuration());
+    event_loop_->PostAfter(grace, [this] {
+      for (const auto& connection : connections_) connection->Close();
+    });
+  });
+}
+
+void HttpLoop::Join() {
+  stopped_.get_future().wait();
+  event_loop_->Stop();
+}
+
+void HttpLoop::ReportShortage(std::string_view what) {
+  shortages.fetch_add(1, std::memory_order_relaxed);
+  if (!shortage_log_.Allow(now())) return;
+  spdlog::warn(
+      "too many connections on {}: {}; closing unauthenticated and idle ones to make room; raise "
+      "the limit of open files (ulimit -n, or LimitNOFILE in a systemd unit)",
+      fmt::join(options_.listen_urls, ","), what);
+}
+
+void HttpLoop::FinishBatch() {
+  // If another loop's thread runs this batch, it only sends the responses.
+  const bool own_thread = !event_loop_->IsInline();
+  if (own_thread) ContinueBusy();
+  RunDeferredAndSend();
+  if (own_thread && closed_ > 0) RemoveClosed();
+  if (!connections_.empty() && budget_->has_many_responses()) TickAfter(kFastTick);
+  if (!busy_.empty() || !deferred_.empty() || !sending_.empty() || closed_ > 0) {
+    event_loop_->PostAfter(absl::ZeroDuration(), [] {});  // Wakes the loop for another batch.
+  } else if (stage_ == Stage::kStopping && connections_.empty() && running_calls_ == 0) {
+    stage_ = Stage::kStopped;
+    stopped_.set_value();
+  }
+  // Poll only after a response, because its client may send the next request at once.
+  if (!std::exchange(responded_, false) && own_thread) event_loop_->SkipPoll();
+  now_.reset();
+}
+
+void HttpLoop::ContinueBusy() {
+  const absl::Duration began = Clock();
+  for (size_t left = busy_.size(); left > 0 && Clock() - began < kBusyShare; --left) {
+    HttpConnection* const connection = busy_.front();
+    busy_.pop_front();
+    connection->Continue();
+  }
+}
+
+void HttpLoop::RunDeferred(absl::Duration until) {
+  while (!deferred_.empty() && Clock() < until && !event_loop_->MustYield()) {
+    std::move(deferred_.front())();
+    deferred_.pop_front();
+  }
+}
+
+// Runs until nothing is deferred and each connection has sent what it can in this batch. A stream
+// can defer new work with each message that it sends, so deferred work has a time limit.
+void HttpLoop::RunDeferredAndSend() {
+  const absl::Duration until = Clock() + kBusyShare;
+  for (RunDeferred(until); !sending_.empty() && !event_loop_->MustYield(); RunDeferred(until)) {
+    sending_.front()->Send();
+    sending_.pop_front();
+  }
+}
+
+void HttpLoop::RemoveClosed() {
+  const auto closed = [](const auto& connection) { return connection->closed(); };
+  std::erase_if(busy_, closed);
+  std::erase_if(sending_, closed);
+  std::erase_if(connections_, closed);
+  closed_ = 0;
+}
+
+// Makes sure that the next tick comes within `delay`.
+void HttpLoop::TickAfter(absl::Duration delay) {
+  if (now() + delay >= tick_at_) return;
+  tick_at_ = now() + delay;
+  event_loop_->PostAfter(delay, [this, at = tick_at_] {
+    if (at == tick_at_) Tick();
+  });
+}
+
+void HttpLoop::Tick() {
+  // Yield when the time slice is used up, and resume at `ticked_` in the next batch.
+  const absl::Duration began = Clock();
+  tick_at_ = absl::InfiniteDuration();
+  while (ticked_ < connections_.size()) {
+    connections_[ticked_++]->Tick();
+    if (ShareIsUsed(began)) return TickAfter(absl::ZeroDuration());
+  }
+  ticked_ = 0;
+  budget_->Review();
+  if (!connections_.empty()) TickAfter(stage_ == Stage::kServing ? tick_ : kStoppingTick);
+}
+
+}  // namespace kv::api

@@ -1,0 +1,70 @@
+// Parsing and formatting for plain calls. A plain call is a request that is not gRPC: it goes to a
+// JSON method or to a route (routes.h), over HTTP/1 or HTTP/2. Status codes, headers and error
+// bodies are those of etcd's JSON gateway.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/net/http/grpc_wire.h"
+#include "server/net/http/routes.h"
+
+namespace kv::api {
+
+// Splits a request body into JSON objects, in whatever pieces it arrives. It only counts brackets.
+// Invalid text also becomes a message, which the JSON parser then refuses.
+class JsonSplitter {
+ public:
+  // Treats the body as a stream of objects. By default, text after the first object is ignored.
+  void AcceptMany() { many_ = true; }
+  // Adds complete objects to `messages`. Fails if an object exceeds `bytes_max`.
+  absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
+  void Finish(MessageDeframer& messages);  // An empty body counts as {}, except in a stream.
+  size_t bytes() const { return text_.empty() ? 0 : text_.capacity(); }
+
+ private:
+  size_t Scan(std::string_view bytes);  // Returns how many bytes belong to the current object.
+  void Emit(MessageDeframer& messages);
+
+  std::string text_;
+  size_t received_ = 0;  // The bytes received since the end of the last object.
+  int depth_ = 0;
+  bool in_string_ = false;
+  bool escaped_ = false;
+  bool many_ = false;
+  bool done_ = false;  // The rest of the body is ignored.
+};
+
+// The state that a plain call has in addition to a gRPC call.
+struct PlainHttp {
+  // Sets `code` and `headers` for the first output of a JSON method.
+  void BeginJson(const absl::Status& status);
+  std::string ErrorBody(const absl::Status& status) const;
+  // Adds the CORS headers if `allowed` has the origin of the request, or "*".
+  void AddCors(const std::vector<std::string>& allowed);
+
+  std::string target;  // Path and query.
+  std::string origin;
+  bool same_origin = false;  // The browser has sent Sec-Fetch-Site: same-origin.
+  JsonSplitter splitter;
+  std::optional<absl::Duration> respond_by;  // The uptime at which a route's handler times out.
+
+  int code = 0;  // The HTTP status, or 0 until the response begins.
+  std::vector<std::pair<std::string_view, std::string>> headers;  // The names are literals.
+  bool streams = false;   // The length of the response is not known in advance.
+  std::string last_line;  // An error that follows the message which is being sent.
+};
+
+HttpRequest ParseTarget(std::string_view target);
+// Whether `allowed` has the host of `authority`, which may end with a port.
+bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority);
+std::string_view HostOfAuthority(std::string_view authority);  // Without the port and brackets.
+std::string QuoteJson(std::string_view text);                  // Replaces bytes that are not UTF-8.
+
+}  // namespace kv::api

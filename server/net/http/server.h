@@ -1,0 +1,141 @@
+// The HTTP server of the client port (gRPC, JSON, routes) and of the admin port (routes).
+// It knows no method or path by name.
+//
+//   HttpServer      opens the listening sockets and distributes connections over its loops
+//   tls::Handshaker for https:// URLs: the TLS handshake, before a loop gets the connection
+//   HttpLoop        the connections of one event loop; a connection stays on its loop
+//   HttpConnection  one socket, its buffers and its time limit, whatever the protocol
+//   CallSession     the calls of a connection, whatever the version of HTTP
+//   Http2Session    adds HTTP/2: a call on each stream, and keepalive
+//   Http2Endpoint   frames, flow control and floods; the peer port uses it, too
+//   Http1Session    adds HTTP/1: one call at a time
+//   HttpCall        one request and its response; its service may answer from any thread
+//   MemoryBudget    what clients make this process hold
+//
+// kvd does not use gRPC's own server on the client port: it costs 16-60 us of CPU per call, this
+// one 3-6 us, and the distribution's version has known CVEs.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/descriptor.h"
+#include "base/runtime/runtime.h"
+#include "server/net/http/call.h"
+#include "server/net/http/refusals.h"
+#include "server/net/http/routes.h"
+
+namespace kv::tls {
+class Credentials;
+class Handshaker;
+}  // namespace kv::tls
+
+namespace kv::api {
+
+// The requests that a listening socket is for.
+enum class Serves { kAll, kOnlyGrpc, kOnlyHttp };
+
+// Counters of a server, for the metrics.
+struct HttpCounts {
+  std::atomic<int64_t> connections = 0;  // The connections that are open now.
+  std::atomic<uint64_t> shed = 0;        // Calls and connections that were ended to free memory.
+  std::atomic<uint64_t> too_large = 0;   // Calls with a message beyond `message_bytes_max`.
+  Refusals refusals;
+};
+
+struct HttpOptions {
+  // An address that is listed with http:// and with https:// serves both.
+  std::vector<std::string> listen_urls = {};
+  // If there are any, these URLs serve everything but gRPC, and `listen_urls` serve only gRPC.
+  std::vector<std::string> listen_http_urls = {};
+  const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
+  std::string thread_name = "front";
+  int loops = 1;
+  // The limit for each loop. At the limit, a new connection evicts an anonymous or idle one.
+  size_t connections_max = SIZE_MAX;
+  // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
+  // later HTTP/1 requests, it counts from their first byte.
+  absl::Duration handshake_timeout = absl::Seconds(10);
+  // How long a client may take to send each 64 KiB of a request.
+  absl::Duration idle_call_timeout = absl::Minutes(1);
+  // How long it may take to read each 64 KiB of a server stream. Other responses have no limit, and
+  // neither has a stream without messages.
+  absl::Duration unread_stream_timeout = absl::Minutes(5);
+
+  // How long a route's handler may take to respond. Then the client gets status 503.
+  absl::Duration handler_timeout = absl::Minutes(1);
+
+  // The next six options apply to requests that are not gRPC.
+  bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
+  std::vector<std::string> allowed_origins = {};  // The origins for CORS. "*" allows all.
+  std::vector<std::string> allowed_hosts = {};    // If set, the valid Host headers without TLS.
+  bool checks_origin = false;  // If false, only requests with a client certificate are checked.
+  bool serves_pages = false;   // Pages from this server need not be in `allowed_origins`.
+  // Without TLS, such a page must use one of these names, an allowed host, or an IP address.
+  std::vector<std::string> own_hosts = {"localhost"};
+
+  size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
+  size_t message_fields_max = 20'000;          // Parsing this many fields takes up to 10 ms.
+  uint32_t concurrent_streams_max = 1024;      // The limit for one connection.
+  // The memory limit for all clients together, and the budget that enforces it (client_memory.h).
+  // The ports of a process share one budget. If it is null, the server makes its own.
+  size_t memory_bytes_max = size_t{512} << 20;
+  std::shared_ptr<MemoryBudget> budget = nullptr;
+  absl::Duration keepalive_min_time = absl::Seconds(5);  // A client's shortest ping interval.
+  absl::Duration keepalive_interval = absl::Hours(2);    // The silence before the server pings.
+  absl::Duration keepalive_timeout = absl::Seconds(20);  // How long the server awaits a pong.
+
+  std::shared_ptr<HttpCounts> counts = std::make_shared<HttpCounts>();
+};
+
+// How many new connections of this process, on any port, have met a shortage of file descriptors.
+uint64_t DescriptorShortages();
+
+class HttpLoop;
+
+class HttpServer {
+ public:
+  HttpServer();
+  ~HttpServer();  // Stops at once if Stop was not called.
+
+  // Serves methods and routes. A server without methods speaks only HTTP/1. Fails if a URL is
+  // invalid or cannot be listened on.
+  absl::Status Start(Runtime* runtime, const HttpOptions& options, RpcMethods methods,
+                     HttpRoutes routes = {});
+
+  // Sends GOAWAY on each HTTP/2 connection. Running calls continue, and new connections are served.
+  // HTTP/1 connections stay, because closing one can fail a request. Does not block.
+  void AskClientsToReconnect();
+
+  // Accepts no new calls, lets running calls finish for at most `grace`, and cancels the rest.
+  // Blocks until the last service has ended its call.
+  void Stop(absl::Duration grace);
+
+  int port() const { return port_; }  // The port of the first URL.
+  uint64_t client_bytes() const;      // The memory that clients use. Call Start first.
+
+ private:
+  HttpLoop& NextLoop();
+  std::function<void(Descriptor)> Acceptor(bool with_tls, bool plaintext_ok, Serves serves);
+
+  RpcMethods methods_;
+  HttpRoutes routes_;
+  std::shared_ptr<MemoryBudget> budget_;
+  std::vector<std::unique_ptr<HttpLoop>> loops_;
+  std::atomic<size_t> next_loop_ = 0;
+  std::unique_ptr<tls::Handshaker> handshaker_;  // Null without TLS.
+  int port_ = 0;
+};
+
+// The number of loops for the client port: half the processors, 1 to 8. The storage and Raft
+// threads need the other half.
+int FrontLoops(uint64_t processors);
+
+}  // namespace kv::api

@@ -1,0 +1,177 @@
+#include "server/net/tls/credentials.h"
+
+#include <fcntl.h>
+#include <openssl/x509.h>
+#include <spdlog/spdlog.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <utility>
+
+#include "absl/time/clock.h"
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "base/x509/issue.h"
+#include "base/x509/names.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
+#include "storage/disk/pinned_directory.h"
+
+namespace kv::tls {
+namespace {
+
+// Renew a self-signed certificate this long before it expires, ahead of the expiry warnings.
+constexpr absl::Duration kRenewBefore = absl::Hours(30 * 24);
+
+std::string Date(absl::Time time) {
+  return absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", time, absl::UTCTimeZone());
+}
+
+}  // namespace
+
+absl::Status WriteKeyFile(const File& file) {
+  // Pre-create the temporary file of WriteFileAtomically, so that the key file gets mode 0600.
+  const std::string first = file.path + ".tmp";
+  const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(first);
+  if (!pinned) return Unavailable("cannot create {}: the data directory was emptied", first);
+  unlink(pinned->path.c_str());
+  const Descriptor out(open(pinned->path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
+  return Unavailable("cannot create {}: {}", first, std::strerror(errno));
+}
+
+absl::Status Credentials::Load() {
+  RETURN_IF_ERROR(RenewSelfSigned());
+  RETURN_IF_ERROR(Use(Read()));
+  UpdateWarnings();
+  return absl::OkStatus();
+}
+
+void Credentials::Reload() {
+  const std::shared_ptr<const Context> current = context();
+  if (current == nullptr) return;
+  // Ignore a failed renewal. UpdateWarnings reports the certificate once it has expired.
+  if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
+  const absl::StatusOr<Files> before = std::exchange(seen_, Read());
+  if (seen_ == before && seen_ != tried_) Use(seen_).IgnoreError();  // An error becomes a warning.
+  UpdateWarnings();
+}
+
+absl::Status Credentials::RenewSelfSigned() const {
+  if (!options_.settings.auto_tls) return absl::OkStatus();
+  const std::string& path = options_.settings.cert_file;
+  const auto old = ParseCertificates(ReadKeyFile(path).value_or(File()));
+  const bool good = old.ok() &&
+                    TimeOf(X509_get0_notAfter(old->front().get())) >= absl::Now() + kRenewBefore &&
+                    std::ranges::all_of(options_.hosts, [&old](const std::string& host) {
+                      return IsValidFor(*old->front(), host);
+                    });
+  if (good) return absl::OkStatus();
+  CertificateRequest request{
+      .kind = CertificateRequest::Kind::kAutoTls,
+      .hosts = options_.hosts,
+      .expires = absl::Now() + options_.protocol.self_signed_years * absl::Hours(365 * 24)};
+  request.hosts.emplace(request.hosts.begin(), "localhost");
+  ASSIGN_OR_RETURN(const PemPair made, IssueCertificate(request, nullptr));
+  return WriteKeyFile({path, made.certificate + made.key});
+}
+
+absl::StatusOr<Files> Credentials::Read() const {
+  const Settings& settings = options_.settings;
+  Files files;
+  ASSIGN_OR_RETURN(files.cert, ReadKeyFile(settings.cert_file));
+  ASSIGN_OR_RETURN(files.key, ReadKeyFile(settings.key_file));
+  ASSIGN_OR_RETURN(files.client_cert, ReadKeyFile(settings.client_cert_file));
+  ASSIGN_OR_RETURN(files.client_key, ReadKeyFile(settings.client_key_file));
+  ASSIGN_OR_RETURN(files.trusted_ca, ReadKeyFile(settings.trusted_ca_file));
+  ASSIGN_OR_RETURN(files.crl, ReadKeyFile(settings.crl_file));
+  ASSIGN_OR_RETURN(files.secret, ReadKeyFile(settings.secret_file));
+  return files;
+}
+
+absl::Status Credentials::Use(const absl::StatusOr<Files>& files) {
+  tried_ = files;
+  const absl::StatusOr<std::shared_ptr<const Context>> made =
+      files.ok() ? Context::Make(options_.settings, options_.protocol, *files) : files.status();
+  result_ = made.status();
+  RETURN_IF_ERROR(result_);
+  {
+    const MutexLock lock(mutex_);
+    context_ = *made;
+  }
+  std::string details;
+  if ((*made)->certificate() != nullptr) {
+    details = fmt::format(" certificate={} expires={}", files->cert.path,
+                          Date((*made)->certificates_expire()));
+  }
+  for (const SecretKey& key : (*made)->keys()) details += " key-id=" + key.id;
+  spdlog::info("loaded the TLS files of the {} port:{}", options_.port, details);
+  return absl::OkStatus();
+}
+
+std::vector<std::string> Credentials::FindWarnings() const {
+  const std::shared_ptr<const Context> current = context();
+  const Settings& settings = options_.settings;
+  const absl::Time now = absl::Now();
+  std::vector<std::string> found;
+  if (!result_.ok()) {
+    found.push_back(fmt::format("the {} port keeps its previous TLS files: {}", options_.port,
+                                Message(result_)));
+  }
+  if (current->certificates_expire() < now) {
+    found.push_back(fmt::format("certificate expired: that of the {} port ended at {}; replace it",
+                                options_.port, Date(current->certificates_expire())));
+  }
+  if (current->revocation_lists_expire() < now) {
+    found.push_back(fmt::format("the revocation list {} expired at {}; kvd still uses it",
+                                settings.crl_file, Date(current->revocation_lists_expire())));
+  }
+  for (const std::string& path :
+       {settings.key_file, settings.client_key_file, settings.secret_file}) {
+    struct stat about{};
+    if (path.empty() || stat(path.c_str(), &about) != 0 || (about.st_mode & S_IROTH) == 0) continue;
+    found.push_back(fmt::format("every user may read the key in {0}; run: chmod o-r {0}", path));
+  }
+  X509* const certificate = current->certificate();
+  if (certificate == nullptr) return found;
+  if (const absl::Time begins = TimeOf(X509_get0_notBefore(certificate)); begins > now) {
+    found.push_back(fmt::format("the certificate {} is not valid before {}; check the clock",
+                                settings.cert_file, Date(begins)));
+  }
+  for (const std::string& host : options_.hosts) {
+    if (IsValidFor(*certificate, host)) continue;
+    found.push_back(
+        fmt::format("the certificate {} is not valid for {}, which this member advertises; add it "
+                    "to the subject alternative names",
+                    settings.cert_file, host));
+  }
+  return found;
+}
+
+void Credentials::UpdateWarnings() {
+  std::vector<std::string> found = FindWarnings();
+  for (const std::string& warning : found) {
+    if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
+  }
+  warnings_ = std::move(found);
+}
+
+std::shared_ptr<const Context> Credentials::context() const {
+  const MutexLock lock(mutex_);
+  return context_;
+}
+
+void Credentials::SetDisk(std::string uuid) {
+  const MutexLock lock(mutex_);
+  disk_ = std::move(uuid);
+}
+
+std::string Credentials::disk() const {
+  const MutexLock lock(mutex_);
+  return disk_;
+}
+
+}  // namespace kv::tls

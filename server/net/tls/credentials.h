@@ -1,0 +1,72 @@
+// The current Context of one port. It is reloaded from the files that the settings name.
+//
+// context(), disk() and tls_required() are thread-safe. The other functions block on the disk, and
+// only one thread at a time may call them.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "base/mutex.h"
+#include "server/net/tls/context.h"
+#include "server/net/tls/settings.h"
+
+namespace kv::tls {
+
+// Replaces the file atomically and durably. Only its owner may read it.
+absl::Status WriteKeyFile(const File& file);
+
+class Credentials {
+ public:
+  struct Options {
+    std::string port;  // The port's name in the log: "client" or "peer".
+    // With auto_tls, cert_file and key_file name the one file that this class writes.
+    Settings settings = {};
+    Protocol protocol = {};
+    std::vector<std::string> hosts = {};  // The hosts at which the port is reached with TLS.
+  };
+  explicit Credentials(Options options) : options_(std::move(options)) {}
+
+  // Reads the files and uses them. After an error the previous context stays.
+  absl::Status Load();
+  // Loads changed files. Call it about once a second. It waits until two calls in a row read the
+  // same content, because a certificate and its key are not replaced atomically. Logs each error
+  // and each new warning once.
+  void Reload();
+
+  std::shared_ptr<const Context> context() const;  // Null until Load has succeeded.
+  const Options& options() const { return options_; }
+  // Problems that an operator should fix, such as an expired certificate.
+  const std::vector<std::string>& warnings() const { return warnings_; }
+
+  // Only the peer port uses the remaining functions.
+  bool has_secret() const { return !options_.settings.secret_file.empty(); }
+  void SetDisk(std::string uuid);  // See Stream::Options::disk.
+  std::string disk() const;
+  // Whether this member refuses peer connections without TLS (server/app/tls_enforcer.h).
+  void SetTlsRequired(bool required) { tls_required_ = required; }
+  bool tls_required() const { return tls_required_; }
+
+ private:
+  absl::Status RenewSelfSigned() const;
+  absl::StatusOr<Files> Read() const;
+  absl::Status Use(const absl::StatusOr<Files>& files);
+  std::vector<std::string> FindWarnings() const;
+  void UpdateWarnings();
+
+  const Options options_;
+  absl::StatusOr<Files> seen_;   // The files that the last Reload has read.
+  absl::StatusOr<Files> tried_;  // The files that the last Use has tried.
+  absl::Status result_;          // The result of the last Use.
+  std::vector<std::string> warnings_;
+  std::atomic<bool> tls_required_ = false;
+
+  mutable Mutex mutex_;
+  std::shared_ptr<const Context> context_ ABSL_GUARDED_BY(mutex_);
+  std::string disk_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv::tls

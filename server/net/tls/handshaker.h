@@ -1,0 +1,101 @@
+// Runs the TLS handshakes of one port on a thread of its own, and hands over finished connections.
+// A signature takes milliseconds, which would delay all requests of a loop.
+//
+// A handshake needs memory, so only a limited number run at once. An incoming one asks for a slot
+// when its ClientHello has arrived. If none is free, the addresses take turns, each with its newest
+// handshake, so that a new client never waits behind a backlog of stalled ones. If handshakes wait
+// and half of the slots have been held for over a second, the oldest of those are closed.
+//
+// Thread-safe. The destructor closes open handshakes without a callback.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "base/descriptor.h"
+#include "base/log_limit.h"
+#include "base/runtime/fair_queue.h"
+#include "base/runtime/runtime.h"
+#include "base/socket_address.h"
+#include "server/net/tls/credentials.h"
+#include "server/net/tls/stream.h"
+
+namespace kv::tls {
+
+// A connection after its handshake. All later bytes are still in the socket.
+struct Established {
+  Descriptor socket;
+  std::unique_ptr<Stream> stream = nullptr;  // Null if the connection does not use TLS.
+};
+
+class Handshaker {
+ public:
+  // The most memory that a hostile client can make a running handshake use.
+  static constexpr size_t kBytesMax = 256 << 10;
+  // The most input that a waiting handshake may have in its socket. A ClientHello has about 2 KiB.
+  static constexpr size_t kWaitingBytesMax = 8 << 10;
+
+  struct Options {
+    size_t open_max = 128;                       // The limit for all handshakes.
+    size_t running_max = 128;                    // The limit for those that run.
+    absl::Duration timeout = absl::Seconds(10);  // For each step of an incoming one.
+    bool http2 = true;                           // See Stream::Options.
+    // Called on the handshaker's thread when a handshake is dropped to make room. May be null.
+    std::function<void(const RemoteAddress&)> on_evicted = nullptr;
+  };
+  // `runtime` must be a ThreadRuntime. Both pointers must outlive the handshaker.
+  Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options);
+  ~Handshaker();
+
+  // Gets the result once, on the handshaker's thread. A timeout gives DEADLINE_EXCEEDED.
+  using Done = absl::AnyInvocable<void(absl::StatusOr<Established>) &&>;
+
+  // Runs the server side of a handshake. With `plaintext_ok`, a connection without TLS is passed to
+  // `done` as it is. Logs each failure reason at most every ten seconds, except for clients that
+  // sent nothing, such as the probes of load balancers.
+  void Accept(Descriptor socket, bool plaintext_ok, Done done);
+  // Runs the client side of a handshake, offering Context::keys()[key] if it exists. Logs nothing.
+  void Connect(Descriptor socket, std::string host, size_t key, absl::Duration timeout, Done done);
+
+ private:
+  struct Handshake;
+
+  void Begin(std::unique_ptr<Handshake> handshake);
+  void MakeRoom();
+  void OnReady(uint64_t number);
+  void RunNext();
+  absl::StatusOr<bool> Advance(Handshake& handshake);
+  void AskForSlot(Handshake& handshake);
+  void FillSlots();
+  void Evict(uint64_t number, const absl::Status& reason);
+  void End(uint64_t number, const absl::Status& result);
+  void Tick();
+
+  Runtime* const runtime_;
+  const Credentials* const credentials_;
+  const Options options_;
+
+  // Only the loop's thread uses the fields below.
+  uint64_t last_number_ = 0;
+  std::map<uint64_t, std::unique_ptr<Handshake>> open_;      // The key is the handshake's number.
+  using ByAddress = std::map<uint64_t, std::set<uint64_t>>;  // Handshake numbers; no empty sets.
+  ByAddress by_address_;                                     // All handshakes.
+  ByAddress waiting_;                                        // Those that wait for a slot.
+  uint64_t last_served_ = 0;                                 // The address that last got a slot.
+  size_t running_ = 0;                                       // The slots that are in use.
+  FairQueue<uint64_t> ready_;  // Those whose sockets are ready. Tick removes any that have ended.
+  bool runs_ = false;          // RunNext is posted.
+  bool ticks_ = false;         // Tick is posted.
+  std::map<std::string, LogLimit> log_limits_;  // One for each of the few reasons of a failure.
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::tls

@@ -1,0 +1,88 @@
+// One end of a TLS connection, without a socket: bytes go in, and bytes come out. Not thread-safe,
+// but it may move between threads.
+#pragma once
+
+#include <cstddef>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/x509/chain.h"
+#include "server/net/tls/context.h"
+
+namespace kv::tls {
+
+class Stream {
+ public:
+  // The memory of an established stream, with an incomplete record.
+  static constexpr size_t kBytes = 40 << 10;
+
+  struct Options {
+    // The host that the callee's certificate must be valid for. Empty if this end is the callee.
+    std::string host = {};
+    size_t key = 0;  // The index of the key that a caller offers, if the context has keys.
+    // The uuid of this member's disk. A caller sends it with its key id. A callee refuses a caller
+    // with the same uuid, which prevents reflection attacks.
+    std::string disk = {};
+    bool http2 = true;  // Whether a callee accepts h2 besides http/1.1 (ALPN).
+  };
+  Stream(std::shared_ptr<const Context> context, Options options);
+
+  // Continues the handshake, and removes the consumed bytes from `received`. Error texts never
+  // quote the other end. Send TakeOutput() even after an error, because it may hold an alert.
+  absl::Status Handshake(std::string_view& received);
+  bool established() const;
+
+  // The remaining functions need an established stream.
+
+  bool negotiated_http2() const;  // Whether both ends have agreed on h2 (ALPN).
+
+  // Appends the content of all complete records to `plain`. Returns false if the other end has
+  // closed the stream or the bytes are invalid.
+  bool Decrypt(std::string_view received, std::string& plain);
+  // Appends as few records as possible to the output. Returns false if the stream has failed.
+  bool Encrypt(std::string_view plain);
+  void Close();  // Appends close_notify to the output, once.
+  std::string TakeOutput() { return std::exchange(output_, {}); }
+
+  // Fails if `newest` lacks the key of this stream, or has revoked or no longer trusts the other
+  // end's certificate. Validity dates count only at the handshake, because certificates tend to
+  // expire together, and one missed renewal would cut all connections. Cheap if nothing has
+  // changed.
+  absl::Status Recheck(const std::shared_ptr<const Context>& newest);
+  // Whether the last Recheck found that this stream's key is no longer the peer secret's first key.
+  bool has_old_key() const;
+
+  // The other end's verified certificate. expiry() is the earliest expiry in its chain.
+  bool has_certificate() const { return !path_.empty(); }
+  const std::string& common_name() const { return common_name_; }
+  absl::Time expiry() const { return expiry_; }
+
+  static void SetCallbacks(SSL_CTX* side);  // Context calls it for each SSL_CTX.
+
+ private:
+  struct Callbacks;
+  Fault VerifyOtherEnd(const Context& context, std::optional<absl::Time> now);
+  std::string DescribeFailure() const;
+
+  std::shared_ptr<const Context> context_;
+  const Options options_;
+  std::string_view input_;  // Valid only during Handshake and Decrypt.
+  std::string output_;
+  std::string key_id_;        // The id of the key that the caller has offered.
+  std::string key_identity_;  // The identity that a caller sends: "KEY-ID DISK".
+  Chain shown_;               // The certificates that the other end has presented.
+  Chain path_;                // The path from the other end's certificate to a trusted one.
+  Fault fault_;               // Why the certificate verification has failed.
+  absl::Time expiry_ = absl::InfiniteFuture();
+  std::string common_name_;
+  int key_updates_ = 0;       // How many KeyUpdates the other end has sent.
+  std::string_view refusal_;  // Why a callback has refused the other end. A literal.
+  const Owned<SSL> ssl_;
+};
+
+}  // namespace kv::tls

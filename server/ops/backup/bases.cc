@@ -1,0 +1,357 @@
+#include "server/ops/backup/bases.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "proto/etcd/rpc.pb.h"
+#include "storage/backup/chain.h"
+
+namespace kv::backup {
+namespace {
+
+// The next three constants are multiples of --backup-interval.
+constexpr int kCheckIntervals = 60;
+constexpr int kHashIntervals = 6;
+constexpr int kBackoffIntervalsMax = 6;
+constexpr int kHashPauseFactor = 100;   // Hashing may use 1/100 of a thread's time.
+constexpr int kVerificationTries = 24;  // A failure is retried after verify_interval / 24.
+constexpr absl::Duration kVerificationMax = absl::Hours(4);
+
+// Estimates the download time during a restore, assuming only 50 MB/s.
+absl::Duration DownloadTime(uint64_t bytes) { return absl::Nanoseconds(20) * bytes; }
+bool ReplayTakesTooLong(const Chain& chain, const BaseManifest& base) {
+  absl::Duration replay = absl::Microseconds(20) * (chain.end.index - chain.begin.index);
+  for (const Segment& segment : chain.segments) {
+    replay += absl::Milliseconds(20) + DownloadTime(segment.stored_bytes);
+  }
+  return replay > std::max(absl::Minutes(3), 2 * DownloadTime(base.snapshot.TotalBytes()));
+}
+
+absl::Status Failed(std::string_view what, const absl::Status& status) {
+  return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
+}
+
+// Returns the name of the damaged object. If `error` names none, RocksDB has rejected `base`.
+std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
+  const std::string folder = repository.UrlOf("");
+  const std::string url = kDamagedObjectTag.SubjectOf(error).value_or("");
+  return url.starts_with(folder) ? url.substr(folder.size()) : base.Name();
+}
+
+absl::Status NoSpaceError() {
+  return absl::ResourceExhaustedError("the disk of this member is short of space; enlarge it");
+}
+
+std::string CheckpointPath(const Parts& parts) { return parts.directory + "/base"; }
+
+}  // namespace
+
+Bases::Bases(const Parts& parts, std::function<void()> changed)
+    : parts_(parts), changed_(std::move(changed)), loop_(parts.runtime.NewSequence("bases")) {}
+
+void Bases::Close() {
+  {
+    const MutexLock lock(mutex_);
+    interrupted_ = closed_ = true;
+  }
+  loop_->Stop();
+}
+
+void Bases::Follow(const std::optional<BackupHead>& head, uint64_t timeline) {
+  const MutexLock lock(mutex_);
+  head_ = head;
+  if (!head) {
+    findings_ = {};
+    interrupted_ = true;
+  } else if (!working_ && !closed_) {
+    working_ = true;
+    timeline_ = timeline;
+    interrupted_ = false;
+    loop_->Post([this] { Work(); });
+  }
+}
+
+Bases::Findings Bases::findings() const {
+  const MutexLock lock(mutex_);
+  return findings_;
+}
+
+void Bases::Report(const std::function<void(Findings&)>& change) {
+  const MutexLock lock(mutex_);
+  if (!interrupted_) change(findings_);
+}
+
+bool Bases::IsOurTurn() const {
+  const MutexLock lock(mutex_);
+  return !interrupted_;
+}
+
+bool Bases::NeedsCheck() const {
+  const MutexLock lock(mutex_);
+  return !findings_.complete || findings_.chain_end->index < head_->gap_through;
+}
+
+// The limit is 1/8 of the current spare space. Checkpoints and verifications both use up space.
+std::function<bool()> Bases::CancelIfDiskIsLow() const {
+  return [this, least = parts_.options.spare_bytes() / 8] {
+    return IsOurTurn() && parts_.options.spare_bytes() > least;
+  };
+}
+
+void Bases::Work() {
+  if (IsOurTurn() && parts_.runtime.Uptime() >= next_try_) {
+    const absl::Status status = upload_ ? ContinueBase() : TryWork();
+    if (status.ok() && upload_) return loop_->Post([this] { Work(); });
+    Finish(status);
+  }
+  upload_.reset();
+  if (std::exchange(upload_wanted_, nullptr)) {
+    RemoveDirectory(parts_.env, CheckpointPath(parts_)).IgnoreError();
+  }
+  const MutexLock lock(mutex_);
+  working_ = false;
+}
+
+void Bases::Finish(const absl::Status& status) {
+  const absl::Duration now = parts_.runtime.Uptime();
+  const absl::Duration interval = parts_.options.interval;
+  backoff_ = status.ok() ? absl::ZeroDuration()
+                         : std::clamp(2 * backoff_, interval / 2, kBackoffIntervalsMax * interval);
+  next_try_ = now + std::max(backoff_, interval / 4);
+  if (!status.ok()) next_check_ = now;
+  absl::Status shown = absl::IsAborted(status) ? absl::OkStatus() : status;
+  shown.Update(verification_);
+  shown.Update(expired_);
+  const std::string error(Message(shown));
+  if (!shown.ok() && IsOurTurn() && error != findings().error && error_limit_.Allow(now)) {
+    spdlog::warn("backup: {}", error);
+  }
+  Report([&error](Findings& found) { found.error = error; });
+}
+
+absl::Status Bases::TryWork() {
+  const Options& options = parts_.options;
+  // Do not upload a corrupt state, because it would eventually replace the good bases.
+  // The alarm may name the only member that is right.
+  if (parts_.machine.maintenance().Raised(etcdserverpb::CORRUPT))
+    return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
+  ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
+  const absl::Duration now = parts_.runtime.Uptime();
+  absl::Status made;
+  if (now >= next_check_ || NeedsCheck() || repository.keys().id() != checked_key_) {
+    checked_key_ = repository.keys().id();
+    next_check_ =
+        now + std::min(kCheckIntervals * options.interval, BaseInterval(options.retention) / 2);
+    ASSIGN_OR_RETURN(const Inventory inventory,
+                     Check(repository, !NeedsCheck() && backoff_ == absl::ZeroDuration()));
+    const std::string reason = WhyNewBase(repository, inventory);
+    expired_ = Failed("cannot delete expired objects",
+                      DeleteExpired(repository, inventory, options.retention, parts_.Now(),
+                                    now - std::min(now, newest_since_),
+                                    options.verify_interval != absl::ZeroDuration()));
+    if (!reason.empty()) {
+      if (backoff_ == absl::ZeroDuration())
+        spdlog::info("backup: making a base, because {}", reason);
+      made = Failed("cannot make a base", BeginBase(repository, inventory.bases));
+      if (made.ok() || damaged_ || NeedsCheck()) return made;
+    }
+  }
+  // If BeginBase failed, skip the hash but still verify: that does not read the local state.
+  if (made.ok() && now >= next_hash_) made = RecordHash();
+  if (options.verify_interval == absl::ZeroDuration() ||
+      absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
+    verification_ = absl::OkStatus();
+  } else if (now >= next_verification_) {
+    verification_ = Failed("the verification has failed", Verify(repository));
+  }
+  return made;
+}
+
+absl::StatusOr<Repository> Bases::OpenRepository() const {
+  return parts_.OpenRepository([this] {
+    const MutexLock lock(mutex_);
+    return timeline_;
+  }());
+}
+
+absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs) {
+  BackupHead head;
+  {
+    const MutexLock lock(mutex_);
+    if (interrupted_) return absl::AbortedError("the turn has ended");
+    head = *head_;
+    head.promised = std::max(head.promised, findings_.promised);
+    if (findings_.chain_end) head.damaged = findings_.damaged;
+  }
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  EntryClaim suspect;
+  bool diverged = false;
+  const auto visit = [&](const EntryClaim& claim) {
+    if (diverged) return;
+    diverged = lineage.Compare(claim) == Lineage::Match::kDiverged;
+    if (diverged || claim.index > suspect.index) suspect = claim;
+  };
+  ASSIGN_OR_RETURN(
+      Inventory inventory,
+      TakeInventory(repository,
+                    {.head = head, .scrub_from = scrubs ? scrub_from_ : 0, .visit = visit}));
+  if (scrubs) scrub_from_ = inventory.scrub_next;
+  if (std::exchange(logged_damage_, inventory.damage) != inventory.damage) {
+    for (const std::string& damage : inventory.damage) spdlog::warn("backup: {}", damage);
+  }
+  const auto chains = FindChains(inventory.bases, inventory.segments, head.last);
+  const Chain chain = chains.empty() ? Chain() : chains.back();
+  if (head.promised == 0 && !chains.empty()) head.promised = chains.front().begin.index;
+  // Advance `first` to the newest expired base, because older states may be deleted at any time.
+  Point first = chain.begin;
+  for (const Base& base : inventory.bases) {
+    if (parts_.Now() - base.created < parts_.options.retention) continue;
+    head.promised = std::max(head.promised, base.at.index);
+    if (base.at.index > first.index) first = base.at;
+  }
+  Report([&](Findings& found) {
+    found.chain_end = chain.end;
+    found.complete = chain.end.index != 0 && chain.end.index >= head.last.index;
+    found.suspect = suspect;
+    found.first = first;
+    found.promised = head.promised;
+    found.damaged = inventory.damaged;
+    found.verified = LastVerified(chain, inventory.verifications);
+  });
+  changed_();
+  if (diverged) return absl::AbortedError("the archive has objects of another history");
+  return inventory;
+}
+
+std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inventory) {
+  const std::vector<Base>& bases = inventory.bases;
+  const std::vector<Verification>& verifications = inventory.verifications;
+  if (damaged_) return "the verification has found damage";
+  if (bases.empty()) return "the backup has none that is usable";
+  const Base& newest = bases.back();
+  if (std::exchange(newest_, newest).serial != newest.serial)
+    newest_since_ = parts_.runtime.Uptime();
+  if (newest.serial != inventory.listed_bases.back().serial) return "the newest one is not usable";
+  const Chain chain = FindChains({newest}, inventory.segments, {}).front();
+  const Index applied = parts_.machine.applied().index;
+  if (const Findings found = findings();
+      !found.complete || chain.end.index < found.chain_end->index) {
+    return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
+  }
+  if (newest.at.index > applied) return "";
+  if (newest.at.index < parts_.machine.LastMismatch())
+    return "the newest one may be a copy of a wrong state";
+  if (inventory.newest.key_id != repository.keys().id()) return "the key has changed";
+  if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
+  const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);
+  // Renew even an unchanged base, because the store may move old objects to cold storage.
+  if (age >= parts_.options.retention) return "the newest one is older than the retention";
+  // Renew an old base, unless the cluster is idle and no older state is left to expire.
+  const bool is_old = age >= BaseInterval(parts_.options.retention);
+  const bool is_only_state = std::ranges::all_of(bases, [&](const Base& base) {
+    const bool stays =
+        verifications.empty()
+            ? &base == &bases.front() && parts_.options.verify_interval != absl::ZeroDuration()
+            : verifications.back().IsOf(base);
+    return base.at.index == applied || (&base != &newest && stays);
+  });
+  return is_old && !is_only_state ? "the newest one is old" : "";
+}
+
+absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> usable) {
+  const std::string path = CheckpointPath(parts_);
+  upload_wanted_ = CancelIfDiskIsLow();
+  // Check the space first: Checkpoint flushes, and a flush to a full disk exits the process.
+  if (!upload_wanted_()) return NoSpaceError();
+  upload_begun_ = parts_.runtime.Uptime();
+  RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
+  ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
+  Point at = parts_.PointOf(view.applied_state());
+  ASSIGN_OR_RETURN(const uint32_t hash,
+                   view.WithCancel([this] { return IsOurTurn(); }).HashState());
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(view));
+  std::erase_if(usable, [this](const Base& base) {
+    return damaged_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
+  });
+  ASSIGN_OR_RETURN(upload_,
+                   BaseUpload::Begin(
+                       repository,
+                       {parts_.env, path, at, hash, parts_.Now(), view.applied_state().applied.term,
+                        parts_.machine.Ancestors(), lineage.LandmarkAt(at.index)},
+                       usable));
+  return absl::OkStatus();
+}
+
+absl::Status Bases::ContinueBase() {
+  if (!upload_wanted_()) return Failed("cannot make a base", NoSpaceError());
+  const absl::StatusOr<bool> complete = upload_->Step();
+  parts_.machine.CheckOriginals(complete.status());
+  if (!complete.value_or(false)) return Failed("cannot make a base", complete.status());
+  spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
+               upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
+               absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
+  if (std::exchange(damaged_, false)) {
+    verification_ = absl::DataLossError(
+        "a verification has found damage, so older states may be lost; a new base was made, and "
+        "\"kvctl backup verify\" checks it");
+  }
+  if (verification_.ok()) next_verification_ = {};  // The base may begin a new chain.
+  newest_ = upload_->base();
+  newest_since_ = parts_.runtime.Uptime();
+  // Postpone the next check, so that another base cannot delay a verification that is due.
+  next_check_ = std::max(next_check_, newest_since_ + parts_.options.interval);
+  upload_.reset();
+  ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
+  return Check(repository, /*scrubs=*/false).status();
+}
+
+absl::Status Bases::RecordHash() {
+  const absl::Duration begun = parts_.runtime.Uptime();
+  const View view = parts_.machine.Latest().WithCancel([this] { return IsOurTurn(); });
+  const Index index = view.applied_state().applied.index;
+  if (index == findings().hash.index) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
+  Report([&](Findings& found) { found.hash = {index, hash}; });
+  next_hash_ = begun + std::max(kHashIntervals * parts_.options.interval,
+                                kHashPauseFactor * (parts_.runtime.Uptime() - begun));
+  return absl::OkStatus();
+}
+
+absl::Status Bases::Verify(const Repository& repository) {
+  const absl::Duration begun = parts_.runtime.Uptime();
+  const absl::Duration interval = parts_.options.verify_interval;
+  next_verification_ = begun + interval / kVerificationTries;
+  if (parts_.options.spare_bytes() < parts_.machine.SizeOnDisk() * 3 / 2) {
+    return absl::ResourceExhaustedError(
+        "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
+        "verify\" regularly on another machine");
+  }
+  // A verification blocks new bases. So cancel it if the backup gets a gap, or if it runs too long.
+  const auto wanted = [&, may_continue = CancelIfDiskIsLow()] {
+    return may_continue() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
+  };
+  const std::string path = parts_.directory + "/verification";
+  absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
+  RemoveDirectory(parts_.env, path).IgnoreError();
+  next_check_ = begun;
+  if (!status.ok() && NeedsCheck()) {  // Retry: a gap or an uploader change may be the cause.
+    next_verification_ = begun;
+    return absl::OkStatus();
+  }
+  damaged_ = absl::IsDataLoss(status);
+  if (damaged_) {
+    Report([&](Findings& found) { found.damaged.push_back(Culprit(repository, status, newest_)); });
+  }
+  RETURN_IF_ERROR(status);
+  Report([this](Findings& found) { found.verified = parts_.Now(); });
+  changed_();
+  MARK("backup.verified");
+  spdlog::info("backup: verified by a restore: took={}ms",
+               absl::ToInt64Milliseconds(parts_.runtime.Uptime() - begun));
+  return absl::OkStatus();
+}
+
+}  // namespace kv::backup

@@ -1,0 +1,98 @@
+// Slow backup maintenance on the uploading member: makes bases (full snapshots), deletes expired
+// objects, records hashes of the state, and verifies the backup.
+//
+// It has its own loop, so it does not delay the upload of log entries. It lists the store to find
+// gaps, and so repairs a backup that has lost objects. Thread-safe.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/log_limit.h"
+#include "base/mutex.h"
+#include "server/ops/backup/options.h"
+#include "storage/backup/base_upload.h"
+#include "storage/backup/retention.h"
+
+namespace kv::backup {
+
+class Bases {
+ public:
+  // Calls `changed` on the loop of Bases when findings() has new values for BackupHead.
+  Bases(const Parts& parts, std::function<void()> changed);
+  void Close();  // Waits until the running task has finished.
+
+  // Call it after each upload round. If this member is the uploader, pass the backup's `head`
+  // object to start the work that is due. Pass nullopt to cancel the work and clear findings().
+  void Follow(const std::optional<BackupHead>& head, uint64_t timeline = 0);
+
+  struct Findings {
+    std::optional<Point> chain_end;  // The end of the newest chain. Not set before the first check.
+    bool complete = false;           // Whether the newest chain reaches BackupHead::last.
+    EntryClaim suspect;  // A stored entry that conflicts with the local history, else the newest.
+    // The Uploader copies the next five fields into BackupHead.
+    Point first;
+    Index promised = 0;
+    std::vector<std::string> damaged;
+    RecordedHash hash;
+    absl::Time verified = absl::UnixEpoch();
+    std::string error;
+  };
+  Findings findings() const;
+
+ private:
+  bool IsOurTurn() const;
+  bool NeedsCheck() const;
+  void Report(const std::function<void(Findings&)>& change);
+  // Returns a predicate that turns false when this member stops uploading or disk space gets low.
+  std::function<bool()> CancelIfDiskIsLow() const;
+
+  // These functions run on the loop.
+  void Work();
+  absl::Status TryWork();
+  void Finish(const absl::Status& status);
+  absl::StatusOr<Repository> OpenRepository() const;
+  absl::StatusOr<Inventory> Check(const Repository& repository, bool scrubs);
+  // Returns the reason for a new base, or "" if none is needed.
+  std::string WhyNewBase(const Repository& repository, const Inventory& inventory);
+  absl::Status BeginBase(const Repository& repository, std::vector<Base> usable);
+  absl::Status ContinueBase();
+  absl::Status RecordHash();
+  absl::Status Verify(const Repository& repository);
+
+  const Parts& parts_;
+  const std::function<void()> changed_;
+
+  // The loop owns these fields. Points in time are values of Runtime::Uptime.
+  absl::Duration next_check_;
+  absl::Duration next_hash_;
+  absl::Duration next_verification_;
+  absl::Duration next_try_;
+  absl::Duration backoff_;
+  Index scrub_from_ = UINT64_MAX;
+  std::vector<std::string> logged_damage_;
+  Base newest_;  // The newest usable base. This member first saw it at newest_since_.
+  absl::Duration newest_since_;
+  std::string checked_key_;    // The id of the encryption key at the last Check.
+  absl::Status expired_;       // The result of the last DeleteExpired.
+  absl::Status verification_;  // The result of the last verification.
+  bool damaged_ = false;       // If true, the next base must upload all its files again.
+  std::optional<BaseUpload> upload_;
+  std::function<bool()> upload_wanted_;
+  absl::Duration upload_begun_;
+  LogLimit error_limit_{.interval = absl::Minutes(10), .burst = 3};
+
+  mutable Mutex mutex_;
+  std::optional<BackupHead> head_ ABSL_GUARDED_BY(mutex_);
+  uint64_t timeline_ ABSL_GUARDED_BY(mutex_) = 0;
+  Findings findings_ ABSL_GUARDED_BY(mutex_);
+  bool closed_ ABSL_GUARDED_BY(mutex_) = false;
+  bool working_ ABSL_GUARDED_BY(mutex_) = false;
+  bool interrupted_ ABSL_GUARDED_BY(mutex_) = false;  // Follow or Close has cancelled the work.
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::backup

@@ -1,0 +1,94 @@
+#include "server/ops/backup/other_clusters.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <functional>
+#include <limits>
+#include <utility>
+
+#include "storage/snapshot/restore.h"
+
+namespace kv::backup {
+namespace {
+
+constexpr int kReadHeadsIntervals = 6;
+
+}  // namespace
+
+void OtherClusters::Refresh(const Keyring& keys) {
+  const absl::Duration now = parts_.runtime.Uptime();
+  const bool is_due = now >= next_read_;
+  // The leader lists in every round, because until it has recorded a drill, a loss of this cluster
+  // would make the drill look like its successor.
+  if (!is_due && !parts_.replica.leading()) return;
+  const absl::StatusOr<std::vector<uint64_t>> found = ListClusters(*parts_.options.store);
+  if (!found.ok() && !absl::IsNotFound(found.status())) return;
+  std::vector<uint64_t> ids = found.value_or(std::vector<uint64_t>());
+  std::erase_if(ids, std::bind_front(IsSameCluster, parts_.replica.cluster_id()));
+  std::ranges::sort(ids);
+  if (!is_due && listed_ == ids) return;
+  next_read_ = now + kReadHeadsIntervals * parts_.options.interval;
+  const auto is_gone = [&ids](uint64_t id) { return !std::ranges::binary_search(ids, id); };
+  std::erase_if(concurrent_, is_gone);
+  std::erase_if(heads_, [&is_gone](const auto& known) { return is_gone(known.first); });
+  for (const uint64_t id : ids) {
+    ReadHead(id, keys, listed_ && !std::ranges::binary_search(*listed_, id));
+  }
+  listed_ = std::move(ids);
+}
+
+// The `head` object need not be authentic, because the other cluster may have another key.
+void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
+  const Repository repository(parts_.options.store, id, keys);
+  const absl::StatusOr<Repository::FoundHead> found = repository.ReadHead();
+  if (!found.ok() || !found->head) return;
+  const ClusterBackup other{id, *found->head};
+  // 0.3.0 does not record what it has seen, so watch its uploads instead.
+  const bool uploads = is_new || (heads_.contains(id) && heads_.at(id).last != other.head.last);
+  heads_[id] = other.head;
+  const bool is_concurrent =
+      other.head.relations ? HasSeen(other, parts_.replica.cluster_id()) : uploads;
+  if (is_concurrent && concurrent_.insert(id).second) {
+    spdlog::warn(
+        "backup: cluster {:x} has also uploaded to this URL; give each cluster its own "
+        "--backup-url, and then move {} out of the backup if that cluster is a copy",
+        id, repository.UrlOf(""));
+  }
+}
+
+Relations OtherClusters::Update(Relations relations) const {
+  const uint64_t own = parts_.replica.cluster_id();
+  const auto restore = RestoreRecord::Read(parts_.machine.Latest(), own);
+  if (restore) relations.sources = restore->sources;
+  // In a cluster that was never restored, the flag can only prepare a restore. One that 0.3.0
+  // restored has no record, but shows the bump.
+  const bool was_restored =
+      restore || parts_.machine.Latest().revision() > static_cast<Revision>(kRevisionBump);
+  if (was_restored && parts_.options.restore_setting != 0)
+    relations.restore_setting = parts_.options.restore_setting;
+  // If there are too many, keep the highest revisions, because a restore begins above all others.
+  std::vector<uint64_t> seen = listed_.value_or(std::vector<uint64_t>());
+  std::ranges::sort(seen, std::greater(), [this](uint64_t id) {
+    return std::pair(
+        heads_.contains(id) ? heads_.at(id).last.revision : std::numeric_limits<Revision>::max(),
+        id);
+  });
+  for (const uint64_t id : relations.seen) {
+    if (std::ranges::count(seen, id) == 0) seen.push_back(id);
+  }
+  seen.resize(std::min(seen.size(), Relations::kSeenMax));
+  relations.seen = std::move(seen);
+  return relations;
+}
+
+std::vector<uint64_t> OtherClusters::Competing(const ClusterBackup& own) const {
+  if (!parts_.options.restores_automatically || own.head.restorable.index == 0) return {};
+  std::vector<ClusterBackup> all = {own};
+  for (const auto& [id, head] : heads_) all.push_back({id, head});
+  std::vector<uint64_t> competing = FindCandidates(all);
+  std::erase_if(competing, [&](uint64_t id) { return id == own.id || concurrent_.contains(id); });
+  return competing;
+}
+
+}  // namespace kv::backup

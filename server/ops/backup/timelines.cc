@@ -1,0 +1,88 @@
+#include "server/ops/backup/timelines.h"
+
+#include <algorithm>
+#include <ranges>
+#include <set>
+#include <string>
+#include <utility>
+
+#include "storage/backup/restorable_end.h"
+
+namespace kv::backup {
+namespace {
+
+// Returns the last log index of an object after `end.last` that needs an unknown key, or 0.
+absl::StatusOr<Index> FindLockedEntry(const Repository& repository, const TimelineEnd& end) {
+  ASSIGN_OR_RETURN(const auto segments, repository.ListSegments(end.last.index));
+  ASSIGN_OR_RETURN(const auto bases, repository.ListBases());
+  std::set<std::pair<Index, std::string>> later;
+  for (const Segment& one : segments) {
+    if (one.stored_bytes > Keyring::SealedBytes(0)) later.emplace(one.to.index, one.Name());
+  }
+  for (const Base& one : bases) {
+    if (end.found.head && one.at.index > end.last.index) later.emplace(one.at.index, one.Name());
+  }
+  for (const auto& [index, name] : later | std::views::reverse) {
+    absl::Status read = repository.Authenticate(name);
+    if (NeedsOtherKey(read)) return index;
+    if (read.ok()) break;
+    if (!absl::IsDataLoss(read)) return read;
+  }
+  return Index{0};
+}
+
+}  // namespace
+
+absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository& repository) {
+  TimelineEnd end;
+  ASSIGN_OR_RETURN(end.found, repository.ReadHead());
+  const BackupHead head = end.found.head.value_or(BackupHead());
+  // Start with the claim of the `head` object, even if it is not authenticated. It may come from a
+  // copy of the cluster that uses another key, and this member must then avoid the timeline.
+  const EntryClaim of_head{head.last.index, 0, head.digest, head.landmark};
+  end.claim = of_head;
+  EntryClaim base;
+  if (end.found.authentic.ok()) {
+    end.last = head.last;
+  } else if (const auto objects = FindRestorableEnd(repository); objects.ok()) {
+    end.last = objects->at;
+    end.claim = {objects->at.index, objects->term, objects->digest};
+    end.digest = objects->digest;
+    base = objects->base;
+  } else if (!IsUnreadable(objects.status())) {
+    return objects.status();
+  }
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts.machine.Latest()));
+  if (base.index != 0 && lineage.Compare(end.claim) == Lineage::Match::kUnknown) end.claim = base;
+  if (!end.found.authentic.ok()) {
+    ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(repository, end));
+    end.locked = locked != 0;
+    if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged)
+      end.claim = end.found.head ? of_head : EntryClaim{.index = locked};
+  }
+  end.match = lineage.Compare(end.claim);
+  return end;
+}
+
+absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current) {
+  const uint64_t cluster = parts.replica.cluster_id();
+  const auto ids = ListClusters(*parts.options.store);
+  if (!absl::IsNotFound(ids.status())) RETURN_IF_ERROR(ids.status());
+  std::set<uint64_t> numbers;
+  for (const uint64_t id : ids.value_or(std::vector<uint64_t>())) {
+    if (IsSameCluster(id, cluster)) numbers.insert(TimelineNumber(cluster, id));
+  }
+  Timelines timelines;
+  for (const uint64_t number : numbers) {
+    ASSIGN_OR_RETURN(const auto repository, parts.OpenRepository(TimelineId(cluster, number)));
+    ASSIGN_OR_RETURN(const TimelineEnd end, ReadTimelineEnd(parts, repository));
+    if (end.last.index == 0 && end.locked) timelines.locked.push_back(number);
+    if (end.last.index == 0) continue;
+    current = std::max(current, timelines.all.emplace_back(number));
+    if (end.match == Lineage::Match::kSame) timelines.own.push_back(number);
+  }
+  for (timelines.unused = current + 1; numbers.contains(timelines.unused);) ++timelines.unused;
+  return timelines;
+}
+
+}  // namespace kv::backup

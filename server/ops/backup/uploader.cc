@@ -1,0 +1,431 @@
+#include "server/ops/backup/uploader.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "absl/strings/escaping.h"
+#include "base/mark.h"
+#include "proto/internal/command.pb.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/kv/command.h"
+#include "server/ops/backup/timelines.h"
+
+namespace kv::backup {
+namespace {
+
+// A follower starts to upload if the `head` object is overdue by 3 * --backup-interval.
+constexpr int kTakeOverIntervals = 3;
+constexpr int kListTimelinesIntervals = 6;
+constexpr absl::Duration kQuorumTimeout = absl::Seconds(5);
+
+// Rounds start more often than the interval, to leave time for the upload itself.
+absl::Duration RoundPeriod(const Options& options) { return options.interval * 4 / 5; }
+
+bool IsRestorable(const AppliedState& state, const BackupHead& head) {
+  return state.applied.index == head.restorable.index && state.digest == head.digest;
+}
+
+// Sets head.last to `to`. If the revision is unchanged, head.last.time does not move backwards.
+void SetLastPoint(BackupHead& head, Point to, uint64_t digest) {
+  if (to.revision == head.last.revision) to.time = std::max(to.time, head.last.time);
+  head.last = to;
+  head.digest = digest;
+}
+
+}  // namespace
+
+Uploader::Uploader(Parts parts)
+    : parts_(std::move(parts)),
+      journal_(parts_),
+      waiting_since_(parts_.runtime.Uptime()),
+      published_{.complete_at = parts_.Now()},
+      loop_(parts_.runtime.NewSequence("uploader")),
+      bases_(parts_, [this] { Wake(); }) {
+  parts_.machine.SetRecorder(std::bind_front(&Journal::Append, &journal_));
+  loop_->Post([this] { Tick(); });
+}
+
+void Uploader::Close() {
+  bases_.Close();
+  loop_->Stop();
+}
+
+void Uploader::Wake(Loop::Task done) {
+  loop_->Post([this, done = std::move(done)]() mutable {
+    Round();
+    std::move(done)();
+  });
+}
+
+void Uploader::Tick() {
+  const absl::Duration due = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
+  Round();
+  loop_->PostAfter(std::max(due - parts_.runtime.Uptime(), absl::ZeroDuration()),
+                   [this] { Tick(); });
+}
+
+void Uploader::Round() {
+  ProposeTimestamp();
+  const absl::Duration began = parts_.runtime.Uptime();
+  const absl::Status status = TryRound();
+  const absl::Duration now = parts_.runtime.Uptime();
+  // A slow round does not count, because it may have overwritten another member's `head` unseen.
+  if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2)
+    alone_since_ = now;
+  if (!status.ok()) {
+    waiting_since_ = now;  // Delay a takeover, so the leader uploads first after an outage.
+    if (!absl::IsCancelled(status) && error_limit_.Allow(now))
+      spdlog::warn("backup: {}", Message(status));
+  }
+  // Run bases_ even after a failed upload: it deletes expired objects, which frees a full store.
+  bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
+  const bool complete = IsRestorable(parts_.machine.applied_state(), stored_);
+  const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
+  const MutexLock lock(mutex_);
+  const std::string error(Message(status.ok() ? authentic_ : status));
+  if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
+  published_ = {stored_,
+                complete ? parts_.Now() : published_.complete_at,
+                error,
+                TimelineId(),
+                other_timelines_,
+                other_clusters_.Concurrent(),
+                competing};
+  // If the next round hangs, this claim expires before a member that takes over can make its own.
+  if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
+    published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
+  }
+}
+
+// If no applied command has a timestamp yet, as in an idle cluster, the leader proposes a no-op to
+// get one. The no-op is a CLUSTER_VERSION command for version 0.
+void Uploader::ProposeTimestamp() {
+  if (!parts_.replica.leading() || parts_.machine.applied_state().time_ms != 0) return;
+  parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumTimeout,
+                         [this](const ProposalResult& result) {
+                           if (result.error == ReplicaError::kNone) Wake();
+                         });
+}
+
+// Returns true if this member must not upload: its state is untrusted, or a leader can repair it.
+// Other damaged members keep uploading, because the backup may soon be the only copy.
+bool Uploader::StepsAside() const {
+  const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
+  return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
+}
+
+absl::Status Uploader::TryRound() {
+  if (StepsAside()) {
+    uploads_ = false;
+    waiting_since_ = parts_.runtime.Uptime();
+    return absl::OkStatus();
+  }
+  if (head_.last.index == 0 || parts_.runtime.Uptime() >= next_choice_) {
+    // Ignore the error if this member already knows its timeline, so that it keeps uploading.
+    if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && head_.last.index == 0)
+      return chosen;
+  }
+  ASSIGN_OR_RETURN(const Repository repository, parts_.OpenRepository(TimelineId()));
+  encrypts_ = repository.keys().encrypts();
+  ASSIGN_OR_RETURN(TimelineEnd end, ReadTimelineEnd(parts_, repository));
+  authentic_ = end.found.head ? end.found.authentic : absl::OkStatus();
+  if (!encrypts_ && !authentic_.ok()) {
+    uploads_ = false;
+    return FailedPrecondition(
+        "{} is encrypted, so this member uploads nothing without a key; set --backup-key-file, or "
+        "use a new --backup-url",
+        repository.UrlOf(""));
+  }
+  // Accept an end that equals head_. Lineage may lack it, because the journal gets entries first.
+  const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
+  if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
+    end.match = Lineage::Match::kSame;
+  // If the history may have forked, join this timeline only if Lineage proves a match. Objects with
+  // an unknown key may hide a fork. Otherwise require no proof: a `head` may be older than every
+  // landmark, and a cluster that has just enabled encryption cannot authenticate its older objects.
+  const bool may_be_foreign =
+      !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
+  if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
+    return LeaveTimeline(repository, std::nullopt);
+  }
+  ASSIGN_OR_RETURN(const bool is_own, IsOwnHistory(repository, end.claim, end.match));
+  if (!is_own) {
+    uploads_ = false;
+    waiting_since_ = parts_.runtime.Uptime();
+    return absl::OkStatus();
+  }
+  // Also check the entry that bases_ has read: a copy of the cluster may write to the same folder.
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  const EntryClaim suspect = bases_.findings().suspect;
+  RETURN_IF_ERROR(IsOwnHistory(repository, suspect, lineage.Compare(suspect)).status());
+  LearnHead(end);
+  RETURN_IF_ERROR(FillGap(repository));
+  journal_.DropThrough(head_.last.index);
+  other_clusters_.Refresh(repository.keys());
+  // Only the leader overwrites an unauthenticated `head`. A follower may just lack a new key.
+  uploads_ = IsOurTurn() && (authentic_.ok() || parts_.replica.leading());
+  return uploads_ ? Upload(repository) : absl::OkStatus();
+}
+
+absl::Status Uploader::ChooseTimeline() {
+  const bool forks = fork_ == Fork::kConfirmed;
+  if (forks) fork_ = Fork::kNone;
+  ASSIGN_OR_RETURN(Timelines found, ListTimelines(parts_, timeline_));
+  next_choice_ = parts_.runtime.Uptime() + kListTimelinesIntervals * parts_.options.interval;
+  const uint64_t before = timeline_;
+  if (!found.own.empty() && found.own.back() >= lowest_timeline_) {
+    lowest_timeline_ = timeline_ = found.own.back();
+  } else if (forks) {
+    lowest_timeline_ = timeline_ = found.unused;
+    spdlog::warn("backup: the history has forked; this cluster begins timeline {:x}", TimelineId());
+  } else if (head_.last.index == 0 && !found.all.empty()) {
+    timeline_ = std::max(timeline_, found.all.back());
+  }
+  other_timelines_.clear();
+  // Ignore later timelines that need an unknown key, because anybody can forge them.
+  std::ranges::copy_if(found.locked, std::back_inserter(found.all),
+                       [this](uint64_t number) { return number < timeline_; });
+  for (const uint64_t number : found.all) {
+    if (number != timeline_)
+      other_timelines_.push_back(kv::TimelineId(parts_.replica.cluster_id(), number));
+  }
+  if (timeline_ == before) return absl::OkStatus();
+  head_ = stored_ = {};
+  uploads_ = false;
+  bases_.Follow(std::nullopt);
+  return absl::OkStatus();
+}
+
+absl::StatusOr<bool> Uploader::IsOwnHistory(const Repository& repository, const EntryClaim& claim,
+                                            Lineage::Match match) {
+  const bool exceeds_log =
+      parts_.replica.leading() && claim.index > parts_.replica.Status().last.index;
+  if (match == Lineage::Match::kDiverged ||
+      (match == Lineage::Match::kNotAppliedYet && exceeds_log)) {
+    return LeaveTimeline(repository, claim);
+  }
+  return match != Lineage::Match::kNotAppliedYet;
+}
+
+// Stops uploading and returns an error. The leader also commits a LandmarkCommand, and then forks a
+// new timeline. The commit proves that the leader has all entries that its cluster has uploaded,
+// and keeps the new timeline from being a prefix of the other history.
+absl::Status Uploader::LeaveTimeline(const Repository& repository,
+                                     std::optional<EntryClaim> claim) {
+  uploads_ = false;
+  next_choice_ = {};
+  const bool only_lacks_proof = !claim && head_.last.index == 0;
+  const auto confirm = [=, this, timeline = timeline_](const ProposalResult& result) {
+    fork_ = Fork::kNone;
+    // A later round may have found the proof, for example with a new key, and joined the timeline.
+    if (only_lacks_proof && head_.last.index != 0) return;
+    const absl::StatusOr<Lineage> lineage = Lineage::Read(parts_.machine.Latest());
+    if (!lineage.ok() || timeline != timeline_) return;
+    if (result.error != ReplicaError::kNone || !parts_.replica.leading()) return;
+    const auto match = claim ? lineage->Compare(*claim) : Lineage::Match::kDiverged;
+    if (match == Lineage::Match::kSame || match == Lineage::Match::kUnknown) return;
+    if (head_.last.index != 0) lowest_timeline_ = timeline_ + 1;
+    fork_ = Fork::kConfirmed;
+    next_choice_ = {};
+    Round();
+  };
+  if (parts_.replica.leading() && fork_ == Fork::kNone) {
+    fork_ = Fork::kProposed;
+    parts_.replica.Propose(
+        LandmarkCommand(), kQuorumTimeout,
+        [this, confirm](ProposalResult result) {
+          loop_->Post(std::bind_front(confirm, std::move(result)));
+        },
+        Replica::Route::kThisLeader);
+  }
+  return FailedPrecondition(
+      "{} has log entries that this member does not have; if they come from a copy of the cluster, "
+      "the leader begins a new timeline",
+      repository.UrlOf(""));
+}
+
+void Uploader::LearnHead(const TimelineEnd& end) {
+  const Repository::FoundHead& found = end.found;
+  const bool believes = found.authentic.ok();
+  const BackupHead read = believes ? *found.head : BackupHead();
+  if (!believes && head_.last.index == 0 && end.digest != 0) {
+    SetLastPoint(head_, end.last, end.digest);
+    head_.gap_through = end.last.index;
+  }
+  if (read.uploader != parts_.replica.id()) alone_since_ = parts_.runtime.Uptime();
+  if (read == stored_) return;
+  stored_ = read;
+  stored_since_ = waiting_since_ = parts_.runtime.Uptime();
+  if (read.last.index >= head_.last.index) {
+    head_ = read;
+    return;
+  }
+  // The stored `head` went backwards (a late write, or lost objects). Make bases_ check again.
+  if (!believes) {
+    spdlog::warn("backup: {}; check that the store is intact and mounted",
+                 Message(found.authentic));
+  }
+  bases_.Follow(std::nullopt);
+  head_.restorable = read.restorable;
+  head_.first = read.first;
+}
+
+bool Uploader::HeartbeatIsDue() const {
+  return parts_.runtime.Uptime() - stored_since_ >= parts_.options.heartbeat_interval;
+}
+
+bool Uploader::IsOurTurn() {
+  // The current uploader skips the lag check below: its journal may be ahead of its applied index.
+  if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
+  const Index applied = parts_.machine.applied().index;
+  const absl::Duration now = parts_.runtime.Uptime();
+  const bool can_begin =
+      parts_.replica.leader() != 0 && parts_.machine.applied_state().time_ms != 0;
+  // A member that lags or has just started has nothing to add.
+  if (applied < head_.last.index || (head_.last.index == 0 && !can_begin)) {
+    waiting_since_ = now;
+    return false;
+  }
+  if (parts_.replica.leading() || stored_.uploader == parts_.replica.id()) return true;
+  const bool lacks_heartbeat = HeartbeatIsDue() && parts_.replica.leader() != 0;
+  if (applied == stored_.last.index && !lacks_heartbeat) waiting_since_ = now;
+  if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
+  MARK("backup.follower_takes_over");
+  return true;
+}
+
+// Uploads the entries of the backup's gap, if this member's journal has them. A gap arises when the
+// uploading member restarts and loses its own journal.
+absl::Status Uploader::FillGap(const Repository& repository) {
+  filled_through_ = std::max(filled_through_, head_.gap_after);
+  while (head_.gap_after != 0 && filled_through_ < head_.gap_through) {
+    const std::optional<Journal::Entries> entries = journal_.ReadAfter(filled_through_);
+    if (!entries || entries->segment.from.index != filled_through_) break;
+    MARK("backup.gap_filled");
+    RETURN_IF_ERROR(repository.WriteSegment(entries->segment, entries->bytes));
+    filled_through_ = entries->segment.to.index;
+  }
+  filled_through_ = std::max(filled_through_, head_.gap_through);
+  return absl::OkStatus();
+}
+
+absl::Status Uploader::Upload(const Repository& repository) {
+  // Upload through the applied index. The journal gets each entry before that index advances.
+  const AppliedState applied = parts_.machine.applied_state();
+  const Point state = parts_.PointOf(applied);
+  // A new backup starts at `state`. No restore needs earlier entries, which may lack timestamps.
+  if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
+  // Stop after one RoundPeriod and write `head`, so that other members see the progress.
+  const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
+  while (head_.last.index < state.index) {
+    const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
+    if (!entries) break;
+    RETURN_IF_ERROR(MoveHead(repository, entries->segment.from, entries->digest_before));
+    RETURN_IF_ERROR(repository.WriteSegment(entries->segment, entries->bytes));
+    SetLastPoint(head_, entries->segment.to, entries->digest);
+    journal_.DropThrough(head_.last.index);
+    if (parts_.runtime.Uptime() >= until) return WriteHead(repository);
+  }
+  if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
+  RETURN_IF_ERROR(WriteHead(repository));
+  if (!HeartbeatIsDue()) return absl::OkStatus();
+  // Advance the time in `head` if the cluster is idle. Confirm that with a linearizable read,
+  // because this member may be partitioned.
+  parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
+    if (result.error != ReplicaError::kNone) return;
+    loop_->Post([this, state, now] {
+      if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
+      if (!HeartbeatIsDue()) return;  // An earlier read has already updated the time.
+      head_.last.time = now;
+      Round();
+    });
+  });
+  return absl::OkStatus();
+}
+
+// Advances head_.last to `to`, and records the skipped entries as a gap. If head_ is already at
+// `to` but has a different digest, the history has forked, so calls LeaveTimeline.
+absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, uint64_t digest) {
+  if (to.index == head_.last.index) {
+    return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);
+  }
+  if (head_.last.index != 0) {
+    MARK("backup.gap");
+    spdlog::warn(
+        "backup: this member cannot upload the log entries {} to {}, because it was restarted or "
+        "its journal was full; unless another member has them, the backup has a gap after {}",
+        head_.last.index + 1, to.index, PointText(head_.last));
+  }
+  head_.gap_after = head_.last.index;
+  head_.gap_through = filled_through_ = to.index;
+  SetLastPoint(head_, to, digest);
+  return absl::OkStatus();
+}
+
+absl::Status Uploader::WriteHead(const Repository& repository) {
+  const Bases::Findings found = bases_.findings();
+  if (found.chain_end) {
+    const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
+    // Keep the old restorable range while a gap is unchecked or a new base is ahead of head_.last.
+    if (!found.complete || (continues && found.chain_end->index <= head_.last.index)) {
+      head_.restorable = found.complete ? head_.last : *found.chain_end;
+      head_.first = found.first;
+      head_.promised = found.promised;
+    }
+    head_.damaged = found.damaged;
+    head_.verified = found.verified;
+  }
+  if (found.hash.index > head_.hash.index && found.hash.index <= head_.last.index) {
+    head_.hash = found.hash;
+  }
+  head_.uploader = parts_.replica.id();
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  head_.landmark = lineage.LandmarkAt(head_.last.index);
+  // Only a leader proves that the cluster is alive. A lone member may have outlived its cluster.
+  if (parts_.replica.leading())
+    head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
+  if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();
+  RETURN_IF_ERROR(repository.WriteHead(head_));
+  if (stored_.uploader != head_.uploader) {
+    spdlog::info("backup: this member uploads now: url={}", repository.UrlOf(""));
+  }
+  stored_ = head_;
+  stored_since_ = parts_.runtime.Uptime();
+  authentic_ = absl::OkStatus();
+  return absl::OkStatus();
+}
+
+void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
+  const AppliedState state = parts_.machine.applied_state();
+  const std::string error_of_bases = bases_.findings().error;
+  const MutexLock lock(mutex_);
+  const Point& restorable = published_.head.restorable;
+  status.set_uploads(uploads_ && published_.head.uploader == parts_.replica.id());
+  status.set_uploads_alone(parts_.runtime.Uptime() < published_.alone_until);
+  status.set_url(absl::CHexEscape(parts_.options.url.substr(0, parts_.options.url.find('?'))));
+  status.set_restorable_time(absl::ToUnixSeconds(restorable.time));
+  status.set_restorable_revision(restorable.revision);
+  status.set_first_time(absl::ToUnixSeconds(published_.head.first.time));
+  status.set_first_revision(published_.head.first.revision);
+  status.set_has_hole(published_.head.HasHole());
+  status.set_timeline(published_.timeline);
+  for (const uint64_t id : published_.other_timelines) status.add_other_timelines(id);
+  for (const uint64_t id : published_.other_clusters) status.add_other_clusters(id);
+  for (const uint64_t id : published_.competing_backups) status.add_competing_backups(id);
+  if (!IsRestorable(state, published_.head)) {
+    const absl::Time now = parts_.Now();
+    const absl::Time since = std::max(restorable.time, published_.complete_at);
+    // Use the absolute value, so that the lag stays positive if the clock has jumped back.
+    status.set_lag_seconds(1 + absl::ToInt64Seconds(absl::AbsDuration(now - since)));
+  }
+  status.set_verified_time(absl::ToUnixSeconds(published_.head.verified));
+  status.set_error(published_.error.empty() ? error_of_bases : published_.error);
+  status.set_encrypted(encrypts_);
+  status.set_interval_seconds(std::max<int64_t>(1, absl::ToInt64Seconds(parts_.options.interval)));
+  status.set_verify_interval_seconds(absl::ToInt64Seconds(parts_.options.verify_interval));
+}
+
+}  // namespace kv::backup

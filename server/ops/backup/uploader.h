@@ -1,0 +1,101 @@
+// Uploads the continuous backup. It runs on every member, but normally only the leader uploads.
+//
+// In each round it reads the backup's `head` object. If it is this member's turn, it uploads the
+// newer entries of its journal, and then a new head. Members coordinate only through the head, and
+// may overlap without harm (README.md). No request of a client waits for it. Thread-safe.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/log_limit.h"
+#include "server/ops/backup/bases.h"
+#include "server/ops/backup/journal.h"
+#include "server/ops/backup/other_clusters.h"
+
+namespace kvd::v1 {
+class ContinuousBackup;
+}
+
+namespace kv::backup {
+
+struct TimelineEnd;
+
+class Uploader {
+ public:
+  // Construct it before the replica applies entries.
+  explicit Uploader(Parts parts);
+  ~Uploader() { Close(); }
+  // Waits for running calls to the store. Afterwards the replica and state machine are not used.
+  void Close();
+
+  // Begins a round at once, and calls `done` after it. If Close comes first, `done` is not called.
+  void Wake(Loop::Task done = [] {});
+  bool JournalKeeps(Index index) { return journal_.Keeps(index); }
+  bool uploads() const { return uploads_; }
+  void Describe(kvd::v1::ContinuousBackup& status) const;
+
+ private:
+  // These functions run on the loop.
+  void Tick();
+  void Round();
+  void ProposeTimestamp();
+  bool StepsAside() const;
+  absl::Status TryRound();
+  uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
+  absl::Status ChooseTimeline();
+  // Returns true if `claim` fits this member's history, and false if its entry is not applied yet.
+  // If the histories have diverged, returns the error of LeaveTimeline.
+  absl::StatusOr<bool> IsOwnHistory(const Repository& repository, const EntryClaim& claim,
+                                    Lineage::Match match);
+  absl::Status LeaveTimeline(const Repository& repository, std::optional<EntryClaim> claim);
+  void LearnHead(const TimelineEnd& end);
+  bool IsOurTurn();
+  absl::Status FillGap(const Repository& repository);
+  absl::Status Upload(const Repository& repository);
+  absl::Status MoveHead(const Repository& repository, const Point& to, uint64_t digest);
+  absl::Status WriteHead(const Repository& repository);
+  bool HeartbeatIsDue() const;
+
+  const Parts parts_;
+  Journal journal_;
+  std::atomic<bool> uploads_ = false;
+  std::atomic<bool> encrypts_ = true;
+
+  // The loop owns these fields. Points in time are values of Runtime::Uptime.
+  uint64_t timeline_ = 0;                  // The number of the current timeline, not its id.
+  uint64_t lowest_timeline_ = 0;           // The lower bound for timeline_. It never decreases.
+  std::vector<uint64_t> other_timelines_;  // The ids of the cluster's other timelines.
+  absl::Duration next_choice_;
+  OtherClusters other_clusters_{parts_};
+  enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
+  BackupHead head_;         // The newest known state of the backup. WriteHead stores it.
+  BackupHead stored_;       // The `head` object as this member last read or wrote it.
+  absl::Status authentic_;  // An error if the stored `head` object could not be authenticated.
+  absl::Duration stored_since_;
+  absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
+  absl::Duration alone_since_;    // Since then, this member has uploaded and seen no other upload.
+  Index filled_through_ = 0;      // This member has tried to fill the gaps up to this index.
+  LogLimit error_limit_{.interval = absl::Minutes(1)};
+
+  struct Published {
+    BackupHead head = {};
+    absl::Time complete_at;  // When the backup last contained all applied entries.
+    std::string error = {};
+    uint64_t timeline = 0;
+    std::vector<uint64_t> other_timelines = {};
+    std::vector<uint64_t> other_clusters = {};
+    std::vector<uint64_t> competing_backups = {};
+    absl::Duration alone_until = {};  // ContinuousBackup.uploads_alone is true until this uptime.
+  };
+  mutable Mutex mutex_;
+  Published published_ ABSL_GUARDED_BY(mutex_);
+
+  const std::unique_ptr<Loop> loop_;
+  Bases bases_;
+};
+
+}  // namespace kv::backup

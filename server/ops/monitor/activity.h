@@ -1,0 +1,81 @@
+// A sample of the requests and watch events of the last ten seconds on this member, and its newest
+// slow requests. Thread-safe. It takes at most 3 MiB, whatever the load.
+//
+// It uses priority sampling (Duffield, Lund and Thorup, "Priority sampling for estimation of
+// arbitrary subset sums", 2007). Each item gets the priority weight / u, with u random in (0, 1],
+// and the items with the highest priorities stay. The sum over any subset of the sample, such as a
+// prefix or a client, is an unbiased estimate. It is exact while the load is low. Under a high
+// load, nearly all items are rejected by one comparison, without a lock.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/mutex.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/net/http/call_context.h"
+
+namespace kvd::internal {
+class Report;
+}
+
+namespace kv::api {
+
+inline constexpr size_t kActivityNameBytesMax = 256;  // Longer keys and user names are cut.
+inline constexpr int kSlowRequestsMax = 50;
+
+// The load of `count` requests or events with `bytes` in total. 4 KiB cost about one request.
+inline double LoadOf(double count, double bytes) { return count + bytes / 4096; }
+
+kvd::v1::Client ToWire(const ClientName& client);
+
+class Activity {
+ public:
+  static constexpr absl::Duration kWindow = absl::Seconds(2);
+
+  // All times are values of Runtime::Uptime.
+  explicit Activity(absl::Duration now) { windows_.push_back({now}); }
+
+  // Each kind has a sample of its own, so that many reads do not hide few writes.
+  enum class Kind { kRead, kWrite, kEvent };
+  void Count(Kind kind, const ClientName& client, std::string_view key, size_t count, size_t bytes);
+  void AddSlowRequest(kvd::v1::SlowRequest request);
+
+  void Tick(absl::Duration now);  // Call it about once a second.
+  void AddTo(kvd::internal::Report& report, absl::Duration now) const;
+
+ private:
+  static constexpr size_t kKinds = 3;
+  struct Item {
+    double priority;
+    double count;
+    double bytes;
+    std::string key;
+    std::string address;
+    uint16_t port;
+    std::string user;
+  };
+  struct Sample {
+    std::vector<Item> items;  // A heap with the lowest priority in front.
+    double threshold = 0;     // The highest priority that was rejected.
+  };
+  struct Window {
+    absl::Duration began;
+    std::array<Sample, kKinds> samples = {};
+  };
+
+  std::atomic<uint64_t> draws_ = 0;
+  std::array<std::atomic<double>, kKinds> thresholds_ = {};  // A copy from the newest window.
+  mutable Mutex mutex_;
+  std::deque<Window> windows_ ABSL_GUARDED_BY(mutex_);  // The oldest comes first.
+  std::deque<kvd::v1::SlowRequest> slow_requests_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv::api

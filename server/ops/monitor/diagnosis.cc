@@ -1,0 +1,604 @@
+#include "server/ops/monitor/diagnosis.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <cmath>
+#include <map>
+#include <set>
+#include <string>
+#include <tuple>
+#include <utility>
+
+#include "absl/strings/escaping.h"
+#include "base/log_limit.h"
+#include "base/text.h"
+#include "proto/quota_share.h"
+#include "server/replica/forward.h"
+#include "storage/disk/disk_space.h"
+
+namespace kv::api {
+namespace {
+
+using Cluster = kvd::v1::ClusterStatusResponse;
+using kvd::v1::MemberStatus;
+using kvd::v1::Problem;
+
+// Warn above this lag in entries. Some lag is normal, because members report at different times.
+constexpr uint64_t kLagWarning = 10'000;
+constexpr uint64_t kFullPercent = 80;
+// Writes stop just short of the limit, because the one that would exceed it is rejected.
+constexpr uint64_t kAtLimitPercent = 99;
+constexpr int64_t kBackupLagIntervals = 6;
+constexpr int64_t kHourSeconds = 3600;
+constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As in the Prometheus alert.
+
+bool Answers(const MemberStatus& member) { return member.role() != MemberStatus::DOWN; }
+
+bool HasLeader(const Cluster& cluster) {
+  return std::ranges::count(cluster.members(), 0U, &MemberStatus::leader_id) <
+         cluster.members_size();
+}
+
+const MemberStatus* FindMember(const Cluster& cluster, MemberId id) {
+  const auto found = std::ranges::find(cluster.members(), id, &MemberStatus::id);
+  return found == cluster.members().end() ? nullptr : &*found;
+}
+
+const MemberStatus& NewestMember(const Cluster& cluster) {
+  return *std::ranges::max_element(cluster.members(), {}, &MemberStatus::applied_index);
+}
+
+// Inserts a problem into `cluster`, keeping the most severe problems first.
+void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summary,
+                std::string next_step) {
+  Problem& problem = *cluster.add_problems();
+  problem.set_severity(severity);
+  problem.set_summary(std::move(summary));
+  problem.set_next_step(std::move(next_step));
+  for (int i = cluster.problems_size() - 1; i > 0 && cluster.problems(i - 1).severity() < severity;
+       --i) {
+    cluster.mutable_problems()->SwapElements(i - 1, i);
+  }
+}
+
+uint64_t PercentOfOwnLimit(const MemberStatus& member) {
+  return member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
+}
+// The limit of a standby stops no other member, so it is no reason to delete data.
+uint64_t PercentOfLimit(const MemberStatus& member) {
+  return member.standby() ? 0 : PercentOfOwnLimit(member);
+}
+
+std::string HowToFreeSpace(const Cluster& cluster, const HistoryShare& history) {
+  const int64_t revision =
+      std::ranges::max_element(cluster.members(), {}, &MemberStatus::revision)->revision();
+  std::string text = "The history is compacted already. ";
+  if (revision > history.compacted && history.revision != 0 && history.percent == 0) {
+    text = fmt::format(
+        "History takes 0 % of the data at revision {}, so a compaction alone does not help. ",
+        history.revision);
+  } else if (revision > history.compacted) {
+    text = history.revision == 0 ? "The share of history in the data is still being measured. "
+                                 : fmt::format("History takes {} % of the data at revision {}. ",
+                                               history.percent, history.revision);
+    // Without --physical, the space may not be free yet when the operator disarms the alarm.
+    text += fmt::format(
+        "To discard all history for good, run `kvctl compaction {} --physical "
+        "--command-timeout=10m`. ",
+        revision);
+  }
+  return text +
+         "To free more, find the largest prefixes with `kvctl tree --sizes --depth 3`, delete "
+         "keys, and read this advice again. Or enlarge the disk or `--quota-backend-bytes`.";
+}
+
+std::string HowToEndSpaceAlarm(const Cluster& cluster, const HistoryShare& history) {
+  const uint64_t percent =
+      PercentOfLimit(*std::ranges::max_element(cluster.members(), {}, PercentOfLimit));
+  if (percent >= kFullPercent) {
+    return HowToFreeSpace(cluster, history) + " If the alarm stays, run `kvctl alarm disarm`.";
+  }
+  return fmt::format(
+      "The fullest member that answers now uses only {} % of its limit. Run `kvctl alarm disarm`.",
+      percent);
+}
+
+void CheckQuorum(Cluster& cluster) {
+  const auto count = [&cluster](auto holds) {
+    return std::ranges::count_if(cluster.members(), holds);
+  };
+  if (cluster.spare_voters() < 0) {
+    const auto up =
+        count([](const MemberStatus& member) { return member.voter() && Answers(member); });
+    AddProblem(cluster, Problem::CRITICAL,
+               fmt::format("no quorum: only {} of {} voters {}, so writes fail", up,
+                           count(&MemberStatus::voter), up == 1 ? "answers" : "answer"),
+               "Start the members that are down. If they run, ask one of them too, because this "
+               "member may be cut off. If their disks are lost, run `kvctl recover plan`.");
+  } else if (!HasLeader(cluster)) {
+    AddProblem(cluster, Problem::CRITICAL, "no leader, so writes wait or fail",
+               "An election takes a few seconds. If it takes longer, check the disks of the "
+               "members and the network between them.");
+  }
+}
+
+void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
+  std::map<std::string, std::vector<std::string>> raised;
+  for (const kvd::v1::Alarm& alarm : NewestMember(cluster).alarms()) {
+    const MemberStatus* member = FindMember(cluster, alarm.member_id());
+    raised[alarm.type()].push_back(member == nullptr ? fmt::format("member {:x}", alarm.member_id())
+                                                     : member->name());
+  }
+  for (auto& [type, names] : raised) {
+    std::ranges::sort(names);
+    const std::string alarm = fmt::format("alarm {} on {}", type, fmt::join(names, ", "));
+    if (type == "NOSPACE") {
+      AddProblem(cluster, Problem::CRITICAL,
+                 alarm + ": the store is full, so writes that add data fail",
+                 HowToEndSpaceAlarm(cluster, history));
+    } else if (type == "CORRUPT") {
+      AddProblem(
+          cluster, Problem::CRITICAL, alarm + ": the data of the members differs, so writes fail",
+          "Copy the data directories of the members that are down, because the leader may replace "
+          "their data. Then start them, because a majority repairs the one that differs. "
+          "Compare the members with `kvctl endpoint hashkv --cluster`. If all agree, run `kvctl "
+          "alarm disarm`. If they differ or the alarm returns, keep all data directories, and "
+          "restore a backup from before the fault. Members with the same hash may be copies of one "
+          "wrong state.");
+    }
+  }
+}
+
+// Whether Raft has recently heard from a member, even if it doesn't answer status requests.
+bool IsConnected(const MemberStatus& member, const Cluster& cluster) {
+  return std::ranges::any_of(cluster.members(), [&member](const MemberStatus& other) {
+    return other.leader_id() == member.id() ||
+           std::ranges::count(other.active_follower_ids(), member.id()) > 0;
+  });
+}
+
+std::string HowToReplaceMember(const raft::Members& members, const MemberStatus& member,
+                               const Cluster& cluster) {
+  const std::string remove = fmt::format("run `kvctl member remove {:x}`", member.id());
+  std::string step = RecordOf(members, member.id()).value_or(MemberRecord()).managed
+                         ? " If its disk is lost, start it with an empty disk or volume. It then "
+                           "rejoins automatically."
+                         : fmt::format(" If it will not return, {} and add a new member.", remove);
+  if (member.standby()) step += fmt::format(" If it will not return, {}.", remove);
+  const auto stands_by = [](const MemberStatus& each) {
+    return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
+           PercentOfOwnLimit(each) < 100;
+  };
+  if (member.voter() && std::ranges::any_of(cluster.members(), stands_by))
+    step += fmt::format(" To give its vote to a standby, {}.", remove);
+  return step;
+}
+
+void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
+  const MemberStatus* asking = FindMember(cluster, cluster.member_id());
+  std::string step = fmt::format(
+      "Start the member. If it runs, check its log, and that {} can reach its peer port.",
+      asking == nullptr ? "this member" : asking->name());
+  if (cluster.spare_voters() == 0 && !member.standby())
+    step.insert(0, "If one more voter fails, writes stop. ");
+  if (IsConnected(member, cluster)) {
+    step +=
+        " It still takes part in replication, so it may only be starting, moving or overloaded.";
+  } else if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
+    step += HowToReplaceMember(members, member, cluster);
+  }
+  AddProblem(cluster, Problem::WARNING,
+             fmt::format("{} {} is down", member.standby() ? "standby" : "member", member.name()),
+             step);
+}
+
+bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
+  const DiskSpace disk{.used = member.disk_used_bytes(), .free = member.disk_free_bytes()};
+  return member.disk_health().awaited_free_bytes() > 0 ||
+         (disk.total() > 0 && disk.IsShortFor(NewestMember(cluster).data_bytes()));
+}
+
+// Whether a short disk may be needed only because a voter is down. Then the operator must not
+// delete keys: the disk has no reserve for that, and if it fills up, the quorum is lost.
+bool ShortDiskReplacesVoter(const Cluster& cluster) {
+  const auto is_short = [&](const MemberStatus& each) {
+    return !each.standby() && Answers(each) && LacksRoom(each, cluster);
+  };
+  const auto is_down = [](const MemberStatus& each) { return !each.standby() && !Answers(each); };
+  return std::ranges::any_of(cluster.members(), is_short) &&
+         std::ranges::any_of(cluster.members(), is_down);
+}
+
+void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
+  const auto has_room = [&cluster](MemberId id) {
+    return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id), cluster);
+  };
+  const int spare = member.standby() ? 1 : raft::SpareVoters(members, has_room);
+  std::string step = "Enlarge the disk, or delete other files on it.";
+  if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
+    step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
+    step.insert(0,
+                "A short disk stands in for a voter that is down, so writes that add data fail "
+                "once they have used a quarter of its free space, or sooner. ");
+  } else if (spare < 0) {
+    step.insert(0, "No quorum of voters has room, so writes that add data fail. ");
+  }
+  if (spare == 0 && Answers(member)) {
+    step.insert(0, "If one more voter fails, writes stop before this disk is full. ");
+  } else if (spare == 0) {
+    step.insert(0, "If one more voter fails, writes stop. ");
+  }
+  std::string state = fmt::format("short of space: kvd uses {} MiB, and {} MiB are free",
+                                  member.disk_used_bytes() >> 20, member.disk_free_bytes() >> 20);
+  if (!Answers(member)) {
+    state = fmt::format("full: the member starts by itself when {} MiB are free",
+                        member.disk_health().awaited_free_bytes() >> 20);
+  }
+  AddProblem(cluster, spare < 0 ? Problem::CRITICAL : Problem::WARNING,
+             fmt::format("the disk of member {} is {}", member.name(), state), step);
+}
+
+void AddDamage(const MemberStatus& member, Cluster& cluster) {
+  const kvd::v1::DiskHealth& disk = member.disk_health();
+  AddProblem(cluster, disk.needs_operator() ? Problem::CRITICAL : Problem::WARNING,
+             fmt::format("the disk of member {} is damaged: {}", member.name(), disk.damage()),
+             disk.next_step());
+}
+
+// Returns the request that holds the apply loops of all members that answer, or null.
+const kvd::v1::LongRequest* FindStall(const Cluster& cluster) {
+  const kvd::v1::LongRequest* request = nullptr;
+  for (const MemberStatus& member : cluster.members()) {
+    if (!Answers(member)) continue;
+    if (request == nullptr) request = &member.long_request();
+    if (request->index() == 0 || request->index() != member.long_request().index()) return nullptr;
+  }
+  return request;
+}
+
+void AddStall(const kvd::v1::LongRequest& request, Cluster& cluster) {
+  const std::string& user = request.client().user();
+  AddProblem(cluster, Problem::CRITICAL,
+             fmt::format("writes wait, because all members that answer are still applying log "
+                         "entry {}: a {} request of {} bytes{}",
+                         request.index(), request.kind(), request.size(),
+                         user.empty() ? "" : " from the user " + QuoteForLog(user)),
+             "Wait until it ends, because a member that restarts applies it again. If the request "
+             "should be cheap, check the disks of the members.");
+}
+
+const char* HowToSpeedUp(const kvd::v1::MemberVitals& vitals) {
+  if (vitals.slow_cause() == "apply") {
+    return "Check how fast its disk reads and writes. If all members are slow, `kvctl top --by "
+           "client` shows the load.";
+  }
+  if (vitals.slow_cause() == "disk") {
+    return "Look for an IOPS limit of its volume, and for other programs that use the disk. `kvctl "
+           "top --by client` shows the load.";
+  }
+  if (vitals.slow_cause() == "link") {
+    return "Check the network between it and the other members. If its distance explains the "
+           "delay, set its `--slow-member-tolerance` above that delay.";
+  }
+  return vitals.processor_throttled() > 0 ? "Raise or remove the CPU limit of its container. "
+                                            "`kvctl top --by client` shows the load."
+                                          : "Look for other programs that use the processors of "
+                                            "its machine. `kvctl top --by client` shows the load.";
+}
+
+void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
+  const std::string& name = member.name();
+  const kvd::v1::MemberVitals& vitals = member.vitals();
+  const bool stall_explains = vitals.slow_cause() == "apply" && FindStall(cluster) != nullptr;
+  if (!vitals.slow_cause().empty() && !stall_explains) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} has {}", name, vitals.slow_description()),
+               HowToSpeedUp(vitals));
+  }
+  if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("member {} knows no leader, so its clients cannot write", name),
+        "If that lasts more than a few seconds, check the network between it and the leader.");
+  }
+  const uint64_t percent = PercentOfLimit(member);
+  if (percent >= kFullPercent && member.alarms().empty() && !ShortDiskReplacesVoter(cluster)) {
+    const bool at_limit = percent >= kAtLimitPercent;
+    AddProblem(cluster, at_limit ? Problem::CRITICAL : Problem::WARNING,
+               fmt::format("the data of member {} has reached {} % of its limit{}", name, percent,
+                           at_limit ? ", so writes that add data fail or soon will" : ""),
+               HowToFreeSpace(cluster, history));
+  }
+  if (member.standby() && PercentOfOwnLimit(member) >= kFullPercent && !IsShortOfSpace(cluster)) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the data of standby {} has reached {} % of its limit", name,
+                           PercentOfOwnLimit(member)),
+               "Give it the same `--quota-backend-bytes` as the voters.");
+  }
+  if (member.lag() > kLagWarning) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} is {} log entries behind", name, member.lag()),
+               "That is normal after its start. If `kvctl top` shows that the lag does not shrink, "
+               "check its disk, processors and network.");
+  }
+  for (const kvd::v1::Certificate& certificate : member.certificates()) {
+    const int64_t hours = certificate.seconds_left() / kHourSeconds;
+    // Skip expired certificates too, because member.warnings() already reports them.
+    if (certificate.seconds_left() < 0 || hours >= kCertificateWarningHours) continue;
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the certificate of the {} port of member {} expires in {}",
+                           certificate.port(), name,
+                           hours < 48 ? fmt::format("less than {} h", hours + 1)
+                                      : fmt::format("{} days", hours / 24)),
+               "Replace its files. kvd loads them without a restart.");
+  }
+  for (const std::string& warning : member.warnings()) {
+    if (vitals.slow_cause() == "disk" && warning.starts_with("slow disk")) continue;  // Said above.
+    AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
+  }
+}
+
+void CheckOtherClusters(Cluster& cluster, const kvd::v1::ContinuousBackup& backup) {
+  if (!backup.other_clusters().empty()) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("another cluster has uploaded to the same backup URL, {}: {:016x}",
+                    backup.url(), fmt::join(backup.other_clusters(), ", ")),
+        fmt::format("kvd won't restore either cluster automatically. Stop the copy, such as a "
+                    "restore drill, or give it its own `--backup-url`. Then move the folder with "
+                    "its ID out of the backup. This cluster's folder is {:016x}.",
+                    backup.timeline()));
+  }
+  if (!backup.competing_backups().empty()) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("kvd can't restore this cluster automatically, because {} also has backups "
+                    "that this cluster doesn't continue: {:016x}",
+                    backup.url(), fmt::join(backup.competing_backups(), ", ")),
+        "This is expected after restoring an older state. Compare the backups with `kvctl backup "
+        "list`, and move the folders with those IDs out of the backup.");
+  }
+}
+
+void CheckBackup(Cluster& cluster) {
+  const MemberStatus& best =
+      *std::ranges::max_element(cluster.members(), {}, [](const MemberStatus& member) {
+        return std::tuple(member.has_backup(), member.backup().restorable_revision(),
+                          member.backup().uploads(), member.applied_index());
+      });
+  if (!best.has_backup()) return;
+  const kvd::v1::ContinuousBackup& backup = *cluster.mutable_backup() = best.backup();
+  if (backup.lag_seconds() >
+      kBackupLagIntervals * std::max(backup.interval_seconds(), int64_t{5})) {
+    AddProblem(cluster, Problem::WARNING,
+               backup.restorable_time() == 0
+                   ? "the backup has no state that is known to be restorable"
+                   : fmt::format("the backup lacks the writes of the last {}",
+                                 absl::FormatDuration(absl::Seconds(backup.lag_seconds()))),
+               "That is normal while a first or new base is uploaded. Otherwise check the object "
+               "store, and look for `backup:` in the log of the leader.");
+  }
+  if (backup.has_hole()) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the backup has a hole: some states before revision {} cannot be "
+                           "restored, although their retention has not ended",
+                           backup.first_revision()),
+               "`kvctl backup list` with the key shows what is left. Look for `backup:` in the log "
+               "of the leader, and check what else changes objects in the store.");
+  }
+  if (!backup.other_timelines().empty()) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("the backup has forked: this cluster uploads to timeline {:016x}, and another "
+                    "history of it is in {:016x}",
+                    backup.timeline(), fmt::join(backup.other_timelines(), ", ")),
+        fmt::format("A copy of a disk was started. Stop the cluster that you do not want, or give "
+                    "it another `--backup-url`. Then move the folder of its timeline out of the "
+                    "backup. To restore this cluster, use `--cluster-id={:x}`.",
+                    backup.timeline()));
+  }
+  CheckOtherClusters(cluster, backup);
+  std::map<std::string, std::vector<std::string>> errors;
+  for (const MemberStatus& member : cluster.members()) {
+    if (!member.backup().error().empty()) errors[member.backup().error()].push_back(member.name());
+    if (member.has_backup() || !Answers(member)) continue;
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} cannot continue the backup", member.name()),
+               "Give it the same `--backup-url` as the other members.");
+  }
+  for (const auto& [error, names] : errors) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("backup on {}: {}", fmt::join(names, ", "), error), "");
+  }
+}
+
+// Comparing URLs would not do: equal paths can be separate disks, and different ones the same.
+void CheckBackupIsShared(Cluster& cluster) {
+  std::map<uint64_t, std::vector<std::string>> timelines;  // Each one has its own uploader.
+  for (const MemberStatus& member : cluster.members()) {
+    const kvd::v1::ContinuousBackup& backup = member.backup();
+    if (!backup.uploads_alone()) continue;
+    timelines[backup.timeline()].push_back(member.name() + " to " + backup.url());
+  }
+  for (const auto& [timeline, uploads] : timelines) {
+    if (uploads.size() < 2) continue;
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("members upload separate backups: {}", fmt::join(uploads, ", ")),
+        "They do not see each other's files. Give all members the same `--backup-url`. If it "
+        "is a directory, mount the same shared file system there on every machine.");
+  }
+}
+
+size_t CountListed(std::string_view list) {
+  std::set<std::string> names;  // A name is repeated for each of its URLs.
+  for (const std::string& entry : SplitAtCommas(list)) names.insert(Split(entry, '=').front());
+  return names.size();
+}
+
+// Empty disks ask only the listed machines before they create a cluster. Counting them is enough,
+// because a listed machine that is gone does not answer, and that prevents a new cluster.
+void CheckLists(Cluster& cluster) {
+  std::set<std::string> all;  // A member and its replacement have the same name.
+  std::map<std::string, std::vector<std::string>> lists, founders;
+  for (const MemberStatus& member : cluster.members()) {
+    all.insert(member.name());
+    founders[member.settings().initial_cluster()].push_back(member.name());
+    if (!member.settings().join().empty()) lists[member.settings().join()].push_back(member.name());
+  }
+  const auto check = [&](const char* flag, size_t listed, const auto& names, const char* step) {
+    if (listed >= all.size()) return;
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("{} lists only {} of {} members on {}", flag, listed, all.size(),
+                           fmt::join(names, " and ")),
+               fmt::format("If the listed members lose their disks, they create a second, empty "
+                           "cluster. {}, and restart the changed members, one at a time.",
+                           step));
+  };
+  for (const auto& [list, names] : founders) {
+    if (names.size() != CountListed(list)) continue;  // All founders must have the same list.
+    check("--initial-cluster", names.size(), names, "Give them `--initial-cluster-state=existing`");
+  }
+  for (const auto& [list, names] : lists)
+    check("--join", CountListed(list), names, "List all voters and learners in `--join`");
+  if (lists.size() < 2) return;
+  std::vector<std::string> parts;
+  for (const auto& [list, names] : lists) {
+    parts.push_back(fmt::format("{} on {}", list, fmt::join(names, " and ")));
+  }
+  AddProblem(cluster, Problem::WARNING,
+             fmt::format("the members differ in --join: {}", fmt::join(parts, "; ")),
+             "A member that loses its disk asks only the machines in its list. Give all members "
+             "the same `--join`, and restart the changed ones, one at a time.");
+}
+
+// Compares the published flags, so it also covers members that are down.
+void CheckVoterLimits(const raft::Members& members, Cluster& cluster) {
+  std::map<std::string, std::vector<std::string>> names_by_flags;
+  for (const MemberStatus& member : cluster.members()) {
+    const VoterLimit limit = RecordOf(members, member.id()).value_or(MemberRecord()).limit;
+    if (limit.max_voters == 0) continue;
+    const std::string flags = fmt::format("--max-voters={}{}", limit.max_voters,
+                                          limit.standbys ? " --standby-learners" : "");
+    names_by_flags[flags].push_back(member.name());
+  }
+  if (names_by_flags.size() < 2) return;
+  std::vector<std::string> parts;
+  for (const auto& [flags, names] : names_by_flags) {
+    parts.push_back(fmt::format("{} on {}", flags, fmt::join(names, ", ")));
+  }
+  AddProblem(cluster, Problem::WARNING,
+             fmt::format("the members disagree on the voter limit: {}", fmt::join(parts, "; ")),
+             "Give all members the same `--max-voters` and `--standby-learners`, and restart the "
+             "changed ones, one at a time. During a rolling update, this clears automatically.");
+}
+
+}  // namespace
+
+bool IsShortOfSpace(const Cluster& cluster) {
+  return std::ranges::any_of(cluster.members(), [](const MemberStatus& member) {
+    return PercentOfLimit(member) >= kFullPercent ||
+           std::ranges::any_of(member.alarms(),
+                               [](const auto& alarm) { return alarm.type() == "NOSPACE"; });
+  });
+}
+
+void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare& history) {
+  if (cluster.members().empty()) return;
+  const uint64_t commit =
+      std::ranges::max_element(cluster.members(), {}, &MemberStatus::commit_index)->commit_index();
+  for (MemberStatus& member : *cluster.mutable_members()) {
+    if (Answers(member)) member.set_lag(commit - std::min(commit, member.applied_index()));
+  }
+  cluster.set_spare_voters(raft::SpareVoters(
+      members, [&cluster](MemberId id) { return Answers(*FindMember(cluster, id)); }));
+  CheckQuorum(cluster);
+  CheckAlarms(cluster, history);
+  for (const MemberStatus& member : cluster.members()) {
+    if (!member.disk_health().damage().empty()) {
+      AddDamage(member, cluster);
+    } else if (!Answers(member) && !LacksRoom(member, cluster)) {
+      AddDown(members, member, cluster);
+    }
+    if (LacksRoom(member, cluster)) AddLackOfRoom(members, member, cluster);
+  }
+  for (const MemberStatus& member : cluster.members()) {
+    if (Answers(member)) CheckMember(member, cluster, history);
+  }
+  CheckBackup(cluster);
+  CheckBackupIsShared(cluster);
+  CheckLists(cluster);
+  CheckVoterLimits(members, cluster);
+}
+
+void DiagnoseClients(Cluster& cluster, bool names_clients) {
+  for (MemberStatus& member : *cluster.mutable_members()) {
+    if (!names_clients && member.has_long_request()) member.mutable_long_request()->clear_client();
+    for (kvd::v1::Refusal& refusal : *member.mutable_refusals()) {
+      std::string summary = fmt::format(
+          "member {} has recently {} {} because of its limit for {}", member.name(),
+          refusal.delayed() ? "delayed" : "refused",
+          refusal.count() == 1 ? "a client" : fmt::format("clients {} times", refusal.count()),
+          refusal.limit());
+      if (names_clients) {
+        const kvd::v1::Client& client = refusal.client();
+        summary += "; the last client was at " + client.address();
+        if (!client.user().empty()) summary += ", with the user " + QuoteForLog(client.user());
+      } else {
+        refusal.clear_client();
+      }
+      AddProblem(
+          cluster, Problem::WARNING, std::move(summary),
+          "`kvctl top` shows the load of each client. The page \"Limits\" explains the limit.");
+    }
+  }
+  if (const kvd::v1::LongRequest* stall = FindStall(cluster)) AddStall(*stall, cluster);
+}
+
+void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,
+                    Cluster& cluster) {
+  const auto full = std::ranges::count_if(
+      quotas, [](const auto& quota) { return UsedPercent(quota) >= double{kFullPercent}; });
+  if (full == 0) return;
+  const kvd::v1::QuotaStatus& fullest = *std::ranges::max_element(quotas, {}, UsedPercent);
+  std::string summary = fmt::format(
+      "{} uses {:.0f} % of its quota",
+      public_prefixes ? "the prefix " + absl::CHexEscape(fullest.quota().prefix()) : "a prefix",
+      std::floor(UsedPercent(fullest)));
+  if (full > 1) summary += fmt::format("; {} prefixes use {} % or more", full, kFullPercent);
+  AddProblem(
+      cluster, Problem::WARNING, summary,
+      fmt::format("`kvctl quota list` shows the use. Raise the limit {}, or delete keys. Deleted "
+                  "and replaced values count until a compaction.",
+                  fullest.declared() ? "in the setting `quotas`" : "with `kvctl quota set`"));
+}
+
+kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t machine_version, bool confirmed) {
+  kvd::v1::Upgrade upgrade;
+  upgrade.set_machine_version(machine_version);
+  const auto is_newer = [machine_version](const MemberStatus& member) {
+    return member.machine_version() > machine_version;
+  };
+  if (std::ranges::none_of(cluster.members(), is_newer)) return upgrade;
+  upgrade.set_in_progress(true);
+  for (const MemberStatus& member : cluster.members()) {
+    if (is_newer(member)) continue;
+    upgrade.add_waits_for(member.name());
+    // Only a responding old member proves that rollback is possible. A down one may be upgraded.
+    if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
+  }
+  return upgrade;
+}
+
+Cluster DiagnoseWaiting(std::string_view reason) {
+  Cluster cluster;
+  AddProblem(cluster, Problem::CRITICAL,
+             fmt::format("this process does not serve clients: {}",
+                         reason.empty() ? "it is starting or stopping" : reason),
+             "Look at another member. If the process goes on waiting, run `kvctl recover plan`.");
+  return cluster;
+}
+
+}  // namespace kv::api

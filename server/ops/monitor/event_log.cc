@@ -1,0 +1,237 @@
+#include "server/ops/monitor/event_log.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <map>
+#include <tuple>
+#include <utility>
+
+#include "base/text.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/replica/forward.h"
+#include "server/replica/leader_policy.h"
+#include "storage/snapshot/snapshot_file.h"
+
+namespace kv::api {
+namespace {
+
+constexpr size_t kEventTextBytesMax = 400;
+constexpr size_t kEventBytesMax = 1024;
+
+// Cuts the text to a valid value of a protobuf string.
+std::string EventText(std::string_view text) {
+  return std::string(text.substr(0, Utf8Bytes(text.substr(0, kEventTextBytesMax))));
+}
+
+}  // namespace
+
+bool EventLog::Observe(Facts facts) {
+  if (!facts_) {
+    facts_ = Facts{.members = facts.members, .alarms = facts.alarms};
+    Record(Event::START, self_, "", NameInCluster(facts.members, self_) + " started",
+           "no earlier run is recorded", facts.now - facts.uptime);
+  }
+  const Facts before = std::exchange(*facts_, std::move(facts));
+  ObserveLeader(before);
+  // A member that has joined first replays configurations from before it was added.
+  if (facts_->members != before.members && before.members.IsMember(self_))
+    ObserveMembers(before.members);
+  for (const RaisedAlarm& alarm : facts_->alarms) {
+    if (!std::ranges::binary_search(before.alarms, alarm)) ObserveAlarm(alarm, true);
+  }
+  for (const RaisedAlarm& alarm : before.alarms) {
+    if (!std::ranges::binary_search(facts_->alarms, alarm)) ObserveAlarm(alarm, false);
+  }
+  ObserveDisk(before.disk);
+  return std::exchange(has_news_, false);
+}
+
+// Only the new leader and a leader that handed over record the change. Other members may learn of
+// it much later.
+void EventLog::ObserveLeader(const Facts& before) {
+  const MemberId leader = facts_->leader;
+  const Term term = facts_->term;
+  if (leader == 0 || (leader == before.leader && term == before.term)) return;
+  const std::string occasion = fmt::format("term-{}", term);
+  const std::string summary =
+      fmt::format("{} became leader at term {}", NameInCluster(facts_->members, leader), term);
+  if (facts_->transfer.to == leader && facts_->transfer.term + 1 == term) {
+    Record(Event::TRANSFER, leader, occasion, summary, facts_->transfer.reason);
+  } else if (leader == self_) {
+    Record(Event::ELECTION, leader, occasion, summary, WhyElected());
+  }
+  last_leader_ = leader;
+}
+
+std::string EventLog::WhyElected() const {
+  if (last_leader_ == 0) return "it had seen no leader since its start";
+  if (last_leader_ == self_) return "it had lost the leadership, and was elected again";
+  if (!facts_->members.IsMember(last_leader_)) return "the previous leader was removed";
+  const std::string name = NameInCluster(facts_->members, last_leader_);
+  const Event* stop = Newest(Event::STOP, last_leader_);
+  const Event* start = Newest(Event::START, last_leader_);
+  if (stop != nullptr && (start == nullptr || start->time_ms() < stop->time_ms())) {
+    return fmt::format("the leader {} shut down", name);
+  }
+  return fmt::format("the voters lost contact with the leader {}", name);
+}
+
+// All members record these events, because a leader cannot report its own removal.
+void EventLog::ObserveMembers(const raft::Members& before) {
+  constexpr char kAsked[] = "a client asked for it";
+  const raft::Members& members = facts_->members;
+  std::vector<std::string> names;
+  for (const MemberId id : members.All()) {
+    const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
+    const MemberRecord old = RecordOf(before, id).value_or(record);
+    const std::string& name = names.emplace_back(NameInCluster(members, id));
+    if (!before.IsMember(id)) {
+      Record(Event::MEMBERSHIP, id, "added", fmt::format("member {} was added", name),
+             record.managed ? "its process asked to join" : kAsked);
+    }
+    if (members.IsVoter(id) && !before.IsVoter(id)) {
+      Record(Event::MEMBERSHIP, id, "voter", fmt::format("member {} became a voter", name),
+             old.standby                         ? "a vote became free, or a client asked for it"
+             : old.managed || old.joins_as_voter ? "it has caught up with the leader"
+                                                 : kAsked);
+    }
+    if (IsStandby(members, id) && !IsStandby(before, id)) {
+      Record(Event::MEMBERSHIP, id, "standby", fmt::format("member {} became a standby", name),
+             before.IsVoter(id) ? "the cluster had more voters than --max-voters allows"
+                                : "it has caught up, and the cluster has enough voters");
+    }
+  }
+  for (const MemberId id : before.All()) {
+    if (members.IsMember(id) || !members.IsRemoved(id)) continue;
+    const std::string name = NameInCluster(before, id);
+    const bool managed = RecordOf(before, id).value_or(MemberRecord()).managed;
+    Record(Event::MEMBERSHIP, id, "removed", fmt::format("member {} was removed", name),
+           !managed                              ? kAsked
+           : std::ranges::count(names, name) > 0 ? "a member with a new disk replaces it"
+                                                 : "a scale-down, or a client asked for it");
+  }
+}
+
+// Only the leader records alarms, because nothing tells two occurrences of one alarm apart.
+void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
+  const bool space = alarm.type == etcdserverpb::NOSPACE;
+  if (facts_->leader != self_ || (!space && alarm.type != etcdserverpb::CORRUPT)) return;
+  const std::string summary =
+      fmt::format("alarm {} on {} {}", space ? "NOSPACE" : "CORRUPT",
+                  NameInCluster(facts_->members, alarm.member), raised ? "was raised" : "ended");
+  const Event* newest = Newest(Event::ALARM, alarm.member);
+  if (newest != nullptr && newest->summary() == summary) return;  // The previous leader saw it.
+  Record(Event::ALARM, alarm.member,
+         fmt::format("alarm-{}-{}", alarm.type, absl::ToUnixMicros(facts_->now)), summary,
+         !raised ? "its cause is gone, or a client disarmed it"
+         : space ? "the store was reported as full"
+                 : "its data was reported to differ from that of other members");
+}
+
+void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
+  const kvd::v1::DiskHealth& disk = facts_->disk;
+  const std::string name = NameInCluster(facts_->members, self_);
+  if (const int64_t second = disk.last_repair_time(); second != before.last_repair_time()) {
+    // The repair's time is stored in whole seconds. Round it up, so that it sorts after the damage.
+    Record(Event::REPAIR, self_, fmt::format("repair-{}", second), name + " replaced damaged files",
+           before.damage().empty() ? "its log names the damage" : before.damage(),
+           std::min(facts_->now, absl::FromUnixSeconds(second + 1)));
+  }
+  if (before.damage().empty() && !disk.damage().empty()) {
+    Record(Event::DAMAGE, self_, "", name + " reported a damaged disk", disk.damage());
+  }
+}
+
+void EventLog::RecordStop(absl::Time now) {
+  Record(Event::STOP, self_, "", NameInCluster(facts_->members, self_) + " stopped",
+         "an orderly shutdown", now);
+}
+
+// Every member records this event at each start, so unlike the others it survives a full restart.
+void EventLog::RecordRestore(const RestoreRecord& restore) {
+  const SourceCluster& source = restore.sources.back();
+  std::string reason = "an operator supplied the backup";
+  if (restore.kind == RestoreRecord::Kind::kAutomatic) {
+    reason = "an automatic restore after all members lost their data";
+  } else if (restore.kind == RestoreRecord::Kind::kForced) {
+    reason = "a forced recovery from one member's disk";
+  }
+  const absl::Time time = absl::FromUnixMillis(restore.time_ms);
+  if (restore.last_write_ms == 0) {
+    reason += "; the age of the data is unknown";
+  } else {
+    const absl::Time written = absl::FromUnixMillis(restore.last_write_ms);
+    const absl::Duration age = std::max(time - written, absl::ZeroDuration());
+    reason += fmt::format("; the data was {} old, counting from its last change at {}",
+                          absl::FormatDuration(absl::Trunc(age, absl::Seconds(1))),
+                          absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", written, absl::UTCTimeZone()));
+  }
+  Record(Event::RESTORE, 0, "restore",
+         fmt::format("the cluster was restored from {} at revision {}", OriginOf(source.cluster_id),
+                     source.revision),
+         reason, time);
+}
+
+const EventLog::Event* EventLog::Newest(Event::Kind kind, MemberId member) const {
+  const auto found = std::find_if(events_.rbegin(), events_.rend(), [&](const Event& event) {
+    return event.kind() == kind && event.member_id() == member;
+  });
+  return found == events_.rend() ? nullptr : &*found;
+}
+
+void EventLog::Record(Event::Kind kind, MemberId member, const std::string& occasion,
+                      const std::string& summary, const std::string& reason,
+                      std::optional<absl::Time> time) {
+  Event event;
+  event.set_time_ms(absl::ToUnixMillis(time ? *time : facts_->now));
+  event.set_id(fmt::format("{:x}-{}", member,
+                           occasion.empty() ? std::to_string(event.time_ms()) : occasion));
+  event.set_kind(kind);
+  event.set_member_id(member);
+  event.set_summary(EventText(summary));
+  event.set_reason(EventText(reason));
+  if (Insert(event)) has_news_ = true;
+}
+
+bool EventLog::Insert(const Event& event) {
+  // Of two records of one event, all members keep the same one. Only the previous leader knows of a
+  // transfer, and a member that lags sees a change late.
+  const auto rank = [](const Event& e) {
+    return std::tuple(e.kind() != Event::TRANSFER, e.time_ms(), -std::ssize(e.reason()));
+  };
+  const auto known = std::ranges::find(events_, event.id(), &Event::id);
+  if (known != events_.end()) {
+    if (rank(*known) <= rank(event)) return false;
+    events_.erase(known);
+  }
+  const auto order = [](const Event& e) {
+    return std::pair(e.time_ms(), std::string_view(e.id()));
+  };
+  events_.insert(std::ranges::upper_bound(events_, order(event), {}, order), event);
+  if (std::ssize(events_) > kEventsMax) events_.erase(events_.begin());
+  return true;
+}
+
+void EventLog::Merge(const Events& events) {
+  for (int i = 0; i < std::min(events.size(), kEventsMax); ++i) {
+    if (events[i].ByteSizeLong() <= kEventBytesMax) Insert(events[i]);
+  }
+}
+
+// The reason of a start is filled in here, because a process learns of its earlier runs only later.
+EventLog::Events EventLog::List() const {
+  Events list(events_.begin(), events_.end());
+  std::map<MemberId, Event::Kind> previous;
+  for (Event& event : list) {
+    if (event.kind() != Event::START && event.kind() != Event::STOP) continue;
+    const Event::Kind before = std::exchange(previous[event.member_id()], event.kind());
+    if (event.kind() == Event::STOP || before == Event::KIND_UNSPECIFIED) continue;
+    event.set_reason(before == Event::STOP
+                         ? "a restart after an orderly shutdown"
+                         : "a restart without a recorded shutdown, as after a crash");
+  }
+  return list;
+}
+
+}  // namespace kv::api

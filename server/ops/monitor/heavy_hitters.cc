@@ -1,0 +1,203 @@
+#include "server/ops/monitor/heavy_hitters.h"
+
+#include <algorithm>
+#include <array>
+#include <functional>
+#include <map>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "proto/quota_share.h"
+#include "server/ops/monitor/activity.h"
+
+namespace kv::api {
+namespace {
+
+using Sample = kvd::internal::Report::Sample;
+using ClientKey = std::pair<std::string_view, std::string_view>;  // Address and user.
+
+constexpr double kHeavyShare = 0.05;
+constexpr size_t kRowsPerRate = 25;
+constexpr size_t kDirectoryDepthMax = 8;  // Bounds the work for keys that consist of slashes.
+
+// Samples with the sums of their rates.
+struct Group {
+  std::vector<const Sample*> samples;
+  std::array<double, 4> rates = {};  // Reads, writes, events, bytes.
+
+  void Add(const Sample* sample) {
+    samples.push_back(sample);
+    const kvd::v1::Rates& more = sample->rates();
+    rates = {rates[0] + more.reads(), rates[1] + more.writes(), rates[2] + more.events(),
+             rates[3] + more.bytes()};
+  }
+  double load() const { return LoadOf(rates[0] + rates[1] + rates[2], rates[3]); }
+  bool IsHeavyIn(const Group& all) const {
+    return !std::ranges::equal(rates, all.rates,
+                               [](double own, double total) { return own <= kHeavyShare * total; });
+  }
+  void WriteTo(kvd::v1::Rates* wire) const {
+    wire->set_reads(rates[0]);
+    wire->set_writes(rates[1]);
+    wire->set_events(rates[2]);
+    wire->set_bytes(rates[3]);
+  }
+};
+
+ClientKey ClientOf(const Sample* sample) {
+  return {sample->client().address(), sample->client().user()};
+}
+
+auto GroupBy(const Group& all, auto name_of) {
+  std::map<decltype(name_of(nullptr)), Group> groups;
+  for (const Sample* sample : all.samples) groups[name_of(sample)].Add(sample);
+  return groups;
+}
+
+// Groups `all`, which must not be empty, by `name_of`. Returns the busiest group with its name.
+auto Busiest(const Group& all, auto name_of) {
+  const auto groups = GroupBy(all, name_of);
+  return *std::ranges::max_element(groups, {},
+                                   [](const auto& group) { return group.second.load(); });
+}
+
+// Returns the names of the top kRowsPerRate groups for each rate, by descending load.
+template <typename Name>
+std::vector<Name> Highest(const std::map<Name, Group>& groups) {
+  std::set<Name> chosen;
+  for (size_t rate = 0; rate < Group().rates.size(); ++rate) {
+    std::multimap<double, Name> highest;
+    for (const auto& [name, group] : groups) {
+      if (group.rates[rate] > 0) highest.emplace(group.rates[rate], name);
+      if (highest.size() > kRowsPerRate) highest.erase(highest.begin());
+    }
+    for (const auto& [value, name] : highest) chosen.insert(name);
+  }
+  std::vector<Name> names(chosen.begin(), chosen.end());
+  std::ranges::sort(names, std::greater(),
+                    [&groups](const Name& name) { return groups.at(name).load(); });
+  return names;
+}
+
+// Returns the key up to its last '/' or ':'. A key such as user123 is cut before its first digit.
+std::string_view DirectoryOf(const Sample* sample) {
+  const std::string_view key = sample->key();
+  size_t size = 0;
+  for (size_t depth = 0; depth < kDirectoryDepthMax; ++depth) {
+    size = std::max(size, key.find_first_of("/:", size) + 1);
+  }
+  return key.substr(0, size > 1 ? size : key.find_first_of("0123456789"));
+}
+
+std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
+  std::map<std::string_view, Group> open = GroupBy(all, DirectoryOf);
+  std::map<std::string_view, Group> heavy;
+  while (!open.empty()) {
+    // Go in reverse sort order, so that subdirectories are handled before their parent.
+    auto last = open.extract(std::prev(open.end()));
+    const std::string_view name = last.key();
+    const std::string_view parent =
+        name.substr(0, name.substr(0, name.size() - 1).find_last_of("/:") + 1);
+    if (name.empty() || last.mapped().IsHeavyIn(all)) {
+      heavy.insert(std::move(last));
+    } else {
+      for (const Sample* sample : last.mapped().samples) open[parent].Add(sample);
+    }
+  }
+  return heavy;
+}
+
+void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
+  Group with_key;
+  for (const Sample* sample : all.samples) {
+    if (!sample->key().empty()) with_key.Add(sample);
+  }
+  const auto prefixes = HeavyPrefixes(with_key);
+  for (const std::string_view prefix : Highest(prefixes)) {
+    kvd::v1::PrefixActivity& row = *response.add_prefixes();
+    row.set_prefix(std::string(prefix));
+    prefixes.at(prefix).WriteTo(row.mutable_rates());
+    const auto [address, user] = Busiest(prefixes.at(prefix), ClientOf).first;
+    *row.mutable_busiest_client() = ToWire(ClientName{.address = address, .user = user});
+  }
+  const auto clients = GroupBy(all, ClientOf);
+  for (const ClientKey& client : Highest(clients)) {
+    const Group& group = clients.at(client);
+    kvd::v1::ClientActivity& row = *response.add_clients();
+    *row.mutable_client() = ToWire(ClientName{.address = client.first, .user = client.second});
+    group.WriteTo(row.mutable_rates());
+    const std::vector<std::string_view> own = Highest(HeavyPrefixes(group));
+    if (!own.empty()) row.set_busiest_prefix(std::string(own.front()));
+    const auto [port, connection] =
+        Busiest(group, [](const Sample* sample) { return sample->client().port(); });
+    row.set_busiest_port(port);
+    row.set_busiest_port_share(connection.load() / group.load());
+  }
+}
+
+// Adds the rows of a member to `all`, sorts them by descending `order`, and keeps `most` rows.
+template <typename Rows>
+void MergeRows(const std::string& member, const Rows& rows, auto order, int most, Rows& all) {
+  for (const auto& row : rows) (*all.Add() = row).set_member(member);
+  std::sort(all.pointer_begin(), all.pointer_end(),
+            [order](const auto* a, const auto* b) { return (a->*order)() > (b->*order)(); });
+  if (all.size() > most) all.DeleteSubrange(most, all.size() - most);
+}
+
+// Takes the use from the member that has applied most, and the refusals from all members.
+void MergeQuotas(const std::vector<kvd::internal::Report>& reports,
+                 kvd::v1::ActivityResponse& response) {
+  if (reports.empty()) return;
+  std::map<std::string_view, int64_t> refusals;
+  for (const kvd::internal::Report& report : reports) {
+    for (const auto& row : report.quotas()) refusals[row.quota().prefix()] += row.refusals();
+  }
+  const auto applied = [](const auto& report) { return report.status().applied_index(); };
+  auto& rows = *response.mutable_quotas();
+  rows = std::ranges::max_element(reports, {}, applied)->quotas();
+  for (auto& row : rows) row.set_refusals(refusals[row.quota().prefix()]);
+  std::sort(rows.pointer_begin(), rows.pointer_end(), [](const auto* a, const auto* b) {
+    const double more = UsedPercent(*a) - UsedPercent(*b);
+    return more != 0 ? more > 0 : a->quota().prefix() < b->quota().prefix();
+  });
+}
+
+void HideLongNumbers(std::string& key) {
+  constexpr char kDigits[] = "0123456789abcdefABCDEF";
+  constexpr size_t kDigitsMin = 12;  // Only one of 500 000 random IDs is shorter.
+  for (size_t at = 0; at < key.size(); ++at) {
+    const size_t digits = std::min(key.find_first_not_of(kDigits, at), key.size()) - at;
+    if (digits >= kDigitsMin) key.replace(at, digits, 1, '*');
+  }
+}
+
+}  // namespace
+
+void HideLeaseIds(kvd::v1::ActivityResponse& response) {
+  for (auto& row : *response.mutable_prefixes()) HideLongNumbers(*row.mutable_prefix());
+  for (auto& row : *response.mutable_clients()) HideLongNumbers(*row.mutable_busiest_prefix());
+  for (auto& row : *response.mutable_slow_requests()) HideLongNumbers(*row.mutable_key());
+  for (auto& row : *response.mutable_lagging_watchers()) HideLongNumbers(*row.mutable_key());
+}
+
+kvd::v1::ActivityResponse FindHeavyHitters(const std::vector<kvd::internal::Report>& reports) {
+  kvd::v1::ActivityResponse response;
+  Group all;
+  for (const kvd::internal::Report& report : reports) {
+    const std::string& member = report.status().name();
+    if (report.status().role() == kvd::v1::MemberStatus::DOWN) response.add_missing_members(member);
+    for (const Sample& sample : report.samples()) all.Add(&sample);
+    MergeRows(member, report.slow_requests(), &kvd::v1::SlowRequest::time_ms, kSlowRequestsMax,
+              *response.mutable_slow_requests());
+    MergeRows(member, report.lagging_watchers(), &kvd::v1::LaggingWatcher::revisions_behind,
+              kLaggingWatchersMax, *response.mutable_lagging_watchers());
+  }
+  all.WriteTo(response.mutable_total());
+  AddRows(all, response);
+  MergeQuotas(reports, response);
+  return response;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,33 @@
+// The load of this member in the last 15 minutes, for the charts of the console. It is computed
+// from the counters of the metrics, so it costs a request nothing. Not thread-safe.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "absl/time/time.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/api/admin/metrics.h"
+
+namespace kv::api {
+
+class History {
+ public:
+  static constexpr absl::Duration kInterval = absl::Seconds(5);
+
+  struct Reading {
+    absl::Duration uptime;  // The rates are computed from this clock.
+    absl::Time time;        // Labels the interval, so that the intervals of all members line up.
+    RequestTotals requests = {};
+    WatchHub::Counts watch = {};
+  };
+  // Appends a data point. Call it whenever the wall clock has passed a multiple of kInterval.
+  void Add(Reading now);
+  const kvd::v1::LoadHistory& series() const { return series_; }
+
+ private:
+  std::optional<Reading> last_;
+  kvd::v1::LoadHistory series_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,427 @@
+#include "server/ops/monitor/monitor.h"
+
+#include <google/protobuf/util/json_util.h>
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/status.h"
+#include "base/version.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/api/rpc/errors.h"
+#include "server/ops/monitor/heavy_hitters.h"
+#include "server/replica/forward.h"
+#include "server/replica/leader_policy.h"
+#include "server/replica/serve_on_loop.h"
+#include "storage/mvcc/live_bytes.h"
+
+namespace kv::api {
+namespace {
+
+using kvd::internal::KnownEvents;
+using kvd::internal::ReportRequest;
+using kvd::v1::MemberStatus;
+
+constexpr char kReportCall[] = "report";
+constexpr char kEventsCall[] = "events";
+constexpr absl::Duration kEventsInterval = absl::Milliseconds(200);
+constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
+constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
+// At most this many clients wait for a survey. Further ones get the last result, if it is recent.
+constexpr size_t kCallersMax = 64;
+constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
+// How long a status request waits for MeasureShare. After that, it uses the previous result.
+constexpr absl::Duration kShareWait = absl::Seconds(1);
+// After a run that took time t, MeasureShare does not measure again for kSharePauseFactor * t.
+constexpr int kSharePauseFactor = 10;
+
+LocalIdentity IdsOf(const Replica& replica) {
+  return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
+}
+
+// Fills `status` from the cluster configuration, which works even if the member is down.
+void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) {
+  const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
+  status.set_id(id);
+  status.set_name(NameInCluster(members, id));
+  status.set_voter(members.IsVoter(id));
+  status.set_standby(IsStandby(members, id));
+  status.mutable_client_urls()->Assign(record.client_urls.begin(), record.client_urls.end());
+}
+
+void AddVitals(const Vitals& vitals, const raft::Members& members, absl::Duration tolerance,
+               kvd::v1::MemberVitals& wire) {
+  const auto ms = [](absl::Duration time) { return absl::ToDoubleMilliseconds(time); };
+  if (vitals.sync_time) wire.set_sync_ms(ms(*vitals.sync_time));
+  if (vitals.processor_delay) wire.set_processor_delay_ms(ms(*vitals.processor_delay));
+  if (vitals.processor.use) wire.set_processor_use(*vitals.processor.use);
+  if (vitals.processor.throttled) wire.set_processor_throttled(*vitals.processor.throttled);
+  for (const auto& [id, time] : vitals.round_trips) {
+    kvd::v1::MemberVitals::RoundTrip& trip = *wire.add_round_trips();
+    trip.set_to(NameInCluster(members, id));
+    trip.set_ms(ms(time));
+  }
+  std::sort(wire.mutable_round_trips()->begin(), wire.mutable_round_trips()->end(),
+            [](const auto& a, const auto& b) { return a.to() < b.to(); });
+  wire.set_slow_cause(ReportedCause(vitals.slow, tolerance));
+  if (!wire.slow_cause().empty()) wire.set_slow_description(DescribeSlowness(vitals));
+}
+
+void AddLongRequest(const Entry& entry, MemberStatus& status) {
+  const std::optional<CommandView> command = ReadCommand(entry.data);
+  if (entry.kind != EntryKind::kCommand || !command) return;
+  kvd::v1::LongRequest& request = *status.mutable_long_request();
+  request.set_index(entry.index);
+  request.set_kind(kvd::internal::Kind_Name(command->kind));
+  request.set_size(command->body.size());
+  *request.mutable_client() = ToWire({.address = "", .user = command->user.value_or("")});
+}
+
+}  // namespace
+
+struct Monitor::Survey {
+  Question& question;
+  const raft::Members members;
+  const std::vector<MemberId> ids = members.All();
+  std::vector<Report> reports = std::vector<Report>(ids.size());
+  size_t awaited = 0;
+};
+
+void Monitor::Start() {
+  const uint64_t cluster_id = parts_.replica->cluster_id();
+  if (const auto restore = RestoreRecord::Read(parts_.machine->Latest(), cluster_id))
+    events_.RecordRestore(*restore);
+  handle_->Open(loop_.get());
+  loop_->Post([this] { RecordHistory(); });
+  if (parts_.network != nullptr) {
+    parts_.network->Handle(kEventsCall,
+                           ServeOnLoop(handle_, std::bind_front(&Monitor::ServeEvents, this)));
+    parts_.network->Handle(kReportCall,
+                           ServeOnLoop(handle_, std::bind_front(&Monitor::Serve, this)));
+  }
+  // This comes last, so that of two members that start together, one reaches the other.
+  loop_->Post([this] { PollEvents(); });
+}
+
+void Monitor::Stop() {
+  handle_->Close();
+  loop_->Stop();
+  reader_->Stop();
+  status_.callers.clear();
+  activity_.callers.clear();
+}
+
+std::future<void> Monitor::AnnounceStop() {
+  FindEvents();
+  events_.RecordStop(parts_.now());
+  const auto pending = std::make_shared<std::promise<void>>();
+  ShareEvents(pending);
+  return pending->get_future();  // It becomes ready when the promise is destroyed.
+}
+
+void Monitor::ClusterStatus(Encoding encoding, Done<std::string> done) {
+  Ask(&status_, encoding, std::move(done));
+}
+
+void Monitor::ClusterActivity(Done<std::string> done) {
+  Ask(&activity_, Encoding::kProtobuf, std::move(done));
+}
+
+void Monitor::Ask(Question* question, Encoding encoding, Done<std::string> done) {
+  handle_->Post(
+      [=, this, caller = PeerCompletion(std::move(done), ToStatus(Error::kStopped))]() mutable {
+        const absl::Duration age = parts_.runtime->Uptime() - question->answered_at;
+        if (question->callers.size() >= kCallersMax) {
+          if (age > kAnswerAgeMax) return caller.Answer(ToStatus(Error::kTooManyRequests));
+          return caller.Answer(question->answer(encoding));
+        }
+        question->callers.emplace_back(encoding, std::move(caller));
+        if (question->callers.size() > 1) return;
+        loop_->PostAfter(kSurveyPause - std::min(age, kSurveyPause),
+                         [this, question] { BeginSurvey(*question); });
+      });
+}
+
+void Monitor::BeginSurvey(Question& question) {
+  const auto survey =
+      std::make_shared<Survey>(Survey{question, parts_.replica->Status().core.members});
+  for (size_t i = 0; i < survey->ids.size(); ++i) {
+    const MemberId id = survey->ids[i];
+    survey->reports[i].mutable_status()->set_role(MemberStatus::DOWN);
+    const auto answered =
+        OnLoop(handle_, [this, survey, i](const absl::StatusOr<std::string>& answer) {
+          OnReport(*survey, i, answer);
+        });
+    if (id == parts_.replica->id()) {
+      ++survey->awaited;
+      ReportTo(PeerCompletion(answered, NotServed()), question.activity);
+    } else if (const auto record = RecordOf(survey->members, id);
+               record && parts_.network != nullptr) {
+      auto request = NewForward<ReportRequest>(IdsOf(*parts_.replica), id);
+      request.set_activity(question.activity);
+      for (const std::string& url : record->peer_urls) {
+        ++survey->awaited;
+        parts_.network->Call(url, kReportCall, request.SerializeAsString(), kReportTimeout,
+                             answered);
+      }
+    }
+  }
+  if (survey->awaited == 0) EndSurvey(*survey);
+}
+
+void Monitor::OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer) {
+  Report& report = survey.reports[member];
+  if (std::optional<Report> parsed = ParseAnswer<Report>(answer)) {
+    report = *std::move(parsed);
+    events_.Merge(report.events());
+  } else if (report.status().role() == MemberStatus::DOWN) {  // No other URL has answered.
+    report.mutable_status()->set_error(
+        std::string(answer.ok() ? "its report is malformed" : Message(answer.status())));
+  }
+  if (--survey.awaited == 0) EndSurvey(survey);
+}
+
+void Monitor::EndSurvey(Survey& survey) {
+  for (size_t i = 0; i < survey.ids.size(); ++i) {
+    AddRecord(survey.members, survey.ids[i], *survey.reports[i].mutable_status());
+  }
+  std::ranges::sort(survey.reports, {},
+                    [](const Report& report) { return report.status().name(); });
+  if (survey.question.activity) {
+    activity_.protobuf = FindHeavyHitters(survey.reports).SerializeAsString();
+    return AnswerCallers(activity_);
+  }
+  kvd::v1::ClusterStatusResponse cluster;
+  cluster.set_cluster_id(parts_.replica->cluster_id());
+  cluster.set_member_id(parts_.replica->id());
+  for (Report& report : survey.reports) cluster.add_members()->Swap(report.mutable_status());
+  if (!IsShortOfSpace(cluster)) return DiagnoseAndAnswer(survey.members, std::move(cluster));
+  MeasureShare([this, members = survey.members, cluster] { DiagnoseAndAnswer(members, cluster); });
+}
+
+// Measures which share of the data is old revisions. It scans all keys, because a sample could miss
+// large live values and lead the operator to a useless compaction.
+void Monitor::MeasureShare(std::function<void()> then) {
+  const View view = parts_.machine->Latest();
+  const uint64_t data = parts_.machine->data_bytes();
+  const absl::Duration began = parts_.runtime->Uptime();
+  const bool current = view.revision() == share_.revision && data == share_data_bytes_;
+  if (current || began < next_measurement_) return then();
+  next_measurement_ = absl::InfiniteDuration();
+  const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
+    if (*waiting) std::exchange(*waiting, nullptr)();
+  };
+  loop_->PostAfter(kShareWait, once);
+  auto measured =
+      OnLoop(handle_, [=, this, revision = view.revision()](const absl::StatusOr<uint64_t>& live) {
+        const absl::Duration now = parts_.runtime->Uptime();
+        next_measurement_ = now + kSharePauseFactor * (now - began);
+        if (live.ok()) {
+          share_ = {.revision = revision,
+                    .percent = data > *live ? (data - *live) * 100 / data : 0};
+          share_data_bytes_ = data;
+        }
+        once();
+      });
+  reader_->Post([this, view, measured]() mutable {
+    const auto running = [this] { return handle_->With([](Loop&) {}); };
+    measured(LiveBytes(view.WithCancel(running), parts_.machine->lease_count()));
+  });
+}
+
+void Monitor::DiagnoseAndAnswer(const raft::Members& members,
+                                kvd::v1::ClusterStatusResponse cluster) {
+  share_.compacted = parts_.machine->applied_state().compacted;
+  Diagnose(members, cluster, share_);
+  const QuotaReport report = parts_.quotas();
+  DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
+  if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
+    return AnswerStatus(std::move(cluster), /*confirmed=*/false);
+  }
+  // Do a linearizable read first, because this member may not have applied the new version yet.
+  auto answer = [this, cluster = std::move(cluster)](const ReadResult& read) mutable {
+    AnswerStatus(std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
+  };
+  parts_.replica->Read(kReportTimeout, OnLoop(handle_, std::move(answer)));
+}
+
+void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed) {
+  *cluster.mutable_upgrade() =
+      DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), confirmed);
+  *cluster.mutable_events() = events_.List();
+  kvd::v1::ClusterStatusResponse with_clients = cluster;
+  DiagnoseClients(with_clients, /*names_clients=*/true);
+  status_.with_clients = with_clients.SerializeAsString();
+  DiagnoseClients(cluster, /*names_clients=*/false);
+  status_.protobuf = cluster.SerializeAsString();
+  status_.json = ToJson(cluster);
+  AnswerCallers(status_);
+}
+
+void Monitor::AnswerCallers(Question& question) const {
+  question.answered_at = parts_.runtime->Uptime();
+  for (auto& [encoding, caller] : std::exchange(question.callers, {})) {
+    caller.Answer(question.answer(encoding));
+  }
+}
+
+void Monitor::Serve(const std::string& request, absl::Duration, PeerCompletion caller) {
+  const auto parsed = ParseForward<ReportRequest>(request, IdsOf(*parts_.replica));
+  if (!parsed)
+    return caller.Answer(absl::UnavailableError("another member answers at its address"));
+  if (parts_.machine->members().IsRemoved(parsed->header().from_member_id())) {
+    return caller.Answer(NotServed());
+  }
+  ReportTo(std::move(caller), parsed->activity());
+}
+
+void Monitor::ReportTo(PeerCompletion caller, bool activity) {
+  Report report;
+  *report.mutable_status() = OwnStatus();
+  if (!activity) {
+    *report.mutable_status()->mutable_history() = history_.series();
+    if (FindEvents()) ShareEvents();
+    *report.mutable_events() = events_.List();
+    return caller.Answer(report.SerializeAsString());
+  }
+  for (kvd::v1::QuotaStatus& quota : parts_.quotas().quotas) report.add_quotas()->Swap(&quota);
+  auto complete = [this, report = std::move(report), caller = std::move(caller)](
+                      const std::vector<LaggingWatcher>& watchers) mutable {
+    parts_.activity->AddTo(report, parts_.runtime->Uptime());
+    for (const LaggingWatcher& watcher : watchers) {
+      kvd::v1::LaggingWatcher& wire = *report.add_lagging_watchers();
+      *wire.mutable_client() = ToWire(ClientName{watcher.address, watcher.port, watcher.user});
+      wire.set_key(watcher.key.substr(0, kActivityNameBytesMax));
+      wire.set_revisions_behind(watcher.behind);
+      wire.set_blocked(watcher.blocked);
+    }
+    caller.Answer(report.SerializeAsString());
+  };
+  parts_.hub->FindLagging(kLaggingWatchersMax, OnLoop(handle_, std::move(complete)));
+}
+
+MemberStatus Monitor::OwnStatus() const {
+  const ReplicaStatus replica = parts_.replica->Status();
+  const AppliedState state = parts_.machine->applied_state();
+  const MemberId id = parts_.replica->id();
+  MemberStatus status;
+  status.set_role(replica.core.leader == id            ? MemberStatus::LEADER
+                  : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
+                                                       : MemberStatus::FOLLOWER);
+  status.set_version(std::string(kKvdVersion));
+  status.set_machine_version(parts_.machine->options().machine_version);
+  status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
+  status.set_term(replica.core.term);
+  status.set_leader_id(replica.core.leader);
+  status.set_commit_index(replica.commit);
+  status.set_applied_index(state.applied.index);
+  status.set_revision(state.revision);
+  status.set_keys(state.keys);
+  status.set_leases(static_cast<int64_t>(parts_.machine->lease_count()));
+  status.set_connections(parts_.metrics->ForClientPort()->connections);
+  for (const auto& row :
+       parts_.metrics->ForClientPort()->refusals.Recent(parts_.runtime->Uptime())) {
+    kvd::v1::Refusal& refusal = *status.add_refusals();
+    refusal.set_limit(row.limit);
+    refusal.set_count(row.count);
+    refusal.set_delayed(row.kind == Refusals::Kind::kDelayed);
+    *refusal.mutable_client() = ToWire({.address = row.address, .user = row.user});
+  }
+  status.set_data_bytes(parts_.machine->data_bytes());
+  for (const RaisedAlarm& raised : parts_.machine->maintenance().alarms) {
+    if (!etcdserverpb::AlarmType_IsValid(raised.type)) continue;  // Unknown alarms have no effect.
+    kvd::v1::Alarm& alarm = *status.add_alarms();
+    alarm.set_type(etcdserverpb::AlarmType_Name(raised.type));
+    alarm.set_member_id(raised.member);
+  }
+  for (const raft::FollowerStatus& follower : replica.followers) {
+    if (follower.active && replica.core.leader == id) status.add_active_follower_ids(follower.id);
+  }
+  if (replica.vitals) {
+    AddVitals(replica.vitals->members.at(id), replica.core.members, parts_.slow_tolerance,
+              *status.mutable_vitals());
+    const EntryPtr& entry = replica.vitals->long_entry;
+    if (entry && entry->index == parts_.machine->applying()) AddLongRequest(*entry, status);
+  }
+  parts_.describe(status);
+  return status;
+}
+
+void Monitor::RecordHistory() {
+  constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // A margin for the coarse clock.
+  const absl::Time now = parts_.now();
+  history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), parts_.hub->counts()});
+  const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;
+  loop_->PostAfter(left + kClockStep, [this] { RecordHistory(); });
+}
+
+void Monitor::PollEvents() {
+  if (FindEvents()) ShareEvents();
+  loop_->PostAfter(kEventsInterval, [this] { PollEvents(); });
+}
+
+bool Monitor::FindEvents() {
+  const ReplicaStatus replica = parts_.replica->Status();
+  return events_.Observe(
+      {.now = parts_.now(),
+       .uptime = parts_.runtime->Uptime(),
+       .term = replica.core.term,
+       .leader = replica.core.leader,
+       .transfer = replica.last_transfer ? *replica.last_transfer : LeaderTransfer(),
+       .members = parts_.machine->members(),
+       .alarms = parts_.machine->maintenance().alarms,
+       .disk = parts_.disk_health ? parts_.disk_health() : kvd::v1::DiskHealth()});
+}
+
+// A failed call is not repeated, because the next exchange or survey carries all events again.
+void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
+  const raft::Members members = parts_.replica->Status().core.members;
+  const auto merge = [this, pending](const absl::StatusOr<std::string>& answer) {
+    if (const auto known = ParseAnswer<KnownEvents>(answer)) events_.Merge(known->events());
+  };
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (id == parts_.replica->id() || !record || parts_.network == nullptr) continue;
+    auto request = NewForward<KnownEvents>(IdsOf(*parts_.replica), id);
+    *request.mutable_events() = events_.List();
+    for (const std::string& url : record->peer_urls) {
+      parts_.network->Call(url, kEventsCall, request.SerializeAsString(), kReportTimeout,
+                           OnLoop(handle_, merge));
+    }
+  }
+}
+
+void Monitor::ServeEvents(const std::string& request, absl::Duration, PeerCompletion caller) {
+  auto known = ParseForward<KnownEvents>(request, IdsOf(*parts_.replica));
+  if (!known || parts_.machine->members().IsRemoved(known->header().from_member_id())) {
+    return caller.Answer(NotServed());
+  }
+  events_.Merge(known->events());
+  *known->mutable_events() = events_.List();
+  caller.Answer(known->SerializeAsString());
+}
+
+void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read) {
+  network.Handle(kReportCall, [read = std::move(read)](const std::string&, absl::Duration,
+                                                       Network::Answer answer) {
+    kvd::internal::Report report;
+    MemberStatus& status = *report.mutable_status();
+    status.set_role(MemberStatus::DOWN);
+    *status.mutable_disk_health() = read();
+    status.set_error(status.disk_health().damage().empty() ? "it does not serve clients yet"
+                                                           : "its disk is damaged");
+    std::move(answer)(report.SerializeAsString());
+  });
+}
+
+std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster) {
+  google::protobuf::util::JsonPrintOptions options;
+  options.preserve_proto_field_names = true;
+  std::string json;
+  const bool printed = google::protobuf::util::MessageToJsonString(cluster, &json, options).ok();
+  return printed ? json : "{}";
+}
+
+}  // namespace kv::api

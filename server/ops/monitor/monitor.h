@@ -1,0 +1,117 @@
+// Answers questions about the whole cluster: it collects a report from each member, and sends this
+// member's report to the others. It needs no leader and no quorum, and its loop never reads the
+// disk.
+//
+// Callers share one survey of the members, and there are at most four a second. So the work does
+// not grow with the number of callers. Thread-safe. Each `done` is called exactly once, on any
+// thread.
+#pragma once
+
+#include <functional>
+#include <future>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/runtime/loop_handle.h"
+#include "server/api/admin/metrics.h"
+#include "server/api/rpc/call.h"
+#include "server/kv/watch/watch_hub.h"
+#include "server/ops/monitor/activity.h"
+#include "server/ops/monitor/diagnosis.h"
+#include "server/ops/monitor/event_log.h"
+#include "server/ops/monitor/history.h"
+#include "server/replica/replica.h"
+
+namespace kv::api {
+
+class Monitor {
+ public:
+  struct Parts {  // Dependencies. They must be valid until Stop returns.
+    Runtime* runtime = nullptr;
+    Network* network = nullptr;  // May be null if the cluster has only this member.
+    Replica* replica = nullptr;
+    const KvMachine* machine = nullptr;
+    WatchHub* hub = nullptr;
+    Metrics* metrics = nullptr;
+    const Activity* activity = nullptr;
+    std::function<absl::Time()> now;
+    // Adds limits, disk, memory, certificates and warnings to this member's status.
+    std::function<void(kvd::v1::MemberStatus&)> describe;
+    std::function<kvd::v1::DiskHealth()> disk_health;  // May be empty.
+    absl::Duration slow_tolerance;                     // --slow-member-tolerance
+    std::function<QuotaReport()> quotas = [] { return QuotaReport(); };
+  };
+  explicit Monitor(Parts parts) : parts_(std::move(parts)) {}
+  ~Monitor() { Stop(); }
+
+  void Start();
+  void Stop();  // Answers the callers that wait, and all later ones, with an error.
+  // Sends the event of this member's shutdown to the others. Call it once, right after Stop. The
+  // result becomes ready when all calls have ended. It has no value, so only wait for it.
+  std::future<void> AnnounceStop();
+
+  // Only kWithClients names clients. It is in protobuf, for callers that may observe the load.
+  enum class Encoding { kProtobuf, kWithClients, kJson };
+  void ClusterStatus(Encoding encoding, Done<std::string> done);  // A kvd.v1.ClusterStatusResponse.
+  void ClusterActivity(Done<std::string> done);                   // A kvd.v1.ActivityResponse.
+
+ private:
+  using Report = kvd::internal::Report;
+  struct Survey;
+  struct Question {
+    bool activity = false;
+    std::vector<std::pair<Encoding, PeerCompletion>> callers =
+        {};  // The clients of the running survey.
+    absl::Duration answered_at = -absl::InfiniteDuration();
+    std::string protobuf = {};
+    std::string with_clients = {};
+    std::string json = {};
+
+    const std::string& answer(Encoding encoding) const {
+      if (encoding == Encoding::kWithClients) return with_clients;
+      return encoding == Encoding::kJson ? json : protobuf;
+    }
+  };
+
+  void Ask(Question* question, Encoding encoding, Done<std::string> done);
+
+  // The functions below run on the loop.
+  void BeginSurvey(Question& question);
+  void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
+  void EndSurvey(Survey& survey);
+  // Updates `share_`. Calls `then` when that is done, or after kShareWait at the latest.
+  void MeasureShare(std::function<void()> then);
+  void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
+  void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
+  void AnswerCallers(Question& question) const;
+  void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
+  void ReportTo(PeerCompletion caller, bool activity);
+  kvd::v1::MemberStatus OwnStatus() const;
+  void RecordHistory();
+  void PollEvents();
+  bool FindEvents();  // Returns whether there is a new event.
+  // Exchanges events with all other members. Holds `pending` until all calls have ended.
+  void ShareEvents(const std::shared_ptr<void>& pending = nullptr);
+  void ServeEvents(const std::string& request, absl::Duration timeout, PeerCompletion caller);
+
+  const Parts parts_;
+  EventLog events_{parts_.replica->id()};
+  History history_;
+  HistoryShare share_;
+  uint64_t share_data_bytes_ = 0;    // The size of the data when `share_` was measured.
+  absl::Duration next_measurement_;  // No measurement begins before this uptime.
+  Question status_;
+  Question activity_{.activity = true};
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_ = parts_.runtime->NewSequence("monitor");
+  const std::unique_ptr<Executor> reader_ = parts_.runtime->NewWorkQueue("monitor-read", 1);
+};
+
+// Answers the other members' report requests with this member's disk health, until a Monitor
+// starts. `read` runs on any thread, until the network stops.
+void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read);
+
+std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // Uses the JSON API's format.
+
+}  // namespace kv::api

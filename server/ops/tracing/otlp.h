@@ -1,0 +1,19 @@
+// Turns requests into spans of the OpenTelemetry protocol (OTLP): one span for each request, and a
+// child for each of its phases. docs/tracing.md lists the attributes.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+
+#include "server/api/rpc/span_sink.h"
+#include "server/ops/tracing/settings.h"
+
+namespace kv::tracing {
+
+int64_t CountSpans(std::span<const api::SampledRequest> requests);
+// Returns an ExportTraceServiceRequest. The new IDs follow from `seed`, which must be random.
+std::string EncodeSpans(std::span<const api::SampledRequest> requests, const Settings& settings,
+                        uint64_t seed);
+
+}  // namespace kv::tracing

@@ -1,0 +1,265 @@
+#include "server/replica/peers/connection.h"
+
+#include <array>
+#include <utility>
+
+#include "base/status.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kReadBytes = 64 << 10;
+constexpr int kReadsMax = 16;  // After this many reads, the loop does other work first.
+constexpr size_t kOutputBytes = 64 << 10;
+
+constexpr absl::Duration kPingAfter = absl::Seconds(2);      // A caller pings after this silence.
+constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller then disconnects.
+constexpr absl::Duration kCallerSilence = absl::Seconds(10);
+constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // The time for the request headers.
+constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // The time for each kReadBytes.
+constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // See outdated().
+
+}  // namespace
+
+Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
+                       const Limits& limits, std::shared_ptr<Handler> handler,
+                       std::string_view authority)
+    : runtime_(runtime),
+      ahead_bytes_(limits.ahead_bytes),
+      begun_(runtime->Uptime()),
+      pipe_(std::move(pipe)),
+      stream_(method, limits.message_bytes, authority),
+      last_input_(begun_),
+      handler_(std::move(handler)) {}
+
+Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits,
+                       Answerer answerer, std::shared_ptr<api::MemoryBudget> budget)
+    : runtime_(runtime),
+      answerer_(std::move(answerer)),
+      ahead_bytes_(limits.ahead_bytes),
+      begun_(runtime->Uptime()),
+      pipe_(std::move(pipe)),
+      origin_(pipe_->origin()),
+      stream_(GrpcStream::kAnswers, limits.message_bytes),
+      last_input_(begun_),
+      budget_(std::move(budget)) {}
+
+Connection::~Connection() {
+  if (memory_ != nullptr) memory_->Add(-counted_bytes_);
+}
+
+bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
+  if (budget_ != nullptr && memory_ == nullptr) {
+    const auto shed = [self = weak_from_this()](const auto&) {
+      if (const auto connection = self.lock()) connection->Cut();
+    };
+    memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
+    memory_->SetClient(origin_.number);  // The handshake has authenticated it, if anything can.
+  }
+  // Lock before Watch, because the new loop may call OnReady before `reader_` is updated.
+  MutexLock lock(mutex_);
+  const uint64_t reader = reader_ + 1;
+  if (!pipe_->Watch(loop, [self = shared_from_this(), reader] { self->OnReady(reader); })) {
+    return false;
+  }
+  reader_ = reader;
+  loop_ = std::move(loop);
+  return true;
+}
+
+void Connection::OnReady(uint64_t reader) {
+  const std::shared_ptr<Connection> self = shared_from_this();
+  bool more = true;
+  for (int reads = 0; more && reads < kReadsMax; ++reads) {
+    more = Receive(reader);
+    while (std::optional<Event> event = Next(reader)) Handle(*std::move(event));
+    if (memory_ != nullptr) Recount(reader);
+  }
+  if (more) Continue(reader);
+}
+
+void Connection::Continue(uint64_t reader) {
+  std::shared_ptr<LoopHandle> loop;
+  {
+    MutexLock lock(mutex_);
+    if (reader != reader_) return;
+    loop = loop_;
+  }
+  loop->Post([self = shared_from_this(), reader] { self->OnReady(reader); });
+}
+
+void Connection::Recount(uint64_t reader) {
+  int64_t bytes = 0;
+  {
+    MutexLock lock(mutex_);
+    if (reader != reader_) return;
+    bytes = static_cast<int64_t>(stream_.bytes() + output_.size() + pipe_->bytes());
+  }
+  memory_->Add(bytes - std::exchange(counted_bytes_, bytes));
+}
+
+// Reads once from the pipe into `stream_`. Returns whether there may be more to read.
+bool Connection::Receive(uint64_t reader) {
+  std::array<char, kReadBytes> buffer;  // NOLINT(cppcoreguidelines-pro-type-member-init)
+  MutexLock lock(mutex_);
+  if (reader != reader_ || lost_) return false;
+  const std::optional<size_t> got = pipe_->Read(buffer.data(), buffer.size());
+  if (!got) {
+    Lose(absl::UnavailableError("the connection was closed"));
+    return false;
+  }
+  if (*got > 0) {
+    last_input_ = runtime_->Uptime();
+    pinged_ = false;
+    absl::Status valid = stream_.Receive({buffer.data(), *got}, last_input_);
+    if (!valid.ok()) Lose(std::move(valid));
+  }
+  Flush();
+  return *got > 0;  // Read again even after a short read, because EOF may follow.
+}
+
+std::optional<Connection::Event> Connection::Next(uint64_t reader) {
+  MutexLock lock(mutex_);
+  if (reader != reader_) return std::nullopt;
+  if (!ended_ && stream_.accepted() && !std::exchange(accepted_, true)) {
+    if (calls()) return Event{.kind = Event::Kind::kAccepted};
+    return Event{.kind = Event::Kind::kMethod, .message = stream_.method()};
+  }
+  if (!ended_) {
+    if (paused_) return std::nullopt;
+    if (handler_ != nullptr) {
+      if (std::optional<std::string> message = stream_.Take()) {
+        Flush();  // Sends the window update that Take may have queued.
+        return Event{.kind = Event::Kind::kMessage, .message = *std::move(message)};
+      }
+    }
+    if (wants_room_ && Unsent() < ahead_bytes_) {
+      wants_room_ = false;
+      return Event{.kind = Event::Kind::kRoom};
+    }
+    if (stream_.closed()) return Event{.kind = Event::Kind::kEnd, .why = *stream_.closed()};
+    if (lost_) return Event{.kind = Event::Kind::kEnd, .why = *lost_};
+  }
+  if (lost_) pipe_->Unwatch();
+  return std::nullopt;
+}
+
+void Connection::Handle(Event event) {
+  switch (event.kind) {
+    case Event::Kind::kMethod:
+      handler_ = answerer_(*this, event.message);
+      if (handler_ != nullptr) return;
+      ended_ = true;
+      return Close(
+          Unimplemented("{} is not served here: use the client port of a member (2379 by default), "
+                        "not its peer port",
+                        event.message));
+    case Event::Kind::kAccepted:
+      return handler_->OnAccepted();
+    case Event::Kind::kMessage:
+      return handler_->OnMessage(std::move(event.message));
+    case Event::Kind::kRoom:
+      if (handler_ != nullptr) handler_->OnRoom();
+      return;
+    case Event::Kind::kEnd:
+      ended_ = true;
+      if (handler_ != nullptr) std::exchange(handler_, nullptr)->OnEnd(event.why);
+      if (calls()) Cut();
+      return;
+  }
+}
+
+void Connection::Send(std::string message) {
+  MutexLock lock(mutex_);
+  if (lost_) return;
+  stream_.Send(std::move(message));
+  Flush();
+}
+
+void Connection::Close(const absl::Status& status) {
+  MutexLock lock(mutex_);
+  if (lost_) return;
+  stream_.Close(status);
+  Flush();
+}
+
+void Connection::Cut() {
+  MutexLock lock(mutex_);
+  Lose(absl::CancelledError("the call was ended"));
+}
+
+void Connection::Lose(absl::Status why) {
+  if (lost_) return;
+  lost_ = std::move(why);
+  pipe_->Shut();
+}
+
+size_t Connection::Unsent() const { return stream_.unsent_bytes() + output_.size() - written_; }
+
+bool Connection::has_room() const {
+  MutexLock lock(mutex_);
+  return Unsent() < ahead_bytes_;
+}
+
+void Connection::Flush() {
+  while (!lost_) {
+    if (written_ == output_.size()) {
+      written_ = 0;
+      output_ = stream_.Output(kOutputBytes);
+      if (output_.empty()) break;
+    }
+    const std::optional<size_t> taken = pipe_->Write(std::string_view(output_).substr(written_));
+    if (!taken) return Lose(absl::UnavailableError("the connection was closed"));
+    if (*taken == 0) break;
+    written_ += *taken;
+  }
+  if (Unsent() >= ahead_bytes_) wants_room_ = true;
+}
+
+void Connection::Pause() {
+  MutexLock lock(mutex_);
+  paused_ = true;
+}
+
+void Connection::Resume() {
+  uint64_t reader = 0;
+  {
+    MutexLock lock(mutex_);
+    paused_ = false;
+    reader = reader_;
+  }
+  Continue(reader);
+}
+
+bool Connection::outdated() const {
+  MutexLock lock(mutex_);
+  return pipe_->has_old_key() && runtime_->Uptime() - begun_ >= kTryNewKey;
+}
+
+void Connection::Tick() {
+  MutexLock lock(mutex_);
+  if (lost_) return;
+  const absl::Duration now = runtime_->Uptime();
+  const absl::Duration silence = now - last_input_;
+  if (calls() || paused_ || !stream_.within_message() ||
+      stream_.received_bytes() - progress_bytes_ >= kReadBytes) {
+    last_progress_ = now;
+    progress_bytes_ = stream_.received_bytes();
+  }
+  if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
+    Lose(std::move(trusted));
+  } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
+    Lose(Unavailable("it has not answered for {}",
+                     absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
+  } else if (!calls() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
+    Lose(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
+                    absl::FormatDuration(kMethodTimeout)));
+  } else if (now - last_progress_ >= kMessageTimeout) {
+    Lose(absl::DeadlineExceededError("it sends a message too slowly"));
+  } else if (calls() && silence >= kPingAfter && !std::exchange(pinged_, true)) {
+    stream_.Ping();
+    Flush();
+  }
+}
+
+}  // namespace kv

@@ -1,0 +1,129 @@
+// One streaming RPC between two members: a Pipe, the GrpcStream on it, and a Handler for its input.
+// The exporter of spans also uses it, to call a collector.
+//
+// One loop reads the connection and runs the handler. Any thread may send: the bytes go to the
+// socket on that thread, so that a message needs no thread switch at its sender.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/mutex.h"
+#include "base/runtime/loop_handle.h"
+#include "base/runtime/runtime.h"
+#include "server/net/http/client_memory.h"
+#include "server/replica/peers/grpc_stream.h"
+#include "server/replica/peers/transport.h"
+
+namespace kv {
+
+class Connection final : public std::enable_shared_from_this<Connection> {
+ public:
+  // Callbacks that run on the connection's loop. They may call the methods of the Connection.
+  class Handler {
+   public:
+    virtual ~Handler() = default;
+    virtual void OnAccepted() {}  // Tells the caller that the callee has accepted the call.
+    virtual void OnMessage(std::string message) = 0;
+    virtual void OnRoom() {}  // has_room() has become true.
+    // The last callback. OK means that the other end has closed its side, and for a caller that the
+    // call has succeeded. Otherwise the connection is lost, or the callee has refused.
+    virtual void OnEnd(const absl::Status& why) = 0;
+  };
+  // Returns the callee's handler for a method, or null if there is no such method.
+  using Answerer =
+      std::function<std::shared_ptr<Handler>(Connection& connection, const std::string& method)>;
+
+  struct Limits {
+    size_t message_bytes = 0;
+    // has_room() is true while fewer bytes than this wait for the socket. Send bulk data only then,
+    // so that heartbeats can overtake it.
+    size_t ahead_bytes = size_t{128} << 10;
+  };
+
+  // The caller's end.
+  Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
+             const Limits& limits, std::shared_ptr<Handler> handler,
+             std::string_view authority = GrpcStream::kAnyMember);
+  // The callee's end. Its memory counts against `budget`, which may close it to free memory.
+  Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
+             std::shared_ptr<api::MemoryBudget> budget);
+  ~Connection();
+
+  // Begins to read on `loop`, which keeps the connection alive until its end. The handler may call
+  // it again to continue on another loop. Returns false and does nothing if the loop has ended.
+  bool ReadOn(std::shared_ptr<LoopHandle> loop);
+
+  // The remaining public functions are thread-safe.
+  void Send(std::string message);          // Drops the message if the connection is lost.
+  void Close(const absl::Status& status);  // Ends the output. A callee also sends `status`.
+  void Cut();                              // Ends the connection at once. OnEnd follows.
+  bool has_room() const;
+  // Pause stops the delivery of messages until Resume. Flow control then blocks the sender.
+  void Pause();
+  void Resume();
+  // Checks whether the other end still answers. Call it about once a second.
+  void Tick();
+  // Whether to reconnect: the connection uses an old peer key, and is at least kTryNewKey old.
+  bool outdated() const;
+
+  bool calls() const { return answerer_ == nullptr; }  // This is the caller's end.
+  const RemoteAddress& origin() const { return origin_; }
+
+ private:
+  struct Event {
+    enum class Kind : uint8_t { kMethod, kAccepted, kMessage, kRoom, kEnd };
+    Kind kind = Kind::kEnd;
+    std::string message{};
+    absl::Status why{};
+  };
+
+  void OnReady(uint64_t reader);
+  void Continue(uint64_t reader);  // Calls OnReady again, after the other tasks of the loop.
+  bool Receive(uint64_t reader);
+  std::optional<Event> Next(uint64_t reader);
+  void Handle(Event event);
+  void Recount(uint64_t reader);
+  size_t Unsent() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Flush() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Lose(absl::Status why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+
+  Runtime* const runtime_;
+  const Answerer answerer_;  // Null at the caller.
+  const size_t ahead_bytes_;
+  const absl::Duration begun_;
+
+  mutable Mutex mutex_;
+  const std::unique_ptr<Pipe> pipe_ ABSL_PT_GUARDED_BY(mutex_);
+  const RemoteAddress origin_;
+  GrpcStream stream_ ABSL_GUARDED_BY(mutex_);
+  std::string output_ ABSL_GUARDED_BY(mutex_);
+  size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // The bytes of `output_` that the pipe has taken.
+  std::optional<absl::Status> lost_ ABSL_GUARDED_BY(mutex_);
+  bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
+  bool paused_ ABSL_GUARDED_BY(mutex_) = false;
+  std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
+  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Incremented by ReadOn, to void old callbacks.
+  absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
+  bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
+  // For kMessageTimeout: when its timer last restarted, and the bytes received until then.
+  absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = begun_;
+  uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+
+  // Only the reading loop uses the fields below.
+  std::shared_ptr<Handler> handler_;
+  std::shared_ptr<api::MemoryBudget> budget_;      // Null at the caller.
+  std::shared_ptr<api::ConnectionMemory> memory_;  // A callee creates it in the first ReadOn.
+  int64_t counted_bytes_ = 0;                      // The bytes that were added to `memory_`.
+  bool accepted_ = false;                          // The event kAccepted or kMethod was delivered.
+  bool ended_ = false;                             // The handler gets no more events.
+};
+
+}  // namespace kv

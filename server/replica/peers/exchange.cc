@@ -1,0 +1,392 @@
+#include "server/replica/peers/exchange.h"
+
+#include <spdlog/spdlog.h>
+
+#include <utility>
+
+#include "base/status.h"
+#include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
+#include "server/replica/peer_codec.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+// The delay before redialing a lost peer. It is short, because a refused dial can start an
+// election. It is long enough for a dying process to close its port.
+constexpr absl::Duration kRedialLost = absl::Milliseconds(20);
+constexpr absl::Duration kRedial = absl::Milliseconds(100);
+constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
+constexpr absl::Duration kHandshakeTimeout = absl::Seconds(2);
+// An unreachable peer is logged only after this time, because members do not start all at once.
+constexpr absl::Duration kMissedAfter = absl::Seconds(5);
+
+// Moves envelopes from the front of `queue` to `batch`, until `bytes` has reached `enough`.
+void MoveSome(std::deque<raft::Envelope>& queue, size_t enough, pb::EnvelopeBatch& batch,
+              size_t& bytes) {
+  while (!queue.empty() && bytes < enough) {
+    bytes += EnvelopeBytes(queue.front());
+    EncodeEnvelope(queue.front(), batch.add_envelopes());
+    queue.pop_front();
+  }
+}
+
+}  // namespace
+
+bool Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options) {
+  bool all = true;
+  for (raft::Envelope& envelope : envelopes) {
+    const size_t bytes = EnvelopeBytes(envelope);
+    if (bytes_ > 0 && bytes_ + bytes > options.outbox_bytes_max) {
+      if (options.send_failed) options.send_failed(envelope.to);
+      all = false;
+      continue;
+    }
+    bytes_ += bytes;
+    const bool is_append = std::holds_alternative<raft::Append>(envelope.message);
+    (is_append ? appends_ : high_priority_).push_back(std::move(envelope));
+  }
+  return all;
+}
+
+template <typename Message>
+void Outbox::Send(MemberId to, Connection& connection, const PeerNetworkOptions& options) {
+  while (bytes_ > 0 && connection.has_room()) {
+    Message message;
+    size_t bytes = 0;
+    // Limit the batch to about `ahead_bytes`, because the next heartbeat must wait behind it.
+    MoveSome(high_priority_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    MoveSome(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    bytes_ -= bytes;
+    std::string encoded = message.SerializeAsString();
+    if (options.sent) options.sent(to, encoded.size());
+    connection.Send(std::move(encoded));
+  }
+}
+
+class PeerLink::Stream final : public Connection::Handler {
+ public:
+  Stream(std::weak_ptr<PeerLink> link, uint64_t attempt)
+      : link_(std::move(link)), attempt_(attempt) {}
+
+  void OnMessage(std::string bytes) override {
+    const std::shared_ptr<PeerLink> link = link_.lock();
+    pb::FromPeer message;
+    if (link == nullptr || !ParseFromPeer(bytes, message)) return;
+    if (message.has_handshake()) link->OnHandshake(attempt_, message.handshake());
+    if (message.has_batch() && link->connected()) link->port_->Deliver(link->id_, message.batch());
+  }
+  void OnRoom() override {
+    if (const auto link = link_.lock()) link->Pump();
+  }
+  void OnEnd(const absl::Status& why) override {
+    if (const auto link = link_.lock()) link->OnEnd(attempt_, why);
+  }
+
+ private:
+  const std::weak_ptr<PeerLink> link_;
+  const uint64_t attempt_;
+};
+
+PeerLink::PeerLink(std::shared_ptr<PeerPort> port, std::shared_ptr<PeerSessions> sessions,
+                   PeerAddress peer)
+    : port_(std::move(port)),
+      sessions_(std::move(sessions)),
+      id_(peer.id),
+      node_uuid_(peer.node_uuid),
+      peer_(std::move(peer)),
+      missed_since_(port_->runtime()->Uptime()) {}
+
+void PeerLink::Open() {
+  uint64_t attempt = 0;
+  std::string target;
+  {
+    MutexLock lock(mutex_);
+    if (closed_ || attempt_ != 0 || Url().empty() || port_->stopping()) return;
+    attempt = attempt_ = ++attempts_;
+    asked_ = peer_;
+    url_ = Url();
+    absl::StatusOr<std::string> found = DialTarget(url_);
+    if (!found.ok()) {
+      Report(std::string(Message(found.status())));
+      return TryAnother(kRedialRefused);
+    }
+    target = *std::move(found);
+  }
+  port_->Begin(target, kExchangeMethod, std::make_shared<Stream>(weak_from_this(), attempt),
+               [self = weak_from_this(), attempt](auto connection) {
+                 if (const auto link = self.lock()) link->OnDialed(attempt, std::move(connection));
+               });
+}
+
+void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection) {
+  if (connection.status() == ConnectionRefused()) OnRefused();
+  PeerAddress asked;
+  {
+    MutexLock lock(mutex_);
+    if (attempt_ != attempt) return;
+    if (!connection.ok()) return GiveUp(connection.status());
+    connection_ = *connection;
+    asked = asked_;
+  }
+  pb::ToPeer handshake;
+  port_->FillHandshake(&asked, handshake.mutable_handshake());
+  (*connection)->Send(handshake.SerializeAsString());
+  port_->ReadForReplica(**connection);
+  port_->loop().PostAfter(kHandshakeTimeout, [self = weak_from_this(), attempt] {
+    const std::shared_ptr<PeerLink> link = self.lock();
+    if (link == nullptr) return;
+    MutexLock lock(link->mutex_);
+    if (link->attempt_ == attempt && !link->accepted_) {
+      link->GiveUp(absl::UnavailableError("no answer to the handshake"));
+    }
+  });
+}
+
+void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) {
+  PeerAddress asked;
+  std::string url;
+  {
+    MutexLock lock(mutex_);
+    if (attempt_ != attempt || accepted_) return;
+    asked = asked_;
+    url = url_;
+  }
+  const std::string refusal = port_->CheckAnswer(asked, url, answer);
+  if (refusal.empty()) {
+    bool replaced = false;
+    {
+      MutexLock lock(mutex_);
+      replaced = attempt_ != attempt;
+      if (!replaced) {
+        accepted_ = true;
+        reported_.clear();
+      }
+    }
+    if (replaced) return port_->LinkLost(id_);
+    spdlog::info("connected to member {:x} ({})", id_, answer.self().name());
+    return port_->PeerMet(answer.self());
+  }
+  OnRefused();  // For example, the peer has restarted and is not ready yet.
+  MutexLock lock(mutex_);
+  if (attempt_ != attempt) return;
+  Report(refusal);
+  TryAnother(kRedialRefused);
+}
+
+void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
+  {
+    MutexLock lock(mutex_);
+    if (attempt_ != attempt) return;
+    if (!accepted_) return GiveUp(why);
+    Disconnect();
+    missed_since_ = port_->runtime()->Uptime();
+  }
+  spdlog::warn("lost the connection to member {:x}: {}", id_, Message(why));
+  port_->LinkLost(id_);
+  port_->PeerLost(id_);
+  DialLater(kRedialLost);
+}
+
+// Reports the peer as down, unless a connection with it is still open and may hold unread messages.
+void PeerLink::OnRefused() {
+  if (connected() || sessions_->Has(id_)) return;
+  if (const auto handlers = port_->handlers(); handlers != nullptr && handlers->peer_down) {
+    handlers->peer_down(id_);
+  }
+}
+
+void PeerLink::GiveUp(const absl::Status& why) {
+  const bool missed = port_->runtime()->Uptime() - missed_since_ >= kMissedAfter;
+  if (missed) Report(std::string(Message(why)));
+  TryAnother(kRedial);
+}
+
+void PeerLink::TryAnother(absl::Duration delay) {
+  Disconnect();
+  ++next_url_;
+  DialLater(delay);
+}
+
+void PeerLink::DialLater(absl::Duration delay) {
+  port_->loop().PostAfter(delay, [self = weak_from_this()] {
+    if (const auto link = self.lock()) link->Open();
+  });
+}
+
+void PeerLink::Report(const std::string& why) {
+  if (reported_ == why) return;
+  reported_ = why;
+  port_->Warn(fmt::format("cannot connect to member {:x} at {}: {}", id_, url_, why));
+}
+
+void PeerLink::Move(const PeerAddress& peer) {
+  {
+    MutexLock lock(mutex_);
+    if (peer == peer_) return;
+    peer_ = peer;
+    next_url_ = 0;
+    if (accepted_) return;
+    Disconnect();
+  }
+  Open();
+}
+
+void PeerLink::Close() {
+  bool lost = false;
+  {
+    MutexLock lock(mutex_);
+    closed_ = true;
+    lost = accepted_;
+    Disconnect();
+  }
+  if (lost) port_->LinkLost(id_);
+}
+
+PeerAddress PeerLink::peer() const {
+  MutexLock lock(mutex_);
+  return peer_;
+}
+
+std::string PeerLink::url() const {
+  MutexLock lock(mutex_);
+  return accepted_ ? url_ : Url();
+}
+
+std::string PeerLink::Url() const {
+  const std::vector<std::string> urls = peer_.AllUrls();
+  return urls.empty() ? "" : urls[next_url_ % urls.size()];
+}
+
+bool PeerLink::connected() const {
+  MutexLock lock(mutex_);
+  return accepted_;
+}
+
+bool PeerLink::Send(std::vector<raft::Envelope>& envelopes) {
+  bool overflowed = false;
+  {
+    MutexLock lock(mutex_);
+    if (!accepted_) return false;
+    overflowed = !outbox_.Add(envelopes, port_->options()) && !std::exchange(overflowed_, true);
+    SendQueued();
+  }
+  if (overflowed) {
+    spdlog::warn("member {:x} or the network to it is too slow: dropping messages", id_);
+    port_->PeerLost(id_);
+  }
+  return true;
+}
+
+void PeerLink::Pump() {
+  MutexLock lock(mutex_);
+  SendQueued();
+}
+
+void PeerLink::SendQueued() {
+  if (accepted_) outbox_.Send<pb::ToPeer>(id_, *connection_, port_->options());
+  if (outbox_.empty()) overflowed_ = false;
+}
+
+void PeerLink::Disconnect() {
+  attempt_ = 0;
+  accepted_ = false;
+  if (connection_ != nullptr) connection_->Cut();
+  connection_.reset();
+  outbox_ = {};
+}
+
+class PeerSessions::Session final : public Connection::Handler {
+ public:
+  Session(std::shared_ptr<PeerSessions> sessions, Connection& connection)
+      : sessions_(std::move(sessions)), connection_(connection) {}
+
+  void OnMessage(std::string bytes) override {
+    pb::ToPeer message;
+    if (!ParseFromPeer(bytes, message)) return connection_.Cut();
+    if (peer_ == 0) return OnHandshake(message);
+    if (message.has_batch()) sessions_->port_->Deliver(peer_, message.batch());
+  }
+  void OnRoom() override {
+    MutexLock lock(sessions_->mutex_);
+    const auto found = sessions_->sessions_.find(peer_);
+    if (found == sessions_->sessions_.end()) return;
+    auto& [connection, outbox] = found->second;
+    outbox.Send<pb::FromPeer>(peer_, *connection, sessions_->port_->options());
+  }
+  void OnEnd(const absl::Status&) override {
+    connection_.Close(absl::OkStatus());
+    {
+      MutexLock lock(sessions_->mutex_);
+      const auto newest = sessions_->sessions_.find(peer_);
+      if (newest == sessions_->sessions_.end() || newest->second.connection.get() != &connection_)
+        return;
+      sessions_->sessions_.erase(newest);
+    }
+    // Report the loss even if PeerLink already has, because messages on this incoming connection
+    // may have made the peer look alive again.
+    sessions_->port_->PeerLost(peer_);
+  }
+
+ private:
+  void OnHandshake(const pb::ToPeer& message) {
+    PeerPort& port = *sessions_->port_;
+    pb::FromPeer reply;
+    pb::HandshakeAnswer* answer = reply.mutable_handshake();
+    port.FillHandshake(nullptr, answer->mutable_self());
+    port.FillKnowledge(message.handshake(), answer);
+    answer->set_refusal(message.has_handshake() ? port.CheckHandshake(message.handshake())
+                                                : "the first message must be a handshake");
+    connection_.Send(reply.SerializeAsString());
+    if (!answer->refusal().empty()) {
+      port.Warn(fmt::format("refused a connection from {}: {}", connection_.origin().text,
+                            answer->refusal()));
+      port.ReportIfForeign(message.handshake());
+      return connection_.Close(absl::OkStatus());
+    }
+    peer_ = message.handshake().member_id();
+    Route older{.connection = connection_.shared_from_this()};
+    {
+      MutexLock lock(sessions_->mutex_);
+      std::swap(older, sessions_->sessions_[peer_]);
+    }
+    if (older.connection != nullptr) older.connection->Cut();
+    port.PeerMet(message.handshake());
+    port.ReadForReplica(connection_);
+  }
+
+  const std::shared_ptr<PeerSessions> sessions_;
+  Connection& connection_;  // The connection owns this handler.
+  MemberId peer_ = 0;       // It is 0 until a handshake is accepted.
+};
+
+std::shared_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {
+  return std::make_shared<Session>(shared_from_this(), connection);
+}
+
+void PeerSessions::Send(MemberId to, std::vector<raft::Envelope>& envelopes) {
+  const PeerNetworkOptions& options = port_->options();
+  MutexLock lock(mutex_);
+  if (const auto found = sessions_.find(to); found != sessions_.end()) {
+    auto& [connection, outbox] = found->second;
+    outbox.Add(envelopes, options);
+    outbox.Send<pb::FromPeer>(to, *connection, options);
+  } else if (options.send_failed) {
+    for (const raft::Envelope& dropped : envelopes) options.send_failed(dropped.to);
+  }
+}
+
+bool PeerSessions::Has(MemberId peer) {
+  MutexLock lock(mutex_);
+  return sessions_.contains(peer);
+}
+
+void PeerSessions::Clear() {
+  std::map<MemberId, Route> sessions;  // They are destroyed after the mutex is released.
+  MutexLock lock(mutex_);
+  sessions.swap(sessions_);
+}
+
+}  // namespace kv

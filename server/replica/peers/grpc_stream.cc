@@ -1,0 +1,111 @@
+#include "server/replica/peers/grpc_stream.h"
+
+#include <charconv>
+#include <utility>
+
+#include "base/status.h"
+
+namespace kv {
+
+GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max,
+                       std::string_view authority)
+    : calls_(!method.empty()),
+      message_bytes_max_(message_bytes_max),
+      endpoint_(this, {.is_client = calls_,
+                       .calls = api::FloodGuard::Calls::kOne,
+                       .streams_max = calls_ ? 0U : 1U,
+                       .window_bytes = 8 << 20,
+                       .header_bytes_max = 16 << 10}) {
+  if (calls_) endpoint_.Request(stream_, method, authority);
+}
+
+absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
+  const bool valid = endpoint_.Receive(bytes, now);
+  // Also fail if the endpoint expects no more input. Some protocol errors show only in that way.
+  if (!fault_.ok() || (valid && (closed_ || endpoint_.expects_input()))) return fault_;
+  return kNotHttp2Tag.AddTo(
+      absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?"));
+}
+
+void GrpcStream::OnFlood(std::string_view reason) {
+  fault_ = ResourceExhausted("it has sent {}", reason);
+}
+
+void GrpcStream::OnHeader(api::Http2Stream&, std::string_view name, std::string_view value) {
+  if (name == ":path") {
+    path_ = value;
+  } else if (name == ":status") {
+    http_status_ = value;
+  } else if (name == "grpc-status") {
+    std::from_chars(value.data(), value.data() + value.size(), grpc_status_);
+  } else if (name == "grpc-message") {
+    grpc_message_ = value;
+  }
+}
+
+void GrpcStream::OnHeaders(api::Http2Stream&, const absl::Status& error) {
+  if (!error.ok()) return fault_.Update(error);
+  if (calls_ && http_status_ != "200") return OnEndOfStream(stream_);
+  accepted_ = true;
+  if (!calls_) endpoint_.Respond(stream_);  // The caller of `Ask` waits for these headers.
+}
+
+void GrpcStream::OnData(api::Http2Stream&, std::string_view bytes) {
+  if (!fault_.ok()) return;
+  received_bytes_ += bytes.size();
+  fault_ = in_.Add(bytes, message_bytes_max_);
+  if (in_.count() == 0) endpoint_.OpenWindow(stream_);
+}
+
+void GrpcStream::OnEndOfStream(api::Http2Stream&) {
+  if (!fault_.ok()) return;
+  if (!calls_) {
+    closed_ = absl::OkStatus();
+  } else if (http_status_ == "200") {
+    closed_ = absl::Status(static_cast<absl::StatusCode>(grpc_status_), grpc_message_);
+  } else {
+    closed_ = Unavailable("it answers with HTTP status {}", http_status_);
+  }
+}
+
+void GrpcStream::OnStreamClose(api::Http2Stream&, std::string_view reason) {
+  if (closed_ || !fault_.ok()) return;
+  closed_ = Unavailable("it has ended the call ({})", reason);
+}
+
+std::optional<std::string> GrpcStream::Take() {
+  if (in_.count() == 0) return std::nullopt;
+  if (in_.count() == 1) endpoint_.OpenWindow(stream_);
+  return in_.Take();
+}
+
+void GrpcStream::Send(std::string message) {
+  unsent_bytes_ += api::kPrefixBytes + message.size();
+  out_.push_back(std::move(message));
+  endpoint_.Resume(stream_);
+}
+
+void GrpcStream::Close(const absl::Status& status) {
+  if (closing_) return;
+  closing_ = status;
+  endpoint_.Resume(stream_);
+  if (!calls_) endpoint_.GoAway();  // Keeps a stray gRPC client from reusing the connection.
+}
+
+api::Http2Endpoint::Body GrpcStream::NextBody(api::Http2Stream&) {
+  return {.message = out_.empty() ? nullptr : &out_.front(),
+          .status = closing_ && out_.size() <= 1 ? &*closing_ : nullptr};
+}
+
+void GrpcStream::OnSent(api::Http2Stream&, size_t bytes, bool message_ends) {
+  unsent_bytes_ -= bytes;
+  if (message_ends) out_.pop_front();
+}
+
+std::string GrpcStream::Output(size_t room) {
+  std::string output;
+  endpoint_.FillOutput(output, room);  // Fails only if out of memory; the peer then times out.
+  return output;
+}
+
+}  // namespace kv

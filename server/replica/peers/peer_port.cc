@@ -1,0 +1,370 @@
+#include "server/replica/peers/peer_port.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "base/url.h"
+#include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
+#include "proto/internal/protocol.h"
+#include "server/replica/peer_codec.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+constexpr int kDiskThreads = 2;
+constexpr absl::Duration kDialTimeout = absl::Seconds(2);
+constexpr absl::Duration kTick = absl::Seconds(1);
+constexpr size_t kAcceptedMax = 256;  // The limit for incoming connections.
+constexpr absl::Duration kWarnAgain = absl::Seconds(10);
+constexpr size_t kWarnedMax = 100;  // At most this many warnings are logged within kWarnAgain.
+
+LocalIdentity IdentityIn(const pb::Handshake& theirs) {
+  return {.cluster_id = theirs.cluster_id(),
+          .member_id = theirs.member_id(),
+          .name = theirs.name(),
+          .node_uuid = theirs.node_uuid(),
+          .boot_epoch = theirs.boot_epoch(),
+          .machine_version = theirs.machine_version(),
+          .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()}};
+}
+
+}  // namespace
+
+absl::StatusOr<std::string> DialTarget(std::string_view text) {
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
+  if (url.ok()) return url->has_tls() || url->is_unix() ? url->Text() : url->HostPort();
+  return InvalidArgument("peer URL \"{}\" must be http://HOST:PORT or https://HOST:PORT", text);
+}
+
+PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
+                   PeerNetworkOptions options)
+    : runtime_(runtime),
+      transport_(std::move(transport)),
+      process_(runtime->Random()),
+      options_(std::move(options)),
+      limits_{.message_bytes = options_.message_bytes_max, .ahead_bytes = options_.ahead_bytes},
+      budget_(std::make_shared<api::MemoryBudget>(options_.memory_bytes_max)),
+      loop_(runtime->NewLoop("kvd-peers")),
+      disk_(runtime->NewWorkQueue("kvd-snapshot", kDiskThreads)) {
+  loop_handle_->Open(loop_.get());
+  TickLater();
+}
+
+void PeerPort::Start(const LocalIdentity& self, Network::Handlers handlers) {
+  MutexLock lock(mutex_);
+  KV_CHECK(handlers_ == nullptr, "a network can be started only once");
+  self_ = self;
+  handlers_ = std::make_shared<const Network::Handlers>(std::move(handlers));
+}
+
+void PeerPort::SetPeers(const std::vector<PeerAddress>& peers) {
+  MutexLock lock(mutex_);
+  uuids_.clear();
+  for (const PeerAddress& peer : peers) uuids_[peer.id] = peer.node_uuid;
+}
+
+void PeerPort::SetReplacedUrls(std::vector<std::string> urls) {
+  MutexLock lock(mutex_);
+  replaced_urls_ = std::move(urls);
+}
+
+bool PeerPort::IsReplaced(const std::string& target) const {
+  MutexLock lock(mutex_);
+  return HasAddress(replaced_urls_, target);
+}
+
+void PeerPort::Stop() {
+  stopping_ = true;
+  for (const auto& connection : OpenConnections()) connection->Cut();
+  loop_handle_->Close();
+  disk_->Stop();
+  loop_->Stop();
+  transport_->StopListening();
+}
+
+absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::Answerer& answerer) {
+  return transport_->Listen(url, *loop_, [this, answerer](std::unique_ptr<Pipe> pipe) {
+    MakeRoom();
+    auto connection =
+        std::make_shared<Connection>(runtime_, std::move(pipe), limits_, answerer, budget_);
+    Add(connection);
+    connection->ReadOn(loop_handle_);
+  });
+}
+
+void PeerPort::Begin(const std::string& target, std::string_view method,
+                     std::shared_ptr<Connection::Handler> handler, Begun begun) {
+  if (IsReplaced(target)) {
+    return loop_->Post([begun = std::move(begun)]() mutable {
+      std::move(begun)(absl::UnavailableError(
+          "this member has moved, and its settings have replaced that address; start the other "
+          "member at its new address, or list the old one in --initial-cluster or --join again"));
+    });
+  }
+  transport_->Dial(target, kDialTimeout, *loop_,
+                   [this, method, handler = std::move(handler),
+                    begun = std::move(begun)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {
+                     if (!pipe.ok()) return std::move(begun)(pipe.status());
+                     auto connection = std::make_shared<Connection>(
+                         runtime_, *std::move(pipe), method, limits_, std::move(handler));
+                     Add(connection);
+                     std::move(begun)(std::move(connection));
+                   });
+}
+
+void PeerPort::ReadForReplica(Connection& connection) {
+  const auto now = handlers();
+  if (now != nullptr && now->loop != nullptr && connection.ReadOn(now->loop)) return;
+  connection.ReadOn(loop_handle_);
+}
+
+void PeerPort::Add(const std::shared_ptr<Connection>& connection) {
+  MutexLock lock(mutex_);
+  connections_.push_back(connection);
+}
+
+std::vector<std::shared_ptr<Connection>> PeerPort::OpenConnections() {
+  std::vector<std::shared_ptr<Connection>> open;
+  MutexLock lock(mutex_);
+  for (const auto& each : connections_) {
+    if (auto connection = each.lock()) open.push_back(std::move(connection));
+  }
+  connections_.assign(open.begin(), open.end());
+  return open;
+}
+
+// Cuts one connection if too many are open: the oldest one of the machine that has opened the most.
+void PeerPort::MakeRoom() {
+  std::vector<std::shared_ptr<Connection>> accepted = OpenConnections();
+  std::erase_if(accepted, [](const auto& connection) { return connection->calls(); });
+  if (accepted.size() < kAcceptedMax) return;
+  std::map<uint64_t, int> counts;
+  for (const auto& connection : accepted) ++counts[connection->origin().number];
+  const auto loser = std::ranges::max_element(accepted, {}, [&counts](const auto& connection) {
+    return counts[connection->origin().number];
+  });
+  (*loser)->Cut();
+  MutexLock lock(mutex_);
+  std::erase_if(connections_, [&](const auto& each) { return each.lock() == *loser; });
+}
+
+void PeerPort::TickLater() {
+  loop_->PostAfter(kTick, [this] {
+    for (const auto& connection : OpenConnections()) connection->Tick();
+    TickLater();
+  });
+}
+
+std::shared_ptr<const Network::Handlers> PeerPort::handlers() const {
+  MutexLock lock(mutex_);
+  return stopping_ ? nullptr : handlers_;
+}
+
+LocalIdentity PeerPort::self() const {
+  MutexLock lock(mutex_);
+  return self_;
+}
+
+void PeerPort::Warn(std::string_view message) {
+  const absl::Duration now = runtime_->Uptime();
+  {
+    MutexLock lock(mutex_);
+    std::erase_if(warned_, [now](const auto& said) { return now - said.second >= kWarnAgain; });
+    if (warned_.size() >= kWarnedMax || warned_.contains(message)) return;
+    warned_.emplace(message, now);
+  }
+  spdlog::warn("{}", message);
+}
+
+void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake) const {
+  Index last_index = 0;
+  if (auto now = handlers(); now != nullptr && now->last_index) last_index = now->last_index();
+  MutexLock lock(mutex_);
+  handshake->set_protocol_min(kProtocolMin);
+  handshake->set_protocol_max(kProtocolMax);
+  handshake->set_cluster_id(self_.cluster_id);
+  handshake->set_member_id(self_.member_id);
+  handshake->set_name(self_.name);
+  handshake->set_node_uuid(self_.node_uuid);
+  handshake->set_boot_epoch(self_.boot_epoch);
+  handshake->set_machine_version(self_.machine_version);
+  handshake->mutable_peer_urls()->Assign(self_.peer_urls.begin(), self_.peer_urls.end());
+  handshake->set_last_index(last_index);
+  handshake->set_version(options_.version);
+  handshake->set_process(process_);
+  if (asked != nullptr) {
+    handshake->set_to_member_id(asked->id);
+    handshake->set_to_node_uuid(asked->node_uuid);
+  }
+}
+
+// Returns the last log index that `member` has acknowledged, or 0. Do not hold `mutex_`.
+Index PeerPort::AcknowledgedBy(MemberId member) const {
+  const auto now = handlers();
+  return now != nullptr && now->acknowledged_by ? now->acknowledged_by(member) : 0;
+}
+
+std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
+  const absl::Status protocol = CheckProtocol(theirs.protocol_min(), theirs.protocol_max());
+  if (!protocol.ok()) {
+    return fmt::format("incompatible versions: member {:x} (version {}) {}", theirs.member_id(),
+                       theirs.version(), Message(protocol));
+  }
+  if (theirs.cluster_id() != self_.cluster_id) {
+    return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),
+                       theirs.cluster_id(), self_.name, self_.cluster_id);
+  }
+  if (theirs.machine_version() < self_.oldest_machine_version) {
+    return fmt::format(
+        "incompatible versions: {} runs kvd {}, which supports machine version {} at most, but {} "
+        "needs at least {}; upgrade all members one minor release at a time",
+        theirs.name(), theirs.version(), theirs.machine_version(), self_.name,
+        self_.oldest_machine_version);
+  }
+  if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
+    return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
+  }
+  const auto newest = newest_.find(theirs.member_id());
+  if (newest != newest_.end() && newest->second.IsConnectedBeside(theirs.process())) {
+    return fmt::format(
+        "the connection to another process of member {:x} ({}) is still open: if that process has "
+        "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
+        "disk, so stop one",
+        theirs.member_id(), theirs.name());
+  }
+  auto uuid = uuids_.find(theirs.member_id());
+  if (uuid != uuids_.end() && !uuid->second.empty() && uuid->second != theirs.node_uuid()) {
+    return fmt::format(
+        "member {:x} has disk {}, but {} connected with disk {}: its data was lost or replaced; "
+        "remove the member and add it again",
+        theirs.member_id(), uuid->second, theirs.name(), theirs.node_uuid());
+  }
+  if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid() &&
+      theirs.boot_epoch() < newest->second.boot_epoch) {
+    return fmt::format(
+        "this is start {} of {}, but start {} was already seen: an old process or an old copy of "
+        "its disk is running",
+        theirs.boot_epoch(), theirs.name(), newest->second.boot_epoch);
+  }
+  if (theirs.last_index() < acknowledged) {
+    return fmt::format(
+        "the log of {} (member {:x}) ends at entry {}, but it has acknowledged entry {}: it runs "
+        "on an old copy of its disk, or the disk lost synced data",
+        theirs.name(), theirs.member_id(), theirs.last_index(), acknowledged);
+  }
+  return {};
+}
+
+std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
+  const Index acknowledged = AcknowledgedBy(theirs.member_id());
+  MutexLock lock(mutex_);
+  if (stopping_) return "the called member is shutting down";
+  if (handlers_ == nullptr) return "the called member is still starting";
+  if (theirs.cluster_id() == self_.cluster_id &&
+      (theirs.to_member_id() != self_.member_id ||
+       (!theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid))) {
+    return fmt::format("expected member {:x} on disk {}, but this is member {:x} on disk {}",
+                       theirs.to_member_id(), theirs.to_node_uuid(), self_.member_id,
+                       self_.node_uuid);
+  }
+  return CheckIdentity(theirs, acknowledged);
+}
+
+std::string PeerPort::CheckAnswer(const PeerAddress& asked, const std::string& url,
+                                  const pb::HandshakeAnswer& answer) {
+  const pb::Handshake& theirs = answer.self();
+  const LocalIdentity own = self();
+  const bool same_cluster = theirs.cluster_id() == own.cluster_id;
+  const bool believed = same_cluster && asked.IsBelievedAt(url) && theirs.member_id() == asked.id &&
+                        theirs.node_uuid() == asked.node_uuid;
+  if (const auto now = handlers(); believed && now && now->last_index && now->found_stale) {
+    const PeerKnowledge known{.by = theirs.member_id(),
+                              .acknowledged = answer.acknowledged_index(),
+                              .newest_boot_epoch = answer.newest_boot_epoch()};
+    const std::string evidence = StaleEvidence(known, now->last_index(), own.boot_epoch);
+    if (!evidence.empty()) now->found_stale(evidence);
+  }
+  if (!answer.refusal().empty()) return answer.refusal();
+  if (same_cluster && theirs.member_id() != asked.id) {
+    return fmt::format("expected member {:x}, but this is {}, member {:x}", asked.id, theirs.name(),
+                       theirs.member_id());
+  }
+  const Index acknowledged = AcknowledgedBy(theirs.member_id());
+  {
+    MutexLock lock(mutex_);
+    std::string refusal = CheckIdentity(theirs, acknowledged);
+    if (!refusal.empty()) return refusal;
+    if (believed) {
+      newest_[asked.id] = {.node_uuid = theirs.node_uuid(),
+                           .boot_epoch = theirs.boot_epoch(),
+                           .process = theirs.process(),
+                           .connected = true};
+    }
+  }
+  if (options_.connected) options_.connected(asked.id, true);
+  return {};
+}
+
+void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
+  const Index acknowledged = AcknowledgedBy(theirs.member_id());
+  MutexLock lock(mutex_);
+  const auto newest = newest_.find(theirs.member_id());
+  if (newest != newest_.end() && newest->second.IsConnectedBeside(theirs.process())) return;
+  answer->set_acknowledged_index(acknowledged);
+  if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid()) {
+    answer->set_newest_boot_epoch(newest->second.boot_epoch);
+  }
+}
+
+void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
+  std::shared_ptr<const Network::Handlers> now = handlers();
+  if (now == nullptr) return;
+  if (options_.received) options_.received(peer, batch.ByteSizeLong());
+  size_t entries = 0;  // Limited to kPeerFieldsMax, because even empty entries take much memory.
+  for (const pb::Envelope& packed : batch.envelopes()) {
+    entries += packed.append().entry_count();
+    std::optional<raft::Envelope> envelope;
+    if (entries <= kPeerFieldsMax) envelope = DecodeEnvelope(packed);
+    if (!envelope || envelope->from != peer) {
+      // Dropping is safe, because Raft tolerates the loss of any message.
+      Warn(fmt::format("dropped a malformed message from member {:x}", peer));
+      if (options_.receive_failed) options_.receive_failed(peer);
+      continue;
+    }
+    now->receive(*std::move(envelope));
+  }
+}
+
+void PeerPort::PeerMet(const pb::Handshake& theirs) {
+  auto now = handlers();
+  if (now != nullptr && now->peer_met) now->peer_met(IdentityIn(theirs));
+}
+
+void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
+  if (theirs.to_member_id() == 0 || theirs.cluster_id() == self().cluster_id) return;
+  auto now = handlers();
+  if (now != nullptr && now->foreign_call) now->foreign_call(IdentityIn(theirs));
+}
+
+void PeerPort::LinkLost(MemberId peer) {
+  {
+    MutexLock lock(mutex_);
+    const auto newest = newest_.find(peer);
+    if (newest != newest_.end()) newest->second.connected = false;
+  }
+  if (options_.connected) options_.connected(peer, false);
+}
+
+void PeerPort::PeerLost(MemberId peer) {
+  auto now = handlers();
+  if (now != nullptr && now->peer_lost) now->peer_lost(peer);
+}
+
+}  // namespace kv

@@ -1,0 +1,130 @@
+// The shared state of a PeerNetwork's connections: this process's identity, the known peers, the
+// checks of handshakes, and the loops. Thread-safe. Connections may outlive the network, so they
+// share it.
+#pragma once
+
+#include <atomic>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/runtime/loop_handle.h"
+#include "server/net/http/client_memory.h"
+#include "server/replica/peers/connection.h"
+#include "server/replica/peers/peer_network.h"
+#include "server/replica/peers/transport.h"
+
+namespace kvd::internal {
+class EnvelopeBatch;
+class Handshake;
+class HandshakeAnswer;
+}  // namespace kvd::internal
+
+namespace kv {
+
+class PeerPort {
+ public:
+  PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options);
+
+  void Start(const LocalIdentity& self, Network::Handlers handlers);
+  void SetPeers(const std::vector<PeerAddress>& peers);
+  void SetReplacedUrls(std::vector<std::string> urls);
+  // Closes all connections and stops the loops.
+  void Stop();
+  bool stopping() const { return stopping_; }
+
+  // Accepts calls at the URL. Returns the port.
+  absl::StatusOr<int> Listen(const std::string& url, const Connection::Answerer& answerer);
+  // Calls `method` of the process at `target`, with a connection of its own. `begun` gets the
+  // connection, or the error why there is none, on loop(). Nothing has been sent by then, and
+  // nothing is read before ReadOn.
+  using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
+  void Begin(const std::string& target, std::string_view method,
+             std::shared_ptr<Connection::Handler> handler, Begun begun);
+  // Starts reading `connection` on the replica's loop, or on loop() if the replica has none.
+  void ReadForReplica(Connection& connection);
+
+  // Logs a warning, but the same one at most every ten seconds.
+  void Warn(std::string_view message);
+
+  // Fills in this process's handshake for the peer `asked`, which is null if it is not known yet.
+  void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
+  // Checks a calling peer's handshake. Returns the reason to refuse it, or "" to accept it.
+  std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
+  // Adds the peer's acknowledged log index and newest boot epoch, so it can detect a stale disk.
+  // Adds nothing while another process of that member is connected, because the caller is then a
+  // copy, and would advise the operator to remove a healthy member.
+  void FillKnowledge(const kvd::internal::Handshake& theirs,
+                     kvd::internal::HandshakeAnswer* answer) const;
+  // Checks a peer's handshake response. Returns the reason to refuse it, or "" to accept; then call
+  // LinkLost when the connection ends. If `url` is a trusted address of `asked`, also records the
+  // peer's boot epoch, and calls `found_stale` if the response proves the local disk stale.
+  std::string CheckAnswer(const PeerAddress& asked, const std::string& url,
+                          const kvd::internal::HandshakeAnswer& answer);
+
+  // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
+  void Deliver(MemberId peer, const kvd::internal::EnvelopeBatch& batch);
+  void PeerMet(const kvd::internal::Handshake& theirs);
+  // Calls `foreign_call` if the refused caller `theirs` belongs to another cluster.
+  void ReportIfForeign(const kvd::internal::Handshake& theirs);
+  void PeerLost(MemberId peer);
+  void LinkLost(MemberId peer);  // The stream that CheckAnswer accepted has ended.
+
+  std::shared_ptr<const Network::Handlers> handlers() const;  // Null before Start and after Stop.
+  Runtime* runtime() const { return runtime_; }
+  const PeerNetworkOptions& options() const { return options_; }
+  Loop& loop() { return *loop_; }
+  const std::shared_ptr<LoopHandle>& loop_handle() const { return loop_handle_; }
+  Executor& disk() { return *disk_; }
+
+ private:
+  struct Incarnation {  // One start of a process on one disk.
+    std::string node_uuid;
+    uint64_t boot_epoch = 0;
+    uint64_t process = 0;    // The random id from Handshake::process.
+    bool connected = false;  // The connection to this process is still open.
+
+    bool IsConnectedBeside(uint64_t other) const { return connected && process != other; }
+  };
+
+  bool IsReplaced(const std::string& target) const;
+  Index AcknowledgedBy(MemberId member) const;
+  LocalIdentity self() const;
+  std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  std::vector<std::shared_ptr<Connection>> OpenConnections();  // Also prunes `connections_`.
+  void MakeRoom();
+  void Add(const std::shared_ptr<Connection>& connection);
+  void TickLater();
+
+  Runtime* const runtime_;
+  const std::unique_ptr<Transport> transport_;
+  const uint64_t process_;  // This process's random id, for Handshake::process.
+  const PeerNetworkOptions options_;
+  const Connection::Limits limits_;
+  const std::shared_ptr<api::MemoryBudget> budget_;
+  std::atomic<bool> stopping_ = false;
+
+  mutable Mutex mutex_;
+  LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
+  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
+  std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // The configured disk ids.
+  std::vector<std::string> replaced_urls_ ABSL_GUARDED_BY(mutex_);
+  // The newest incarnation of each member that has answered a handshake at a trusted URL.
+  std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
+  // When each recent warning was logged.
+  std::map<std::string, absl::Duration, std::less<>> warned_ ABSL_GUARDED_BY(mutex_);
+  std::vector<std::weak_ptr<Connection>> connections_ ABSL_GUARDED_BY(mutex_);  // Oldest first.
+
+  const std::shared_ptr<LoopHandle> loop_handle_ = std::make_shared<LoopHandle>();
+  std::unique_ptr<Loop> loop_;      // Connects, accepts, and reads calls and snapshots.
+  std::unique_ptr<Executor> disk_;  // Reads and writes snapshot files.
+};
+
+// Returns a peer URL as Transport::Dial takes it, or an error that says what is wrong with it.
+absl::StatusOr<std::string> DialTarget(std::string_view url);
+
+}  // namespace kv

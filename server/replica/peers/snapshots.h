@@ -1,0 +1,39 @@
+// Sends and receives snapshots. Each has its own connection, so it delays no other message, and is
+// sent no faster than the receiver writes it. An incomplete snapshot is deleted. Thread-safe.
+#pragma once
+
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+
+#include "base/mutex.h"
+#include "server/replica/peers/connection.h"
+#include "server/replica/peers/peer_port.h"
+
+namespace kv {
+
+inline constexpr std::string_view kSnapshotMethod = "/kvd.internal.Peer/SendSnapshot";
+
+// Sends the snapshot's files to the member `to` at `url`, and calls `done`.
+void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
+                  const std::string& url, const raft::Envelope& offer, Snapshot snapshot,
+                  Network::SnapshotDone done);
+
+class SnapshotReceivers : public std::enable_shared_from_this<SnapshotReceivers> {
+ public:
+  explicit SnapshotReceivers(std::shared_ptr<PeerPort> port) : port_(std::move(port)) {}
+
+  std::shared_ptr<Connection::Handler> Accept(Connection& connection);
+
+ private:
+  class Download;
+
+  const std::shared_ptr<PeerPort> port_;
+  Mutex mutex_;
+  // The members that are sending a snapshot. Each may send only one at a time.
+  std::set<MemberId> senders_ ABSL_GUARDED_BY(mutex_);
+  uint64_t next_ ABSL_GUARDED_BY(mutex_) = 1;  // The name of the next directory.
+};
+
+}  // namespace kv

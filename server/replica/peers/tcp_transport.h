@@ -1,0 +1,43 @@
+// Connections over TCP, for production. The loops that are passed to it must come from a
+// ThreadRuntime.
+//
+// A connection uses TLS if its URL begins with https://, or if this member has a peer secret. A
+// caller tries one key of the secret after the other. Until the member requires TLS
+// (server/app/tls_enforcer.h), http:// URLs also work without TLS.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/url.h"
+#include "server/net/tls/handshaker.h"
+#include "server/replica/peers/transport.h"
+
+namespace kv {
+
+class TcpTransport final : public Transport {
+ public:
+  TcpTransport() = default;
+  // Both arguments must outlive StopListening. `credentials` may be null.
+  TcpTransport(Runtime* runtime, const tls::Credentials* credentials);
+
+  void Dial(const std::string& target, absl::Duration timeout, Loop& loop, Dialed dialed) override;
+  absl::StatusOr<int> Listen(const std::string& url, Loop& loop, Accept accept) override;
+  void StopListening() override;
+
+ private:
+  struct Dialing;
+
+  bool UsesTls(const Url& url) const;
+  std::unique_ptr<Pipe> MakePipe(tls::Established connection) const;
+  void Connect(const std::shared_ptr<Dialing>& dialing);
+  void OnHandshake(const std::shared_ptr<Dialing>& dialing,
+                   absl::StatusOr<tls::Established> connection);
+
+  const tls::Credentials* const credentials_ = nullptr;
+  std::unique_ptr<tls::Handshaker> handshaker_;  // Null without credentials.
+  std::vector<std::shared_ptr<void>> listeners_;
+};
+
+}  // namespace kv

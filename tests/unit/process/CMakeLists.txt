@@ -1,1 +1,0 @@
-kv_test(process_test LABEL unit SRCS process_log_test.cc DEPS kv_process_log)

@@ -6,7 +6,7 @@
 namespace kv::raft {
 namespace {
 
-// Messages that are sent after a write is durable (README.md, rules 5, 10, 36).
+// Messages that may only be sent once a write is durable (RULES 5, 10 and 36).
 template <typename T>
 constexpr bool kWaitsForSync = std::is_same_v<T, AppendReply> || std::is_same_v<T, VoteReply> ||
                                std::is_same_v<T, VoteRequest>;
@@ -24,7 +24,7 @@ bool IsKnown(EntryKind kind) {
   return kind == EntryKind::kEmpty || kind == EntryKind::kCommand || kind == EntryKind::kMembers;
 }
 
-// Whether a leader of `term` can have sent this append (README.md, rule 56).
+// Whether a leader of `term` could have sent this append (RULE 56).
 bool IsSoundAppend(const Append& append, Term term) {
   if (!IsPossible(append.prev, term) || append.commit > kIndexMax) return false;
   if (append.entries.size() > kIndexMax - append.prev.index) return false;
@@ -69,7 +69,7 @@ HardState InitialHardState(const StoredState& stored) {
 
 // Each log compaction costs a disk write, so it must free at least max_log_bytes / kDropDivisor.
 constexpr uint64_t kDropDivisor = 16;
-// A snapshot is faster than entries if a follower lacks more than a quarter of the data's size.
+// A snapshot is faster than the log once a follower is behind by more than 25% of the data size.
 constexpr uint64_t kBacklogDivisor = 4;
 
 }  // namespace
@@ -106,8 +106,8 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   if (log_.members().IsSoleVoter(self_)) {
     StartPreVote();
   } else if (IsStartingUp() && MayCampaign()) {
-    // All members may have restarted. If a leader is alive instead, this member hears from it
-    // first, or its followers deny the pre-votes.
+    // The whole cluster may have restarted, so prepare an early election. If there is a live
+    // leader, either its heartbeat arrives first or its followers deny the pre-votes.
     early_ticks_ = startup_ticks_ + 2 * options_.election_ticks;
   }
   RefreshStatus();
@@ -263,7 +263,7 @@ void Core::HearLeader(MemberId from) {
 
 void Core::Send(MemberId to, Message message) {
   auto& queue = WaitsForSync(message) ? after_sync_ : messages_;
-  // TakeOutput leaves the queue without capacity. Reserve room for a message to each voter.
+  // TakeOutput moves the queue's buffer away, so reserve room for one message per voter.
   if (queue.capacity() == 0) queue.reserve(log_.members().voters.size());
   queue.push_back(
       {.from = self_, .to = to, .term = hard_state_.term, .message = std::move(message)});
@@ -289,8 +289,8 @@ void Core::CommitThrough(Index index) {
   commit_ = std::max(commit_, index);
 }
 
-// Returns kHold if the leader must stop sending entries to this member. Only committed entries
-// count towards max_log_bytes: they can be dropped without more appends, so there is no deadlock.
+// Returns kPaused if the leader must stop sending entries to this member. Only committed entries
+// count toward max_log_bytes: they can be compacted without further appends, which avoids deadlock.
 Flow Core::FlowHere() const {
   if (adopting_ || flow_ == Flow::kHold) return Flow::kHold;
   return log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes ? Flow::kHold
@@ -362,8 +362,8 @@ void Core::TakeWrite(Output& output) {
 
 void Core::TakeCommitted(Output& output) {
   if (adopting_) {
-    // Hand out the snapshot only after its term and all earlier log writes are durable. Recovery
-    // fails if the state machine has a newer term than the log store.
+    // Return the snapshot only after its term and all earlier log writes are durable, because
+    // startup fails if the state machine has a newer term than the log store.
     const bool settled = hard_state_durable_.term >= adopting_term_ && log_.IsSettled();
     if (!settled || adopting_given_) return;
     output.adopt = adopting_;
@@ -371,7 +371,7 @@ void Core::TakeCommitted(Output& output) {
     return;
   }
   if (replacing_) {
-    // Wait until the log is durable through the snapshot's index, which crash recovery requires.
+    // A restart requires the log to be durable through the snapshot's index, so wait for that.
     if (log_.stable() < replacing_->at.index) return;
     if (!std::exchange(adopting_given_, true)) output.adopt = replacing_;
     return;
@@ -387,8 +387,8 @@ void Core::TakeCommitted(Output& output) {
   while (given_ < through) output.committed.push_back(log_.At(++given_));
 }
 
-// RULE 107. Under these conditions, a crash leaves a log that is a prefix of the applied entries,
-// with their term and their configuration. Recovery takes any other gap for damage.
+// RULE 107. These conditions ensure that after a crash, the durable log is a prefix of the applied
+// entries and ends in the same term and configuration. Startup treats any other gap as corruption.
 bool Core::MayApplyAhead() const {
   const Index stable = log_.stable();
   const bool same_term = log_.TermAt(stable) == term();
@@ -398,7 +398,7 @@ bool Core::MayApplyAhead() const {
          HasQuorumWithout(members(), self_);
 }
 
-// Returns the last index to drop so that about max_log_bytes / 2 remain for slow followers, or 0.
+// Returns the compaction index that retains about max_log_bytes / 2 for slow followers, or 0.
 Index Core::BeforeTail() const {
   const uint64_t bytes = log_.bytes();
   const uint64_t tail = options_.max_log_bytes / 2;
@@ -419,8 +419,8 @@ bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const
   if ((follower.recovering || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
-  // A new leader has no match for a voter that is down, so assume that it has replicated_. Do not
-  // assume that for a learner, which may never have started.
+  // A new leader doesn't know the match index of a voter that is down, so assume replicated_. That
+  // doesn't hold for a learner, which may never have started.
   const Index has = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const uint64_t lacks = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
   return has < index && has >= backlog_.value_or(log_.base()).index &&
@@ -431,7 +431,7 @@ void Core::ForgetOldEntries(Output& output) {
   if (const auto* leader = std::get_if<Leader>(&role_)) {
     Index least = commit_;
     for (const auto& [id, follower] : leader->followers) {
-      // A learner that stays down must not cost the voters their memory and their backlog.
+      // Ignore a learner that stays down, so that it doesn't hold up compaction on the voters.
       const bool left_behind =
           !follower.active && !follower.was_active && follower.match() < log_.base().index;
       if (!left_behind || log_.members().IsVoter(id)) least = std::min(least, follower.match());

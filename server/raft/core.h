@@ -1,10 +1,9 @@
 // The Raft protocol as a deterministic state machine.
 //
-// A Core turns inputs (a tick, a message, a proposal, a finished write) into one Output (messages
-// to send, log entries to write, committed entries to apply). It uses no thread, clock, disk,
-// socket or log file, so a test can run a whole cluster in a for-loop and replay any run from its
-// seed. server/replica is the caller, and does the I/O. README.md lists the rules that the core
-// keeps, with their numbers.
+// A Core turns inputs (a tick, a message, a proposal, a completed write) into an Output (messages
+// to send, entries to write, committed entries to apply), like RawNode and Ready in etcd-io/raft.
+// It has no threads, clock or I/O, so a test can run a whole cluster in a loop and replay any run
+// from its seed. The caller, server/replica, does the I/O. "RULE n" refers to README.md.
 //
 // Not thread-safe. § refers to Ongaro, "Consensus: Bridging Theory and Practice" (2014).
 #pragma once
@@ -35,43 +34,44 @@ using Time = int64_t;
 
 // Pre-vote and check-quorum are always on.
 struct Options {
-  // Each election timeout is drawn at random, from this many ticks up to twice as many.
+  // Each election timeout is chosen at random from [election_ticks, 2 * election_ticks).
   int election_ticks = 10;
   int heartbeat_ticks = 1;  // The heartbeat interval. It must be below election_ticks.
   // The heartbeat interval while all followers are up to date. It must be below election_ticks.
   int idle_heartbeat_ticks = 0;
   // The size limit of an Append, so that it does not delay heartbeats. One entry may exceed it.
   uint64_t max_append_bytes = uint64_t{128} << 10;
-  // The limits for unanswered appends to one follower. The last append may exceed the byte limit.
-  // The count is high, so that a follower keeps receiving entries during a slow sync.
+  // Per-follower limits on unacknowledged appends; the last append may overshoot the byte limit.
+  // The count is high so that a follower keeps receiving entries during a slow fsync.
   size_t max_inflight_appends = 2048;
   uint64_t max_inflight_bytes = uint64_t{8} << 20;
-  // The size limit of the log in memory. A leader whose log has reached it refuses proposals.
+  // The size limit of the in-memory log. The leader rejects proposals while its log is full.
   uint64_t max_log_bytes = uint64_t{32} << 20;
-  // The backlog on disk (Output::keep) may take this many bytes plus a quarter of the state's size.
+  // The on-disk backlog (see Output) is limited to this size plus 25% of the state machine's size.
   uint64_t max_backlog_bytes = uint64_t{1} << 30;
   // After a restart, a member listens for a leader for this many ticks before it campaigns (RULE
   // 90). With 0, it waits for an ordinary election timeout.
   int startup_ticks = 0;
-  // Whether it also withholds its vote during that time, which only a 0.3.0 leader needs (RULE 89).
+  // Whether the member also declines to vote during startup_ticks. Only the lease reads of a 0.3.0
+  // leader depend on this (RULE 89).
   bool withhold_votes_at_startup = false;
-  // Followers learn of a commit with the next append, or after this time. They learn of it at once
-  // if a follower has forwarded the command or a read, because its client waits.
+  // How long the leader waits for an append to piggyback a new commit index on. It doesn't wait if
+  // a follower forwarded the command or a read, because that follower has a client waiting.
   Time commit_notice_delay = 0;
-  // The heartbeats for a read go first to the voters that confirmed the previous read. Without a
-  // quorum after this delay, they go to the other voters too. With 0, they go to all at once.
+  // To confirm a read, the leader first sends heartbeats only to the voters that confirmed the
+  // previous one, and asks the others after this delay. With 0, it asks all voters at once.
   Time round_delay = 0;
 };
 
-// The state that a member recovered from its disk at startup. A new member starts with base {1, 1}
-// and applied 1. Its base_members are the founders, or the members that the leader sent.
+// The state that a member loaded from disk at startup. A new member starts with base {1, 1} and
+// applied 1; its base_members are the initial members, or the configuration sent by the leader.
 struct StoredState {
   HardState hard_state;
   Position base;         // The log begins after this position.
   Members base_members;  // The configuration at `base`.
   std::vector<EntryPtr> entries;
   Index applied = 0;  // The last applied index, in [base.index, last index of `entries`].
-  // True for a new disk. The member then skips Options::startup_ticks.
+  // True if the data directory was empty, in which case Options::startup_ticks doesn't apply.
   bool first_start = false;
   // The entries up to this index are known to be committed. It may be below `applied`.
   Index commit = 0;
@@ -83,14 +83,14 @@ struct CoreStatus {
   MemberId self = 0;
   Role role = Role::kFollower;
   Term term = 0;
-  MemberId leader = 0;       // It is 0 if no leader of this term is known.
+  MemberId leader = 0;       // 0 if no leader is known for this term.
   bool established = false;  // This member is the leader and has committed an entry of its term.
-  bool removed = false;      // This member was removed from the cluster, and that is final.
+  bool removed = false;      // This member was permanently removed from the cluster.
   MemberId successor = 0;    // The target of a leadership transfer in progress, or 0.
   Members members;           // The newest configuration in the log, committed or not.
   Index members_index = 0;   // The log index of `members`.
   bool members_committed = false;
-  std::optional<RepairOffer> repair;  // The leader's offer. It is set while this member is damaged.
+  std::optional<RepairOffer> repair;  // Set while this member is corrupt.
   Index commit = 0;                   // The commit index when this status was published.
   friend bool operator==(const CoreStatus&, const CoreStatus&) = default;
 };
@@ -109,14 +109,14 @@ struct ReadGrant {
   friend bool operator==(const ReadGrant&, const ReadGrant&) = default;
 };
 
-// Entries for the backlog (Output::keep). They follow `after` in the log.
+// Entries to append to the backlog (see Output). They directly follow position `after`.
 struct Kept {
   Position after;
   std::vector<EntryPtr> entries;
 };
 
-// A request to read the backlog's entries after index `after`, for follower `to`. It yields up to
-// `bytes_max` bytes, but at least one entry. If `bytes_max` is 0, it yields only the position.
+// A request to read the backlog entries after index `after` for follower `to`: up to `bytes_max`
+// bytes, but at least one entry. If `bytes_max` is 0, only the position of `after` is needed.
 struct Fetch {
   MemberId to = 0;
   Index after = 0;
@@ -129,7 +129,7 @@ struct LostEntries {
   Index acknowledged = 0;
 };
 
-// The actions that a Core requests from its caller. An empty field requests nothing.
+// The work that a Core asks its caller to do. Empty fields need no action.
 struct Output {
   // If set, this member's disk has lost synced entries. Exit without handling the other fields.
   std::optional<LostEntries> lost;
@@ -141,36 +141,35 @@ struct Output {
   // write->after_sync. If the write fails, the process must exit.
   std::optional<Write> write;
 
-  // Apply these entries in order, then call Applied(). They are committed, and each is handed out
-  // once. Before AllowApplyAhead, they are also durable on this member.
+  // Apply these committed entries in order, then call Applied(). Each entry is returned only once.
+  // Unless AllowApplyAhead was called, the entries are also durable on this member.
   std::vector<EntryPtr> committed;
 
-  // Every Read() ends in exactly one of `reads` and `dropped_reads`, unless the core is destroyed.
+  // Every Read() ends up in exactly one of these two lists, unless the core is destroyed. A read is
+  // dropped if the leader changes or is unknown; the caller may retry it.
   std::vector<ReadGrant> reads;
-  std::vector<ReadId>
-      dropped_reads;  // The leader changed or is unknown: call Read() again or fail.
+  std::vector<ReadId> dropped_reads;
 
-  // Followers that need entries which the log has dropped. Send each a snapshot at a position >=
-  // applied, with an Envelope{self, follower, term, SnapshotOffer}. Call SnapshotSent() in any
-  // case. Several followers may share one snapshot.
+  // Followers that need compacted entries. Send each a snapshot at or after the applied index,
+  // along with Envelope{self, follower, term, SnapshotOffer}, and call SnapshotSent() whether or
+  // not that succeeds. Several followers may share one snapshot.
   std::vector<MemberId> need_snapshot;
 
-  // The backlog is a file with entries that the log has dropped but a lagging follower still needs.
-  // The follower can then catch up without another snapshot (RULES 88 and 99). Handle these fields
-  // in order: `release` deletes everything in the backlog; `keep` appends to it; `fetches` read
-  // from it. Answer each fetch with Fetched(), or all of them with BacklogLost(). The backlog need
-  // not survive a restart.
+  // The backlog is a file of compacted entries that a lagging follower still needs, so that it can
+  // catch up without another snapshot (RULES 88 and 99). It need not survive a restart. Handle
+  // these three fields in order: clear the backlog, append to it, then read from it. Answer each
+  // fetch with Fetched(), or all of them with BacklogLost().
   bool release = false;
   std::optional<Kept> keep;
   std::vector<Fetch> fetches;
 
-  // Every SnapshotOffer passed to Step ends in either `adopt` or `refused_snapshots`. Install the
-  // snapshot in `adopt` durably, then call SnapshotAdopted(). Until then, there is no other `adopt`
-  // and `committed` stays empty. The term of the offer is already durable.
+  // Every SnapshotOffer passed to Step ends up in `install` or `refused_snapshots`. Install the
+  // snapshot durably, then call SnapshotInstalled(); until then, the core returns no other snapshot
+  // and no committed entries. The term of the offer is already durable.
   std::optional<SnapshotOffer> adopt;
   std::vector<SnapshotOffer> refused_snapshots;  // The caller must delete their files.
 
-  // The log store may delete entries through this position. It must still do any LogUpdate::reset.
+  // The log store may compact through this position, but must still carry out any LogUpdate::reset.
   std::optional<Position> drop;
 
   // Set when any field of the status other than `commit` has changed.
@@ -187,8 +186,8 @@ enum class ProposeRefusal : uint8_t {
 };
 struct ProposeResult {
   ProposeRefusal refusal = ProposeRefusal::kNone;
-  // The position of the first command; the other commands follow it. Each command commits at its
-  // position or never.
+  // The position of the first command; the others follow consecutively. A command either commits at
+  // its assigned position or not at all.
   Position first;
 };
 
@@ -219,36 +218,35 @@ struct FollowerStatus {
 
 class Core {
  public:
-  // `seed` is the only source of randomness. It must be different at each start of a member: the
-  // numbers of forwarded reads start at a random value, so that a late reply to the previous
-  // process matches none.
+  // `seed` is the only source of randomness, and must differ on every start. It determines the
+  // first ReadRequest::number, so that a late reply meant for the previous process is not accepted.
   Core(MemberId self, const Options& options, StoredState stored, uint64_t seed);
 
-  // The next functions are the inputs. Call any number of them, then TakeOutput.
+  // Inputs. Call any number of them, then TakeOutput.
 
   // Sets the time for the delays in Options. Call before Tick and TakeOutput.
   void SetTime(Time now) { now_ = now; }
-  // From now on, committed entries need not wait for this member's disk (RULES 106 to 108). The
-  // caller's recovery must then accept a state that is ahead of the log.
+  // Lets committed entries be applied before they are durable locally (RULES 106 to 108). After a
+  // crash, the caller must then accept a state machine that is ahead of the log.
   void AllowApplyAhead() { apply_ahead_ = true; }
   void Tick();
   void Step(Envelope received);
   // Appends all `commands` (at least one) or none. Set `forwarded` if a follower sent any of them.
   ProposeResult Propose(std::vector<std::string> commands, bool forwarded = false);
   ChangeResult ChangeMembers(const MemberChange& change);
-  // Requests a linearizable read. `id` must differ from those of all open reads. A follower
-  // forwards the request to the leader.
+  // Requests a read index for a linearizable read. `id` must be unique among the pending reads. A
+  // follower forwards the request to the leader.
   void Read(ReadId id);
-  // The transfer ends when a newer term begins, or fails after election_ticks. status().successor
-  // is set meanwhile. The core never starts a transfer by itself.
+  // Starts a leadership transfer, which ends when a newer term begins or times out after
+  // election_ticks. status().successor is set meanwhile. The core never starts one on its own.
   TransferRefusal TransferLeadership(MemberId to);
-  // Names the voter that should campaign if this leader loses its vote (RULE 110).
+  // Sets the voter that should take over if this leader is removed or demoted (RULE 110).
   void SetPreferredSuccessor(MemberId id) { preferred_successor_ = id; }
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
-  void Applied(Index index);            // The machine has applied all entries through `index`.
+  void Applied(Index index);            // The state machine has applied through `index`.
   void DropThrough(Position position);  // The state machine is flushed through `position`.
-  // Drops the entries through `index` once they are flushed and all members have them, however
-  // little that frees.
+  // Compacts the log through `index` as soon as those entries are flushed and all members have
+  // them, even if that frees little memory.
   void DropEarly(Index index) { drop_early_ = index; }
   // Sets the state machine's size, which decides whether a snapshot is cheaper than entries.
   void SetDataBytes(uint64_t bytes) { data_bytes_ = bytes; }
@@ -257,30 +255,30 @@ class Core {
   void BacklogLost();
   void SnapshotAdopted(Position at, Members members);
   void Unreachable(MemberId peer);  // Messages in flight to `peer` may be lost.
-  // The process of `peer` seems to have exited. If it was the leader, an early election begins. A
-  // false report is safe.
+  // Reports that the process of `peer` appears to have exited. If `peer` was the leader, this
+  // starts an election without waiting for the timeout. A false report is harmless.
   void PeerDown(MemberId peer);
-  // With kHold, this follower asks the leader for no more entries, although its log is not full.
-  // The caller must set kOpen later, even if no message arrives.
+  // Backpressure: kPaused asks the leader to stop sending entries even though the log isn't full.
+  // The caller must set kOpen again later, whether or not more messages arrive.
   void SetFlow(Flow flow);
-  // Reports damage on this member's disk (RULES 100 to 105). After kStalled, the caller may discard
-  // the entries that were handed out, and only an adopted snapshot may improve the health.
+  // Reports corruption on this member's disk (RULES 100 to 105). After kStalled, the caller may
+  // discard unapplied Output::committed entries, and only installing a snapshot may restore health.
   void SetHealth(Health health, bool wants_repair);
-  // Reports a failed snapshot ahead of SnapshotSent, so that a paused `to` resumes applying.
+  // Reports a failed snapshot before SnapshotSent does, so that `to` can resume applying entries.
   void SnapshotFailed(MemberId to);
 
   // Returns all actions requested since the last call.
   Output TakeOutput();
 
-  // Returns whether Persisted() would bring new output now. If not, the caller may delay that call
-  // until the next input.
+  // Returns whether calling Persisted() now would produce new output. If not, the caller may defer
+  // the call until the next input.
   bool AwaitsDisk() const;
-  bool DiskHangs() const;  // Whether this member is a leader whose disk hangs (RULE 87).
+  bool DiskHangs() const;  // True on a leader whose disk has stopped writing (RULE 87).
   // Counts the writes in flight, except those whose entries can already be applied.
   uint64_t AwaitedWrites() const;
 
-  // Returns when to call TakeOutput again, because commit_notice_delay or round_delay has held a
-  // message back until then. Returns 0 if no message is held back.
+  // Returns when TakeOutput must be called again to send a message that one of the delays in
+  // Options is holding back, or 0 if there is no such message.
   Time next_due() const;
 
   // This status is always current, unlike the copy in an Output.
@@ -309,7 +307,7 @@ class Core {
   };
   struct PreCandidate {
     std::map<MemberId, Vote> votes;
-    std::optional<Candidate> timed_out;  // Its election in this term, which late votes can win.
+    std::optional<Candidate> timed_out;  // Its timed-out election; late votes may still win it.
   };
   // A request for a read index. `number` is the ReadId if the request comes from Core::Read, and
   // ReadRequest::number if it is from a follower.
@@ -319,8 +317,8 @@ class Core {
   };
   struct Leader {
     std::map<MemberId, Progress> followers;
-    std::vector<MemberId> departed;  // Removed members that have not been told so yet.
-    Index term_start = 0;            // The index of the empty entry at the start of the term.
+    std::vector<MemberId> departed;  // Removed members that have yet to be notified.
+    Index term_start = 0;            // The index of this term's initial no-op entry.
     int heartbeat_elapsed = 0;
     int quorum_elapsed = 0;
     MemberId successor = 0;
@@ -328,25 +326,25 @@ class Core {
     Index stable_seen = 0;  // log_.stable() at the last check of the leader's disk.
     int disk_elapsed = 0;   // Ticks for which log_.stable() has been stuck below commit_.
     ReadRound round = 1;    // The latest heartbeat round. Round 1 confirms no read.
-    std::vector<OpenRead> confirming;  // The reads that wait for the round in progress, if any.
+    std::vector<OpenRead> confirming;  // Reads waiting for the current round.
     ReadRound confirming_round = 1;    // The round that `confirming` waits for.
     Index confirming_index = 0;        // The commit index at the start of `confirming_round`.
-    Time ask_all_at = 0;               // When Options::round_delay expires, or 0 if not running.
-    std::vector<OpenRead> gathering;   // The reads that wait for the next round.
+    Time ask_all_at = 0;               // When read_round_delay expires, or 0.
+    std::vector<OpenRead> gathering;   // Reads waiting for the next round.
     Index awaited = 0;                 // Commits through this index are announced at once.
     Time untold_since = 0;             // When commit_notice_delay began, or 0 if not running.
-    MemberId repairing = 0;            // This follower gets RepairOffer::kNow.
+    MemberId repairing = 0;            // The follower whose turn it is to be repaired, or 0.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
     uint64_t number = 0;            // The latest ReadRequest::number. The next is one higher.
-    uint64_t first = 0;             // The number of the first ReadRequest sent for `asked`.
-    std::vector<ReadId> asked;      // The reads that wait for a ReadReply in [first, number].
+    uint64_t first = 0;             // The first ReadRequest::number sent for `in_flight`.
+    std::vector<ReadId> asked;      // Reads waiting for a ReadReply in [first, number].
     int elapsed = 0;                // Ticks since the request was sent.
-    std::vector<ReadId> gathering;  // The reads that wait for the next request.
+    std::vector<ReadId> gathering;  // Reads waiting for the next request.
   };
 
-  // The handling of inputs (core.cc).
+  // Input handling (core.cc).
   bool IsSound(const Envelope& received) const;
   bool FitsLimits(const Message& message, Term term) const;
   void Receive(Envelope received);
@@ -363,7 +361,7 @@ class Core {
   bool IsLeader() const { return std::holds_alternative<Leader>(role_); }
   void CountRefusedMessage() { ++refused_messages_; }
 
-  // The assembly of the output (core.cc).
+  // Building the output (core.cc).
   void TakeWrite(Output& output);
   void TakeCommitted(Output& output);
   bool MayApplyAhead() const;
@@ -398,7 +396,7 @@ class Core {
   void On(MemberId from, const TimeoutNow& request);
   void On(MemberId from, const Removed& told);
 
-  // The follower's part (follower.cc).
+  // The follower role (follower.cc).
   void On(MemberId from, Append& append);
   void TakeEntries(std::vector<EntryPtr>& entries);
   void On(MemberId from, const Heartbeat& heartbeat);
@@ -407,7 +405,7 @@ class Core {
   void TickForwardedReads();
   void AskLeader();
 
-  // The leader's part (leader.cc).
+  // The leader role (leader.cc).
   void BecomeLeader();
   void TickLeader(Leader& leader);
   bool IsIdle(const Leader& leader) const;
@@ -434,7 +432,7 @@ class Core {
   void On(MemberId from, const HeartbeatReply& reply);
   void On(MemberId from, const ReadRequest& request);
 
-  // The handling of damaged members (repair.cc).
+  // Repair of corrupt members (repair.cc).
   bool IsPausedForRepair() const;
   bool ReplacesOnlyState(const SnapshotOffer& offer) const;
   void StateReplaced(Position at, Members members);
@@ -455,8 +453,8 @@ class Core {
   MemberId leader_ = 0;       // The leader of this term, or 0 if none is known.
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
-  int startup_ticks_ = 0;  // What is left of Options::startup_ticks.
-  int early_ticks_ = 0;    // Ticks left of the election after PeerDown. Each starts a pre-vote.
+  int startup_ticks_ = 0;  // The remaining ticks of Options::startup_ticks.
+  int early_ticks_ = 0;    // Remaining ticks of an early election (RULES 96 and 97).
   bool removed_ = false;
   Flow flow_ = Flow::kOpen;  // The last value passed to SetFlow.
 
@@ -465,7 +463,7 @@ class Core {
   Index commit_ = 0;
   Index leader_commit_ = 0;   // The highest Heartbeat::leader_commit. It may exceed the last index.
   bool apply_ahead_ = false;  // If false, given_ <= log_.stable().
-  Index given_ = 0;           // The last index that was handed out in Output::committed.
+  Index given_ = 0;           // The last index returned in Output::committed.
   Index applied_ = 0;
   // The state machine is flushed through this index. It may be ahead of applied_, because
   // DropThrough and Applied are separate calls.
@@ -478,13 +476,13 @@ class Core {
   std::optional<SnapshotOffer> adopting_;
   MemberId adopting_from_ = 0;
   Term adopting_term_ = 0;       // The term in which `adopting_` was offered.
-  bool adopting_given_ = false;  // The snapshot was handed out in Output::adopt.
+  bool adopting_given_ = false;  // The snapshot was returned in Output::install.
 
   Health health_ = Health::kSound;
   bool wants_repair_ = false;
   RepairOffer repair_offer_ = RepairOffer::kLater;  // The offer in the leader's last heartbeat.
-  int leaderless_timeouts_ = 0;                     // Elections that this damaged member skipped.
-  std::optional<SnapshotOffer> replacing_;          // A repair snapshot, which keeps the log.
+  int leaderless_timeouts_ = 0;                     // Elections skipped because of corruption.
+  std::optional<SnapshotOffer> replacing_;          // A repair snapshot; the log is kept.
 
   // If there is a backlog, it holds the entries after this position up to the log's base.
   std::optional<Position> backlog_;
@@ -493,14 +491,14 @@ class Core {
   ForwardedReads forwarded_;
   uint64_t refused_messages_ = 0;
 
-  // The progress of the writes. A hard state is durable when its write is.
+  // Write tracking. A hard state becomes durable with the write that contains it.
   WriteId last_write_ = 0;
   WriteId persisted_ = 0;
   HardState hard_state_given_;
   HardState hard_state_durable_;
   std::deque<std::pair<WriteId, HardState>> hard_states_in_flight_;
 
-  // These fields collect the next output.
+  // Accumulated for the next Output.
   std::vector<Envelope> messages_;
   std::vector<Envelope> after_sync_;
   std::vector<ReadGrant> grants_;

@@ -1,4 +1,4 @@
-// The reason why the core refused a change of members, as text for error messages.
+// Explains why the core rejected a membership change, for error messages.
 #pragma once
 
 #include <string_view>

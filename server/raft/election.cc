@@ -6,8 +6,8 @@
 
 namespace kv::raft {
 
-// A damaged member skips this many election timeouts, so that a healthy member wins. Then it
-// campaigns, because it may be the only member whose log is up to date.
+// A corrupt member sits out this many election timeouts so that a healthy member can win. After
+// that it campaigns anyway, because it may be the only member with an up-to-date log.
 constexpr int kTimeoutsOfDamaged = 2;
 
 // If `peer` is the leader, starts an election before the timeout. The leader may be alive behind a
@@ -21,8 +21,8 @@ void Core::PeerDown(MemberId peer) {
   RefreshStatus();
 }
 
-// RULE 109. If a quorum needs a disk whose syncs outlast the election timeout, each new term would
-// make that disk's vote worthless, and no election would end.
+// RULE 109. Suppose the quorum needs a member whose fsync takes longer than the election timeout.
+// If elections kept timing out, its vote would always arrive a term too late and no one would win.
 bool Core::IsSyncingVote() const {
   return leader_ == 0 && hard_state_.vote != 0 && hard_state_durable_ != hard_state_;
 }
@@ -54,11 +54,11 @@ void Core::ResetElectionTimer() {
 }
 
 bool Core::MayCampaign() const {
-  // A member that adopts a snapshot lacks committed entries. It cannot win, and as a candidate it
-  // would refuse the snapshot.
+  // A member that is installing a snapshot lacks committed entries, so it cannot win, and as a
+  // candidate it would reject the snapshot.
   if (removed_ || adopting_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
-  // §4.2.2: a voter campaigns until its removal commits, because perhaps no other can win.
+  // §4.2.2: a voter campaigns until its removal commits, as it may be the only one that can win.
   const Members* previous = log_.previous_members();
   const bool may =
       log_.members_index() > commit_ && previous != nullptr && previous->IsVoter(self_);

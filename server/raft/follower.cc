@@ -1,4 +1,4 @@
-// The follower: takes entries, heartbeats and snapshots from the leader, and forwards reads to it.
+// The follower: handles appends, heartbeats and snapshots from the leader, and forwards reads.
 #include <algorithm>
 #include <utility>
 
@@ -17,7 +17,7 @@ void Core::On(MemberId from, Append& append) {
   }
   const Index end = append.prev.index + append.entries.size();
   if (end <= commit_) {
-    // Nothing is new, so acknowledge commit_. Every leader's log matches through it (§3.6.3).
+    // These entries are all committed, so acknowledge commit_: every leader has them too (§3.6.3).
     MARK("raft.append_of_old_news");
     Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = FlowHere()});
     return;
@@ -61,8 +61,8 @@ void Core::TakeEntries(std::vector<EntryPtr>& entries) {
   for (; entry != entries.end(); ++entry) log_.Append(std::move(*entry));
 }
 
-// When the flow changes to kOpen, tells the leader without waiting for a heartbeat. The AppendReply
-// is sent after the earlier writes, so it cannot overtake replies that still say kHold.
+// When the flow reopens, tells the leader without waiting for a heartbeat. The AppendReply is sent
+// after the earlier writes, so it cannot overtake replies that still say kPaused.
 void Core::SetFlow(Flow flow) {
   if (std::exchange(flow_, flow) == flow || FlowHere() == Flow::kHold) return;
   if (leader_ == 0 || IsLeader()) return;

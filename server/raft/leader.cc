@@ -59,7 +59,7 @@ void Core::TickLeader(Leader& leader) {
   if (options_.idle_heartbeat_ticks > 0) ++leader.round;
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
-    follower.asked_first = false;  // Send the next read round to all voters, to find the fastest.
+    follower.asked_first = false;  // Ask all voters in the next read round, to find the fastest.
     SendHeartbeat(id, follower, leader.round);
   }
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
@@ -82,14 +82,14 @@ bool Core::DiskHangs() const {
          leader->disk_elapsed >= kHangingDiskElections * options_.election_ticks;
 }
 
-// Returns the index through which a heartbeat lets the follower commit.
+// Returns the commit index that the follower would reach if it received a heartbeat now.
 Index Core::CommitFor(const Progress& follower) const {
   const bool ahead = apply_ahead_ && follower.state() == Progress::State::kReplicate;
   return std::min(ahead ? follower.next() - 1 : follower.match(), commit_);
 }
 
 void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
-  // The commit index stops at the follower's match, because a heartbeat does not compare the logs.
+  // Cap the commit index at the follower's match index, because a heartbeat doesn't compare logs.
   const Index commit = std::min(follower.match(), commit_);
   follower.commit_told = std::max(follower.commit_told, CommitFor(follower));
   Send(to, Heartbeat{.commit = commit,
@@ -193,10 +193,10 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
   if (follower.state() == Progress::State::kSnapshot) return;
   if (follower.next() <= log_.base().index) {
     if (backlog_ && follower.next() > backlog_->index) return FetchFor(to, follower);
-    // No snapshot is made for a follower that does not answer.
+    // Don't create a snapshot for a follower that isn't responding.
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
-    // A damaged leader sends no snapshot. A damaged follower must wait for its turn (RULE 102).
+    // A corrupt leader sends no snapshots, and a corrupt follower must wait its turn (RULE 102).
     if (health_ != Health::kSound || follower.health != Health::kSound) return;
     MARK("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
@@ -295,8 +295,8 @@ bool Core::IsDismissed(const Leader& leader) const {
          !log_.members().IsVoter(self_);
 }
 
-// Asks a successor to campaign, so that the cluster need not wait for an election timeout. There is
-// no time to send it the rest of the log, so a longer log counts more than the shell's preference.
+// Asks a successor to campaign, so that failover doesn't take an election timeout. There is no time
+// to catch the successor up, so a longer log takes priority over the caller's preference.
 void Core::StepDownDismissed(Leader& leader) {
   MARK("raft.dismissed_leader_steps_down");
   const auto rank = [&](MemberId id) {
@@ -347,8 +347,8 @@ void Core::Read(ReadId id) {
   }
 }
 
-// ReadIndex (§6.4): grants the confirmed reads, and starts one heartbeat round for all new reads. A
-// voter that answers that round or a later one had elected no other leader when the reads began.
+// ReadIndex (§6.4): grants the confirmed reads, then starts one heartbeat round for all new reads.
+// A voter that answers this round or a later one was still in our term when the reads began.
 void Core::StartReadRound(Leader& leader) {
   if (commit_ < leader.term_start) {
     if (!leader.gathering.empty()) MARK("raft.read_waits_for_own_commit");
@@ -461,7 +461,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
 void Core::On(MemberId from, const ReadRequest& request) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
-  // Keep one waiting request per follower. A reply to its latest one covers the earlier ones.
+  // Queue at most one request per follower, because the reply to the latest covers earlier ones.
   for (OpenRead& read : leader->gathering) {
     if (read.from != from) continue;
     read.number = std::max(read.number, request.number);

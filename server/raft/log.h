@@ -1,12 +1,12 @@
-// The part of the Raft log that is kept in memory. Knows which entries are durable and which
-// configuration is in force.
+// The in-memory part of the Raft log. It tracks which entries are durable and which configuration
+// is in effect.
 //
-// The log is contiguous and starts after `base`. It is copied to disk by numbered writes (WriteId).
-// If entries are overwritten while a write of them is in flight, the end of that write no longer
-// counts for them: it can never make newer entries at the same index look durable. Configurations
-// are kept as a short history, which is rolled back together with their entries (§4.1).
+// The log is contiguous, starts after `base`, and goes to disk in numbered writes (WriteId). If
+// entries are overwritten while their write is in flight, that write stops counting for those
+// indexes, so its completion never makes the replacements look durable. Truncating a configuration
+// entry restores the previous configuration (§4.1).
 //
-// The class makes no decisions. Misuse aborts the process (KV_CHECK).
+// The class contains no protocol logic. Misuse aborts the process (KV_CHECK).
 #pragma once
 
 #include <cstdint>
@@ -23,15 +23,14 @@ using WriteId = uint64_t;
 
 class Log {
  public:
-  // The log as recovered from disk: all entries are durable.
+  // Creates the log as loaded from disk, so all entries are durable.
   Log(Position base, Members base_members, std::vector<EntryPtr> entries);
 
   Position base() const { return base_; }
   Index last_index() const { return base_.index + slots_.size(); }
   Position last() const;
   Index stable() const { return stable_; }  // Entries are durable through this index.
-  // Returns nothing for an index before the base or past the end. An unknown term must not compare
-  // equal to any term.
+  // Returns nullopt before the base or past the end, so that an unknown term never matches.
   std::optional<Term> TermAt(Index index) const;
   bool Holds(Position position) const { return TermAt(position.index) == position.term; }
   const EntryPtr& At(Index index) const;
@@ -45,18 +44,18 @@ class Log {
     return slots_.empty() ? 0 : slots_.back().bytes_through - base_bytes_;
   }
   uint64_t BytesIn(Index after, Index through) const;  // Memory used by entries (after, through].
-  // Returns the first index through which the entries take at least `bytes`.
+  // Returns the last index of the shortest prefix that uses at least `bytes` of memory.
   Index EndOfPrefix(uint64_t bytes) const;
 
   const Members& members() const;  // The newest configuration in the log.
   Index members_index() const;     // The log index of members(). It may be before the base.
   const Members* previous_members() const;      // The configuration before members(), or null.
-  const Members& MembersAt(Index index) const;  // The configuration in force at `index` >= base.
+  const Members& MembersAt(Index index) const;  // The configuration at `index` >= base.
   uint64_t members_version() const { return members_version_; }  // Grows when members() changes.
 
   void Append(EntryPtr entry);                 // `entry` must follow the last one.
   void TruncateFrom(Index index);              // Removes `index` and everything after it.
-  void Reset(Position base, Members members);  // Replaces the whole log by a snapshot at `base`.
+  void Reset(Position base, Members members);  // Restarts the log after a snapshot at `base`.
   void SetBaseMembers(Members members);        // Sets the configuration at base(), after a repair.
   void DropThrough(Index index);               // Removes a durable prefix.
 
@@ -65,7 +64,7 @@ class Log {
   bool IsSettled() const { return !HasUnwritten() && in_flight_.empty(); }
   // Whether the log on disk may still be the one from before the last Reset.
   bool IsResetPending() const { return reset_unwritten_ || reset_write_ != 0; }
-  size_t WritesBeyond(Index index) const;  // Counts the writes in flight that have later entries.
+  size_t WritesBeyond(Index index) const;  // Counts in-flight writes with entries after `index`.
   LogUpdate TakeUnwritten(WriteId id);
   // Write `id` and all earlier ones are durable.
   void Persisted(WriteId id);
@@ -91,7 +90,7 @@ class Log {
   Position base_;
   uint64_t base_bytes_ = 0;
   std::deque<Slot> slots_;
-  std::vector<Configuration> configurations_;  // The first is the oldest, in force at the base.
+  std::vector<Configuration> configurations_;  // Oldest first, starting with the one at the base.
   uint64_t members_version_ = 1;
   Index stable_ = 0;     // Invariant: base_.index <= stable_ < unwritten_.
   Index unwritten_ = 1;  // The first index that no write contains. Invariant: <= last_index() + 1.

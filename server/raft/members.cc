@@ -124,7 +124,7 @@ ChangeRefusal MoveMember(Members& next, const MemberTarget& target) {
   return ChangeRefusal::kNone;
 }
 
-// Turns `next`, the configuration that the change ends with, into the joint one that precedes it.
+// Turns `next`, the final configuration of a change, into the joint configuration that leads to it.
 void EnterJoint(const Members& from, Members& next) {
   next.outgoing = from.voters;
   for (const MemberId id : from.voters) {

@@ -1,9 +1,9 @@
 // The cluster's configuration: its members, which of them vote, and the rules for changing it.
 //
-// A configuration is a plain value. Each kMembers entry and each snapshot contains a whole one. It
-// takes effect on a member as soon as the entry is in its log (§4.1). A change of voters passes
-// through a joint configuration, in which the old and the new majority must both agree (§4.3). A
-// change of learners or records alone moves no majority and needs one entry only.
+// A configuration is a plain value, stored in full in every kMembers entry and every snapshot. It
+// takes effect on a member as soon as the entry is in that member's log (§4.1). Changing the voters
+// uses joint consensus, where both the old and the new majority must agree (§4.3). A change that
+// only affects learners or records leaves the majorities as they are, so it takes a single entry.
 //
 // All functions are pure.
 #pragma once
@@ -28,8 +28,8 @@ inline constexpr size_t kVotersMax = 15;   // The limit for each of `voters` and
 inline constexpr size_t kMembersMax = 64;  // The limit for all voters and learners together.
 inline constexpr size_t kRecordBytesMax = size_t{64} << 10;
 
-// Invariants (IsValid): every list is sorted, without duplicates and without 0. `voters` is empty
-// only if everything is. Voters and learners are disjoint. `learners_next` is a subset of
+// Invariants (IsValid): every list is sorted and has no duplicates or zeros. `voters` is empty only
+// if all other lists are. Voters and learners are disjoint. `learners_next` is a subset of
 // `outgoing` and disjoint from voters and learners. `removed` is disjoint from all other lists.
 // Every record belongs to a member.
 struct Members {
@@ -52,14 +52,14 @@ struct Members {
   friend bool operator==(const Members&, const Members&) = default;
 };
 
-// A versioned and deterministic encoding: equal values have equal bytes, so that members can
-// compare hashes. Decoding returns nothing if the bytes are truncated, exceed a limit above, have
-// an unknown version or describe an invalid value.
+// The encoding is versioned and deterministic, so members can compare configurations by hash.
+// Decoding returns nullopt if the input is truncated, exceeds one of the limits above, has an
+// unknown version or describes an invalid configuration.
 std::string Encode(const Members& members);
 std::optional<Members> DecodeMembers(std::string_view bytes);
 
-// Returns whether `holds(id)` is true for a majority of `voters` and, while joint, also for a
-// majority of `outgoing` (§4.3). False without voters. Calls `holds` for voters only.
+// Returns whether `agrees(id)` is true for a majority of `voters` and, in a joint configuration,
+// also of `outgoing` (§4.3). Returns false if there are no voters. Calls `agrees` only for voters.
 template <typename Holds>
 bool IsQuorum(const Members& members, const Holds& holds) {
   const auto majority = [&holds](const std::vector<MemberId>& ids) {
@@ -75,8 +75,8 @@ inline bool HasQuorumWithout(const Members& members, MemberId id) {
   return IsQuorum(members, [id](MemberId voter) { return voter != id; });
 }
 
-// Returns how many more voters may fail before the quorum is lost. `is_up(id)` says whether a voter
-// works. The result is negative if the quorum is already lost.
+// Returns how many more voters can fail before quorum is lost, given that `is_up(id)` tells which
+// are up now. The result is negative if quorum is already lost.
 template <typename IsUp>
 int SpareVoters(const Members& members, const IsUp& is_up) {
   const auto spare = [&is_up](const std::vector<MemberId>& ids) {
@@ -86,7 +86,7 @@ int SpareVoters(const Members& members, const IsUp& is_up) {
                   spare(members.IsJoint() ? members.outgoing : members.voters));
 }
 
-// Returns the largest index that a quorum has reached. `matched(id)` is the index of one member.
+// Returns the highest index replicated on a quorum, given each member's match index `matched(id)`.
 template <typename Matched>
 Index QuorumIndex(const Members& members, const Matched& matched);
 
@@ -96,21 +96,21 @@ enum class TargetRole { kVoter, kLearner, kRemoved };
 struct MemberTarget {
   MemberId id = 0;
   TargetRole role = TargetRole::kVoter;
-  std::optional<std::string> record;  // If it is not set, the member keeps its record.
+  std::optional<std::string> record;  // If unset, the member keeps its current record.
 };
 
 // A precondition for a MemberChange. The leader's Replica checks it; Core ignores it.
 enum class MemberGuard : uint8_t {
   kNone,
   kAllActive,     // Every voter answers the leader.
-  kQuorumActive,  // A majority of the voters outside of `targets` answers the leader.
-  kCaughtUp,      // Every target that becomes a voter has nine tenths of the leader's log.
+  kQuorumActive,  // A majority of the voters not in `targets` answers the leader.
+  kCaughtUp,      // Every new voter has at least 90% of the leader's log.
 };
 
 // Members that are not in `targets` stay as they are.
 struct MemberChange {
   std::vector<MemberTarget> targets;
-  // If set, the change fails with kMoved unless the current configuration equals `from`.
+  // If set, the change fails with kConfigChanged unless the current configuration equals `from`.
   std::optional<Members> from{};
   MemberGuard guard = MemberGuard::kNone;
 };
@@ -127,12 +127,13 @@ enum class ChangeRefusal {
   kNothingChanges,
   kInvalid,      // An id is zero or repeated, or a record is too large or for a removed member.
   kTooMany,      // kVotersMax or kMembersMax would be exceeded.
-  kMoved,        // MemberChange::from is not the configuration in force.
+  kMoved,        // MemberChange::from is not the current configuration.
   kInactive,     // The MemberGuard failed, because too few members answer.
   kNotCaughtUp,  // The MemberGuard failed, because a target's log is too far behind.
 };
 
-// The result of PlanChange, whose `from` must not be joint. `next` is joint if the voters change.
+// PlanChange computes the configuration that applying `change` to `from` appends to the log. `from`
+// must not be joint; `next` is joint if the voters change.
 struct ChangeOutcome {
   ChangeRefusal refusal = ChangeRefusal::kNone;
   Members next;

@@ -1,8 +1,8 @@
-// The Raft messages: one struct for each, and a variant of all.
+// The messages that members exchange.
 //
-// Messages may be lost, duplicated, delayed and reordered; each one makes sense on its own.
-// VoteRequest, VoteReply and AppendReply state what is on the sender's disk, so they are sent after
-// a write is durable (Write::after_sync). All others are sent at once.
+// Messages may be lost, duplicated, delayed or reordered. VoteRequest, VoteReply and AppendReply
+// make claims about the sender's disk, so they are only sent once the corresponding write is
+// durable (Write::after_sync). All others are sent immediately.
 #pragma once
 
 #include <cstdint>
@@ -14,11 +14,11 @@
 
 namespace kv::raft {
 
-// A working cluster never reaches these numbers. A message with a larger one is dropped, so that
+// A working cluster never reaches these limits. Messages that exceed them are dropped, so that
 // arithmetic on terms and indexes cannot overflow.
 inline constexpr Term kTermMax = uint64_t{1} << 62;
 inline constexpr Index kIndexMax = uint64_t{1} << 62;
-// The most by which one message may raise a member's term.
+// The largest term increase that a single message may cause.
 inline constexpr Term kTermJumpMax = uint64_t{1} << 32;
 
 enum class Vote : uint8_t { kDenied = 0, kGranted = 1 };
@@ -50,7 +50,7 @@ struct VoteReply {
   friend bool operator==(const VoteReply&, const VoteReply&) = default;
 };
 
-// The entries after `prev` in the leader's log. An empty append probes a follower's log.
+// AppendEntries: the entries after `prev` in the leader's log. An empty Append serves as a probe.
 struct Append {
   Position prev;
   std::vector<EntryPtr> entries;  // They are contiguous from prev.index + 1.
@@ -58,16 +58,16 @@ struct Append {
 };
 bool operator==(const Append& a, const Append& b);
 
-// Flow control by the follower. After kHold the leader sends it no entries until kOpen.
+// Backpressure: a follower that reports kPaused gets no entries until it reports kOpen.
 enum class Flow : uint8_t { kOpen = 0, kHold = 1 };
 
-// The follower's log equals the leader's through `match`, and is durable.
+// The follower's log matches the leader's through `match`, and is durable that far.
 struct Accepted {
   Index match = 0;
   friend bool operator==(const Accepted&, const Accepted&) = default;
 };
-// The follower does not have the append's `prev`. Its log cannot equal the leader's after `hint`:
-// the last position in the follower's log with an index <= prev.index and a term <= prev.term.
+// The follower's log doesn't contain the append's `prev`. The logs cannot match beyond `hint`, the
+// follower's last position with an index <= prev.index and a term <= prev.term.
 struct Rejected {
   Index prev = 0;  // prev.index of the append.
   Position hint;
@@ -79,27 +79,27 @@ struct AppendReply {
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };
 
-// The number of a heartbeat round, which confirms the leadership. It starts at 1 in each term.
+// Numbers the heartbeat rounds that confirm leadership for reads. It restarts at 1 in each term.
 using ReadRound = uint64_t;
 
-// How badly a member's disk is damaged. A higher value is worse.
+// The extent of corruption on a member's disk. Higher values are worse.
 enum class Health : uint8_t {
   kSound = 0,
   kDamaged = 1,  // The member still applies entries, but sends no snapshots.
   kStalled = 2,  // The member only stores entries and votes, until a snapshot replaces its state.
 };
 
-// What a leader offers to a damaged follower.
+// Tells a corrupt follower whether the leader is about to repair it with a snapshot.
 enum class RepairOffer : uint8_t {
   kLater = 0,
-  kNow = 1,   // The follower must stop applying entries, because it is about to get a snapshot.
-  kNone = 2,  // No repair is possible, because there is no undamaged leader.
+  kNow = 1,   // A snapshot is coming, so the follower must stop applying entries.
+  kNone = 2,  // No repair is possible, because there is no healthy leader.
 };
 
 struct Heartbeat {
   Index commit = 0;      // min(the leader's commit index, the receiver's match index).
   ReadRound round = 0;   // The round to acknowledge, or 0 if the leader wants no reply.
-  Index replicated = 0;  // Members may drop the entries through this index: no voter lacks them.
+  Index replicated = 0;  // All voters have the entries through this index.
   RepairOffer repair = RepairOffer::kLater;
   Index leader_commit = 0;  // The leader's commit index, or 0 before Core::AllowApplyAhead.
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;
@@ -109,7 +109,7 @@ struct HeartbeatReply {
   Flow flow = Flow::kOpen;
   Health health = Health::kSound;
   bool wants_repair = false;
-  Index paused_at = 0;  // The index that a repair snapshot must reach, or 0 if not paused.
+  Index paused_at = 0;  // The minimum index of a repair snapshot, or 0 if not paused.
   friend bool operator==(const HeartbeatReply&, const HeartbeatReply&) = default;
 };
 
@@ -126,8 +126,7 @@ struct TimeoutNow {
   friend bool operator==(const TimeoutNow&, const TimeoutNow&) = default;
 };
 
-// A follower asks the leader for a read index (§6.4). `number` is chosen by the follower, which
-// never uses it again, not even after a restart.
+// Asks the leader for a read index (§6.4). A follower never reuses a `number`, even after restarts.
 struct ReadRequest {
   uint64_t number = 0;
   friend bool operator==(const ReadRequest&, const ReadRequest&) = default;
@@ -138,8 +137,8 @@ struct ReadReply {
   friend bool operator==(const ReadReply&, const ReadReply&) = default;
 };
 
-// Tells the receiver that its removal from the cluster is committed. Also the answer to a removed
-// member that asks for votes.
+// Tells the receiver that its removal from the cluster is committed. It is also sent in response to
+// a vote request from a removed member.
 struct Removed {
   friend bool operator==(const Removed&, const Removed&) = default;
 };

@@ -41,7 +41,7 @@ bool Progress::Accepted(Index match) {
     window_.pop_front();
   }
   if (news) window_rejected_ = false;
-  // A late or repeated reply does not end the probe. Otherwise each would resend a whole window.
+  // A stale or duplicate reply doesn't end probing, or each one would resend a whole window.
   if ((state_ == State::kProbe && match == match_ && !window_rejected_) ||
       (state_ == State::kSnapshot && match_ >= floor_)) {
     state_ = State::kReplicate;

@@ -4,9 +4,9 @@
 //   PROBE ───────────────▶ REPLICATE    PROBE ───────────────▶ SNAPSHOT
 //     ▲    rejected, lost ◀┘              ▲    sent or failed ◀┘
 //
-// PROBE sends one append and waits for any message from the follower before the next. REPLICATE
-// sends appends without waiting for replies, up to a window of appends and bytes. SNAPSHOT sends
-// nothing until the caller reports the end of the transfer.
+// As in etcd-io/raft, PROBE sends one append at a time and waits to hear from the follower.
+// REPLICATE pipelines appends, up to a window limited by count and bytes. SNAPSHOT sends nothing
+// until the caller reports that the snapshot transfer has ended.
 #pragma once
 
 #include <cstddef>
@@ -29,15 +29,15 @@ class Progress {
   Index next() const { return next_; }    // The next entry to send.
   size_t in_flight() const { return window_.size(); }
 
-  // Returns whether an append with entries may be sent, given the window. An empty one always may.
+  // Returns whether the window has room for an append with entries. Empty appends are not limited.
   bool MaySend(size_t appends_max, uint64_t bytes_max) const;
 
-  // Records an append of the entries [next, last] with `bytes`. If it is empty, last == next - 1.
+  // Records that the entries [next, last] were sent. For an empty append, last == next - 1.
   void Sent(Index last, uint64_t bytes);
-  // Returns whether match() grew. It never shrinks.
+  // Handles an acknowledgement and returns whether match() advanced. It never decreases.
   bool Accepted(Index match);
-  // Handles a rejected append whose prev.index was `rejected`: starts to probe at `next`. Returns
-  // false and changes nothing if the rejection is stale.
+  // Handles the rejection of the append whose prev.index was `rejected` by probing at `next`.
+  // Returns false and changes nothing if the rejection is stale.
   bool Rejected(Index rejected, Index next);
   void BecomeProbe();
   void BecomeSnapshot(Index floor);
@@ -53,7 +53,7 @@ class Progress {
   bool responsive = false;  // The follower sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
   ReadRound round = 0;       // The latest read round that the follower acknowledged.
-  bool asked_first = false;  // The follower gets read heartbeats without Options::round_delay.
+  bool asked_first = false;  // Its read heartbeats skip Options::read_round_delay.
   Index commit_told = 0;     // The latest commit index that was sent to the follower.
   bool append_due = false;   // The follower must get an append, even an empty one.
   bool fetching = false;     // Entries for the follower are being read from the backlog.
@@ -62,7 +62,7 @@ class Progress {
   Health health = Health::kSound;
   bool wants_repair = false;
   bool repair_requested = false;  // A repair snapshot was requested; SnapshotSent is pending.
-  int repair_rest = 0;            // The ticks until the follower may get another repair snapshot.
+  int repair_rest = 0;            // Ticks until the follower may get another repair snapshot.
 
   void CheckInvariants() const;
 
@@ -71,7 +71,7 @@ class Progress {
   Index match_ = 0;
   Index next_ = 1;
   bool probe_sent_ = false;
-  // The follower has rejected an append of a window, and match_ has not grown since.
+  // The follower rejected a pipelined append, and match_ has not advanced since.
   bool window_rejected_ = false;
   Index floor_ = 0;    // The requested snapshot will be at this index or later.
   struct Unanswered {  // An append with entries.

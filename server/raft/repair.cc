@@ -1,6 +1,6 @@
-// Damaged members: they avoid the leadership, and a snapshot replaces their state while their log
-// stays. The idea of repairing each part from the other members comes from Alagappan et al.,
-// "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
+// Repair of corrupt members. A corrupt member avoids becoming leader, and a snapshot replaces its
+// state machine while it keeps its log. The idea of repairing each part from the other members is
+// from Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
 #include <utility>
 
 #include "base/check.h"
@@ -23,7 +23,7 @@ void Core::SetHealth(Health health, bool wants_repair) {
   RefreshStatus();
 }
 
-// Whether this follower must stop applying entries, so that it does not pass its repair snapshot.
+// Whether this follower must stop applying entries so as not to overtake its repair snapshot.
 bool Core::IsPausedForRepair() const { return wants_repair_ && repair_offer_ == RepairOffer::kNow; }
 
 bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
@@ -40,7 +40,7 @@ void Core::StateReplaced(Position at, Members members) {
 }
 
 void Core::TickRepairs(Leader& leader) {
-  // A voter does not wait for the repair of a learner, which may be slow.
+  // Voters go first, even if that interrupts a learner's repair, which may be slow.
   const auto rank = [&](MemberId id) {
     return std::pair(log_.members().IsVoter(id), id == leader.repairing);
   };

@@ -1,4 +1,4 @@
-// The syntax of sizes that users give to kvd and to kvctl.
+// Parses the sizes in kvd and kvctl flags, such as 512Mi or 2GB.
 #pragma once
 
 #include <algorithm>
@@ -10,8 +10,8 @@
 
 namespace kv {
 
-// Reads a whole number of bytes with an optional unit: k, M, G or T for powers of 1000, and Ki, Mi,
-// Gi or Ti for powers of 1024. A B may follow. Returns nothing if it is negative or does not fit.
+// Parses an integer with an optional unit (k, M, G, T for powers of 1000; Ki, Mi, Gi, Ti for powers
+// of 1024) and an optional B. Returns nullopt if the text is malformed, negative or too large.
 inline std::optional<int64_t> ParseBytes(std::string_view text) {
   if (text.ends_with('B')) text.remove_suffix(1);
   const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());

@@ -1,8 +1,8 @@
-// KV_CHECK: ends the process if one of kvd's own invariants does not hold.
+// KV_CHECK aborts the process if an internal invariant is violated.
 //
-// The checks are on in every build. The cluster survives the crash of a member, but it may not
-// survive a member that goes on with a broken invariant. The name is not CHECK, because test
-// frameworks define a macro CHECK and would replace this one without a warning.
+// Checks are enabled in all builds, because a cluster survives a crashed member but may not survive
+// one that keeps running with a broken invariant. The macro isn't called CHECK because test
+// frameworks would silently redefine that name.
 #pragma once
 
 #include <cstdio>

@@ -1,7 +1,7 @@
-// How the process shares its file descriptors, of which it has a limited number (ulimit -n).
+// Divides the file descriptor limit (ulimit -n) between storage, peers and clients.
 //
-// The storage has priority, because the process must exit if it cannot open a file. Client
-// connections get the descriptors that the storage and peer connections never need.
+// Storage has priority, because the process must exit if it cannot open a file. Client connections
+// get whatever storage and peer connections can't need.
 #pragma once
 
 #include <sys/resource.h>
@@ -14,7 +14,7 @@ struct DescriptorShares {
   int limit = 0;     // The limit of the whole process.
   int database = 0;  // The maximum number of open table files in each of the two databases.
   int clients = 0;   // The maximum number of client connections on all ports together.
-  // A reserve that connections never use, so that the storage can always open its next file.
+  // Held back from connections, so that storage can always open another file.
   int kept = 0;
 };
 
@@ -24,7 +24,7 @@ inline DescriptorShares ShareDescriptors() {
   getrlimit(RLIMIT_NOFILE, &limit);
   const int all = static_cast<int>(std::min(limit.rlim_cur, kLimitMax));
   const int database = std::clamp(all / 8, 24, 512);
-  // Clients leave 3 * `database`: two shares for the databases, one for other files and peers.
+  // Set aside 3 * `database`: one share for each database, and one for other files and peers.
   return {.limit = all,
           .database = database,
           .clients = std::max(all - 3 * database, all / 2),

@@ -10,9 +10,9 @@
 namespace kv {
 namespace {
 
-// Clears the upper halves of the AVX registers, which ISA-L's crc32_iscsi leaves dirty. Otherwise
-// all other vector code of this thread, and of threads that it starts, is slow. That cost an eighth
-// of the puts per second.
+// Clears the upper halves of the AVX registers, which ISA-L's crc32_iscsi leaves dirty. Dirty
+// registers slow down all other vector code on this thread and on threads that it starts, which
+// reduced put throughput by about 12%.
 #ifdef __x86_64__
 __attribute__((target("avx"))) void ZeroUpperHalves() { _mm256_zeroupper(); }
 #endif
@@ -52,9 +52,9 @@ EntryPtr MakeEntry(Index index, Term term, EntryKind kind, std::string data) {
 
 }  // namespace kv
 
-// Debian builds RocksDB without the processor's instruction for CRC-32C. The checksums of the
-// write-ahead log and of large values then take a fifth of all processor time. The linker puts this
-// function in the place of RocksDB's own (storage/CMakeLists.txt).
+// Debian builds RocksDB without the CRC-32C instruction, so checksumming the WAL and large values
+// takes 20% of all CPU time. The linker substitutes this function for RocksDB's own implementation
+// (see storage/CMakeLists.txt).
 // NOLINTNEXTLINE(bugprone-reserved-identifier,readability-identifier-naming)
 extern "C" uint32_t __wrap__ZN7rocksdb6crc32c6ExtendEjPKcm(uint32_t seed, const char* data,
                                                            size_t size) {

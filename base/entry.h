@@ -1,7 +1,7 @@
-// Value types that the Raft core and the storage share: indexes, terms, log entries, log updates.
+// Value types shared by the Raft core and storage: indexes, terms, log entries and log updates.
 //
-// This header uses the standard library only. server/raft includes nothing else from outside itself
-// except base/check.h and base/mark.h.
+// This header depends only on the standard library. Apart from it, the only kvd headers that
+// server/raft includes from outside are base/check.h and base/coverage.h.
 #pragma once
 
 #include <compare>
@@ -54,7 +54,7 @@ struct Entry {
 };
 using EntryPtr = std::shared_ptr<const Entry>;
 
-// Makes an entry and computes its checksum.
+// Creates an entry and computes its checksum.
 EntryPtr MakeEntry(Index index, Term term, EntryKind kind, std::string data);
 
 // CRC32C over index, term, kind and data, in this order. Integers are little-endian.

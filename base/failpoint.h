@@ -1,12 +1,11 @@
-// FAILPOINT: a place in the code where a test can make the process crash. Tests with real processes
-// and real machines use it to crash at an exact step.
+// FAILPOINT marks a place where an end-to-end test can crash a real process at an exact step.
 //
-// Two environment variables control it. FAILPOINT is the name of the place. FAILPOINT_ONCE is the
-// path of a file: the process creates it and dies. After a restart the file exists, so the process
-// lives on. The names have no prefix KVD_, because that marks settings.
+// The environment variable FAILPOINT selects the failpoint by name. FAILPOINT_ONCE names a file
+// that the process creates just before it exits. The failpoint doesn't fire if that file exists, so
+// the restarted process survives. Neither name starts with KVD_, which is reserved for settings.
 //
-// Only the program kvd_failpoints contains failpoints (KVD_FAILPOINTS). The product contains none;
-// tests/system/e2e/founding_test.py checks this.
+// Failpoints are compiled only into the kvd_failpoints binary (KVD_FAILPOINTS), never into kvd;
+// tests/system/e2e/founding_test.py verifies this.
 #pragma once
 
 #ifdef KVD_FAILPOINTS

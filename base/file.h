@@ -7,8 +7,8 @@
 
 namespace kv {
 
-// Returns the content of a file or a pipe. Fails beyond 64 MiB, because a device may have no end.
-// The message of an error names the path and the reason.
+// Returns the contents of a file or pipe. Fails after 64 MiB, since a device could be endless.
+// Error messages include the path and the reason.
 absl::StatusOr<std::string> ReadWholeFile(const std::string& path);
 
 }  // namespace kv

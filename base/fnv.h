@@ -1,4 +1,4 @@
-// The 64-bit FNV-1a checksum, for file formats that use it. An attacker can make it collide.
+// The 64-bit FNV-1a checksum, for file formats that use it. It is not collision-resistant.
 #pragma once
 
 #include <cstdint>

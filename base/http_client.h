@@ -1,7 +1,7 @@
 // A blocking client for HTTP and HTTPS, on libcurl.
 //
-// The client follows no redirects, ignores the proxy variables of the process, and verifies the
-// server's certificate. Thread-safe.
+// The client verifies the server's certificate, doesn't follow redirects, and ignores proxy
+// environment variables. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -27,7 +27,7 @@ class HttpClient {
     std::string ca_file = {};  // The only trusted CAs. If empty, the system's CAs are trusted.
     absl::Duration timeout = absl::Seconds(5);  // The time limit for a whole request.
     size_t response_bytes_max = size_t{4} << 20;
-    // When this becomes true, requests fail within a tenth of a second. May be null.
+    // If not null, setting this flag makes pending requests fail within 100 ms.
     const std::atomic<bool>* cancelled = nullptr;
     bool reuse_connections = false;
     Proxy proxy = {};
@@ -49,12 +49,12 @@ class HttpClient {
   explicit HttpClient(Options options) : options_(std::move(options)) {}
   ~HttpClient();
 
-  // Returns the response, whatever its status. An error (UNAVAILABLE) means that there was no
-  // complete response, and that the request may have had an effect.
+  // Returns the response regardless of its HTTP status. An error (UNAVAILABLE) means that no
+  // complete response arrived, although the server may still have executed the request.
   absl::StatusOr<Response> Send(const Request& request) const;
 
  private:
-  // A session is a multi handle of libcurl. It owns connections, and serves one request at a time.
+  // A session is a libcurl multi handle, which owns connections and serves one request at a time.
   void* TakeSession() const;
   void ReturnSession(void* session) const;
 

@@ -1,7 +1,7 @@
-// A keyed hash function (libsodium's SipHash-2-4) for hash tables whose keys clients choose.
+// A keyed hash function (libsodium's SipHash-2-4) for hash tables with client-controlled keys.
 //
-// Without the secret, a client cannot find colliding keys that would turn a table into a list. Each
-// process draws its own secrets, so hash values must never be stored or sent to another member.
+// The secret prevents hash flooding attacks. Each process generates its own, so hash values must
+// never be stored or sent to another member.
 #pragma once
 
 #include <array>

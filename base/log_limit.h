@@ -1,4 +1,4 @@
-// Limits the rate and the text of log lines that repeat, or that an untrusted client can cause.
+// Rate limiting and escaping for log lines that repeat or that an untrusted client can trigger.
 #pragma once
 
 #include <fmt/format.h>
@@ -13,7 +13,7 @@
 
 namespace kv {
 
-// Allows `burst` lines at once, and then one in each `interval`. Not thread-safe.
+// A token bucket that allows `burst` lines at once, then one per `interval`. Not thread-safe.
 struct LogLimit {
   bool Allow(absl::Duration now) {
     const absl::Duration next = std::max(paid_until, now) + interval;
@@ -27,8 +27,8 @@ struct LogLimit {
   absl::Duration paid_until = -absl::InfiniteDuration();
 };
 
-// Quotes and shortens an untrusted text. The result is printable ASCII, so its author can neither
-// forge a line nor control a terminal.
+// Quotes and truncates untrusted text. The result is printable ASCII, so it cannot forge a log line
+// or inject terminal escape sequences.
 inline std::string QuoteForLog(std::string_view text) {
   constexpr size_t kBytesMax = 200;
   std::string quoted = '"' + absl::CHexEscape(std::string(text.substr(0, kBytesMax))) + '"';

@@ -1,7 +1,7 @@
-// Coverage marks for the simulation.
+// Coverage points for the simulation.
 //
-// MARK(name) records that a rare branch ran, so the tests can report the branches that their random
-// runs never reach. It has no other effect, and compiles to nothing without KVD_SIM.
+// COVER(name) records that a rare branch was taken, so that randomized tests can report the
+// branches they never reach. It has no other effect, and compiles to nothing without KVD_SIM.
 #pragma once
 
 #ifdef KVD_SIM

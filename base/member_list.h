@@ -1,5 +1,5 @@
-// The syntax of --initial-cluster, which kvd and `kvctl snapshot restore` both accept. Errors only
-// say what is wrong; the caller adds the flag and its value.
+// Parses --initial-cluster for both kvd and `kvctl snapshot restore`. Error messages only describe
+// the problem; the caller adds the flag and its value.
 #pragma once
 
 #include <cstddef>
@@ -21,9 +21,9 @@ struct ListedMember {
   friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
 
-// Reads name=URL,... and sorts the members by name. A name is repeated for each of its URLs.
+// Parses name=URL,... and sorts the members by name. A member with several URLs repeats its name.
 absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& target);
-// Reads a URL with a scheme. Port 0 is allowed.
+// Parses a URL that must have a scheme. Port 0 is allowed.
 absl::StatusOr<Url> ReadUrl(std::string_view text);
 absl::Status CheckName(std::string_view name);
 

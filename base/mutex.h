@@ -1,8 +1,8 @@
 // A std::mutex with annotations for the compiler's thread safety analysis.
 //
-// Use it only for queues and published values that threads share; other state belongs to a loop. To
-// avoid deadlocks, a thread should hold only one mutex at a time. It may lock a loop's queue last,
-// and Mvcc documents an order of its own.
+// Use it only for queues and values published to other threads; all other state belongs to a loop.
+// To avoid deadlocks, hold only one mutex at a time. The exceptions are posting to a loop, whose
+// queue mutex is always taken last, and Mvcc, which documents its own lock order.
 #pragma once
 
 #include <chrono>

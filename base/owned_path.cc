@@ -23,8 +23,8 @@ namespace {
 
 constexpr int kLinksInPathMax = 40;  // Linux has the same limit.
 
-// Switches this thread from root to another user. It makes the system calls directly, because the
-// functions of the C library change all threads. setfsuid would leave /proc/sys writable.
+// Switches this thread from root to another user. It uses raw system calls because the libc
+// wrappers affect all threads. setfsuid is not enough, as it would leave /proc/sys writable.
 class ThreadUser {
  public:
   ThreadUser(uid_t user, gid_t group) : groups_(static_cast<size_t>(getgroups(0, nullptr))) {

@@ -1,4 +1,4 @@
-// Hashes of passwords (bcrypt), and the file that has such a hash in the place of a password.
+// bcrypt password hashing, and the format of a password file that holds a hash instead.
 #pragma once
 
 #include <string>
@@ -6,8 +6,8 @@
 
 namespace kv {
 
-// The file begins with this prefix. With it, the text is longer than any password, so the two
-// cannot be confused.
+// Marks a password file as containing a hash. Prefix and hash together are longer than any valid
+// password, so the two cannot be confused.
 inline constexpr std::string_view kPasswordHashPrefix = "password-hash:";
 
 // `random` needs at least 16 bytes.

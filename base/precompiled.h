@@ -1,5 +1,5 @@
-// The headers of libraries that most source files include. KVD_FAST_BUILD precompiles them. No
-// source file includes this header, and `./dev lint` compiles without it.
+// Commonly used library headers, which KVD_FAST_BUILD precompiles. Source files must not rely on
+// this header; `./dev lint` compiles without it.
 #pragma once
 
 #include <bits/stdc++.h>

@@ -1,4 +1,4 @@
-// A request's sender, as proved by its token or certificate. See also server/kv/permissions.h.
+// The identity that a request's token or certificate proves. See also server/kv/permissions.h.
 #pragma once
 
 #include <cstdint>
@@ -6,8 +6,8 @@
 
 namespace kv {
 
-// Users with the role of this name may see who causes the cluster's load. It is an ordinary role,
-// so etcd's tools can manage it. The prefix keeps existing roles from gaining that right.
+// Users with this role may see which clients cause the cluster's load. It is an ordinary role, so
+// etcd's tools can manage it; the prefix keeps existing roles from gaining the right by accident.
 inline constexpr char kObserverRole[] = "kvd:observer";
 
 struct Principal {
@@ -23,7 +23,7 @@ struct Principal {
   // The revision of users and roles (Users::revision) at which the password was checked. A later
   // change of this password invalidates the principal.
   uint64_t revision = 0;
-  // If true, even an open stream loses access when the token expires. Only RPC services read it.
+  // If true, open streams also lose access when the token expires. Only used by the RPC services.
   bool ends_with_token = false;
 };
 

@@ -9,8 +9,8 @@
 
 namespace kv {
 
-// Replaces bytes that could control a terminal or hide text by \xNN: invalid UTF-8, control
-// characters except newline and tab, and marks that change the direction of text.
+// Escapes as \xNN any bytes that could control a terminal or hide text: invalid UTF-8, control
+// characters other than newline and tab, and bidirectional text marks.
 std::string Visible(std::string_view text);
 
 // Returns one shell word that means exactly `text`. Adds quotes only if necessary.

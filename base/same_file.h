@@ -1,5 +1,5 @@
-// Helpers for staying in one directory while its path may come to name another, for example after
-// a mount or a rename.
+// Helpers for holding on to a directory even if its path later refers to a different one, for
+// example after a mount or rename.
 #pragma once
 
 #include <sys/stat.h>

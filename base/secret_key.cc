@@ -26,7 +26,7 @@ std::string Derive(std::string_view purpose, std::string_view key) {
   return sum.Finish();
 }
 
-// Returns false for repetitions, counters and text, and for fewer than 1 in 10^13 random keys.
+// Detects repeated patterns, counters and text. It rejects fewer than 1 in 10^13 random keys.
 bool LooksRandom(std::string_view key) {
   std::set<char> steps;
   for (size_t i = 1; i < key.size(); ++i) steps.insert(static_cast<char>(key[i] - key[i - 1]));
@@ -50,7 +50,7 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
   if (key.size() < kKeyBytes) {
     return refuse(fmt::format("has {} bytes, but needs {}", key.size(), kKeyBytes));
   }
-  // Refuse base64 without upper-case letters, because it is probably a passphrase.
+  // Reject base64 without upper-case letters, because it is probably a passphrase.
   const bool words = !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
   if (words || !LooksRandom(key)) return refuse("is not random");
   return SecretKey{

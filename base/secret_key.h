@@ -1,8 +1,8 @@
-// The format of files with symmetric keys: the peer secret, by which the members of a cluster
-// recognize each other, and the keys of backups.
+// The file format for symmetric keys, used for the peer secret (with which members authenticate
+// each other) and for backup keys.
 //
-// A secret is a text with one or more keys, one per line. A key is at least 32 random bytes,
-// written in base64 or as hexadecimal digits. Errors never contain a key.
+// A secret has one or more keys, one per line. Each key is at least 32 random bytes in base64 or
+// hexadecimal. Error messages never contain a key.
 #pragma once
 
 #include <string>
@@ -24,11 +24,11 @@ struct SecretKind {
   size_t keys_max = 0;
 };
 
-// Returns the line of a new random key, with its newline.
+// Generates a random key, formatted as a line of a key file, including the newline.
 std::string NewSecretKey();
 
-// Parses a key file. Refuses keys that are short or obviously not random, because one captured
-// handshake or backup object lets an attacker guess keys offline.
+// Parses a key file. Rejects keys that are short or obviously not random, because a single captured
+// handshake or backup object allows an offline brute-force attack.
 absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::string_view text);
 inline absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text) {
   return ParseSecret({.name = "peer", .command = "kvctl peer-key", .keys_max = 2}, text);

@@ -1,4 +1,4 @@
-// Computes a SHA-256 checksum piece by piece. Not thread-safe.
+// Computes a SHA-256 digest incrementally. Not thread-safe.
 #pragma once
 
 #include <memory>

@@ -33,7 +33,7 @@ std::string NumericHost(const sockaddr* address, const addrinfo& like) {
 
 }  // namespace
 
-// A trial with bind() would not do, because with ip_nonlocal_bind it accepts every address.
+// Trying bind() wouldn't work, because it accepts any address if ip_nonlocal_bind is set.
 bool IsOwnAddress(const std::string& ip) {
   const auto wanted = ParseNumericHost(ip);
   ifaddrs* all = nullptr;

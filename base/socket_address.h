@@ -7,9 +7,9 @@
 namespace kv {
 
 struct RemoteAddress {
-  // Identifies the machine for per-machine limits: its IPv4 address, its IPv6 network (/64), or 0.
+  // The key for per-host limits: the IPv4 address, the IPv6 /64 network, or 0 if there is neither.
   uint64_t number = 0;
-  std::string text = {};  // The address as messages show it, without the port.
+  std::string text = {};  // The printable address, without the port.
   uint16_t port = 0;
   bool local = false;  // Whether the connection uses a loopback address or a Unix socket.
 };

@@ -20,8 +20,8 @@ inline void OpenStandardFiles() {
 
 }  // namespace kv
 
-// Calls OpenStandardFiles when the program starts. Write it once, in the file of main(). In main()
-// it would be too late, because libraries open files before that.
+// Calls OpenStandardFiles at program startup; use it once, in the file that defines main(). Calling
+// it from main() would be too late, because static initializers in libraries open files.
 #define KV_OPEN_STANDARD_FILES                                                   \
   __attribute__((section(".preinit_array"), used)) static void (*open_files)() = \
       ::kv::OpenStandardFiles

@@ -1,5 +1,5 @@
-// Helpers to make and propagate absl::Status. Messages are formatted with fmt: the distribution's
-// Abseil is built with its own string_view type, so absl::StrCat and the like do not accept ours.
+// Helpers for creating and propagating absl::Status. Messages are formatted with fmt, because
+// Debian's Abseil has its own string_view type and absl::StrCat doesn't accept std::string_view.
 #pragma once
 
 #include <fmt/format.h>
@@ -18,7 +18,7 @@ absl::Status MakeStatus(absl::StatusCode code, fmt::format_string<Args...> forma
   return absl::Status(code, fmt::format(format, std::forward<Args>(args)...));
 }
 
-// Functions that make an error with a fixed code. With several arguments, the first is a format.
+// Defines a constructor for each error code, which takes a message or a format and its arguments.
 #define KV_DEFINE_ERROR(name, code)                                       \
   inline absl::Status name(std::string_view message) {                    \
     return {absl::StatusCode::code, {message.data(), message.size()}};    \

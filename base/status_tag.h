@@ -1,6 +1,6 @@
-// A tag on an error: a typed reason that its code does not express, and the subject that it
-// concerns. Code decides by tags, and never by the words of a message. Copies of a status keep the
-// tag, and so does a leader's reply to a forwarded command. Clients do not get it.
+// A status payload that gives a more specific reason than the error code, and optionally names what
+// the error is about. Code should check tags instead of matching on message text. Tags survive
+// copying and the leader's reply to a forwarded command, but are not sent to clients.
 #pragma once
 
 #include <optional>
@@ -27,7 +27,7 @@ struct StatusTag {
   }
 };
 
-// Returns `error` with the tags of the error that it rephrases.
+// Returns `error` with the tags of `cause` added.
 inline absl::Status WithTagsOf(const absl::Status& cause, absl::Status error) {
   cause.ForEachPayload(
       [&](auto name, const absl::Cord& subject) { error.SetPayload(name, subject); });
@@ -42,8 +42,8 @@ absl::Status Annotate(const absl::Status& cause, fmt::format_string<Args...> for
                     absl::Status(cause.code(), fmt::format(format, std::forward<Args>(args)...)));
 }
 
-// Marks a refusal by a member that can't serve for now. The request had no effect, so the client
-// may send it to another member.
+// The member rejected the request because it is temporarily unable to serve. The request had no
+// effect, so the client can safely retry on another member.
 inline constexpr StatusTag kTryAnotherMemberTag{"kvd/try-another-member"};
 
 }  // namespace kv

@@ -1,4 +1,4 @@
-// Small parsers for the texts that users give to kvd and to kvctl.
+// String helpers, and parsers for the user input of kvd and kvctl.
 #pragma once
 
 #include <charconv>
@@ -15,7 +15,7 @@
 
 namespace kv {
 
-// Returns nothing unless the whole text is a number that fits into the type.
+// Returns nullopt unless the whole text is a number that fits in the type.
 template <typename Number>
 std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
   Number number = 0;
@@ -27,16 +27,16 @@ std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
 // Accepts the spellings that Go accepts: true, True, TRUE, t, T, 1, and the same for false.
 std::optional<bool> ParseBool(std::string_view text);
 
-// Reads a duration as Go writes it, such as 1h30m.
+// Parses a duration in Go's syntax, such as 1h30m.
 std::optional<absl::Duration> ParseDuration(std::string_view text);
-// Like ParseDuration, but also accepts days such as 7d. Refuses negative and infinite values.
+// Like ParseDuration, but also accepts days, such as 7d, and rejects negative and infinite values.
 std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
 // Removes the slashes at the end of a path. The root directory keeps its slash.
 std::string_view WithoutTrailingSlashes(std::string_view path);
 std::vector<std::string> Split(std::string_view text, char separator);
-// The items between commas, trimmed, without empty ones.
+// Splits at commas, trims each item and drops empty ones.
 std::vector<std::string> SplitAtCommas(std::string_view text);
 
 // Returns the range end for all keys with the prefix, or "\0" if the range has no upper bound.
@@ -59,7 +59,7 @@ size_t Utf8Bytes(std::string_view text);
 // Environment variables, by name.
 using Variables = std::map<std::string, std::string, std::less<>>;
 Variables ProcessVariables();
-// The variable for a flag: KVD_DATA_DIR for the flag data-dir and the prefix KVD.
+// Returns a flag's environment variable, such as KVD_DATA_DIR for prefix KVD and flag data-dir.
 std::string VariableOf(std::string_view prefix, std::string_view flag);
 
 // Removes the line break that editors and `echo` put after a password.

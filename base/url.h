@@ -1,5 +1,5 @@
-// URLs that name a port of a member: http://host:port or https://host:port, without a path. On the
-// same machine, a port can also be a Unix socket: unix://PATH, or unixs://PATH with TLS.
+// Member URLs: http://host:port or https://host:port, without a path. Local connections can also
+// use a Unix socket: unix://PATH, or unixs://PATH with TLS.
 #pragma once
 
 #include <cstdint>
@@ -26,7 +26,7 @@ struct Url {
   bool is_unix() const { return scheme == Scheme::kUnix || scheme == Scheme::kUnixs; }
   bool has_tls() const { return scheme == Scheme::kHttps || scheme == Scheme::kUnixs; }
   Url WithTls(bool tls) const;  // Returns the same address with TLS turned on or off.
-  // The name that a certificate must have. For unixs://localhost:2380 it is localhost, as in etcd.
+  // The name to verify the certificate against: localhost for unixs://localhost:2380, as in etcd.
   std::string TlsName() const;
   bool IsLocal() const;  // Whether the URL names a loopback address or a Unix socket.
 
@@ -35,9 +35,9 @@ struct Url {
 
 std::vector<std::string> Texts(const std::vector<Url>& urls);
 
-// Parses a URL or a plain host:port (Scheme::kNone). A slash at the end is ignored. `port_min` is 0
-// where the system may choose the port. An error only says what is wrong, for example "has no
-// port"; the caller adds the URL and the form that it expects.
+// Parses a URL or a plain host:port (Scheme::kNone), ignoring a trailing slash. Pass 0 as
+// `port_min` to allow a system-assigned port. Error messages only describe the problem, such as
+// "has no port"; the caller adds the URL and the expected form.
 absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min = 1);
 // Like ParseUrl, but also accepts a Unix socket: unix[s]:PATH or unix[s]://PATH. A path without a
 // leading slash is relative to the working directory, even if it looks like host:port.

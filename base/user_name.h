@@ -7,7 +7,7 @@
 
 namespace kv {
 
-// Returns the user's login name, or the number if there is no name. chown accepts both.
+// Returns the user's name, or the numeric id if there is none. chown accepts both.
 inline std::string UserName(uid_t user) {
   passwd entry{};
   passwd* found = nullptr;

@@ -1,7 +1,7 @@
-// The flags of kvd and kvctl: their description and their help page.
+// Flag definitions and help page layout, shared by kvd and kvctl.
 //
-// Each program has a table whose rows add a field to Flag: server/app/config/flags.h and
-// client/kvctl/cli/arguments.h. The type of the field decides the type of the flag.
+// Each program has a flag table (server/app/config/flags.h, client/kvctl/cli/arguments.h) whose
+// rows extend Flag with the field that stores the value. The field's type determines Flag::type.
 #pragma once
 
 #include <string>
@@ -12,7 +12,7 @@
 namespace kv::cli {
 
 enum class Type {
-  kBool,  // --flag alone means true. Only --flag=value gives another value.
+  kBool,  // --flag alone means true; any other value needs --flag=value.
   kInt,
   kString,
   kList,  // Commas separate the values.
@@ -29,7 +29,7 @@ struct Flag {
   std::string_view group = "Flags";  // The heading on the help page.
 };
 
-// Joins pairs of a heading and a text. Each heading is printed once, before all its texts.
+// Formats (heading, text) pairs, grouping all texts with the same heading under it.
 std::string UnderHeadings(const std::vector<std::pair<std::string_view, std::string>>& entries);
 
 }  // namespace kv::cli

@@ -16,7 +16,7 @@ constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
 // A wait this long makes the balance negative, so that an idle leader does not poll for replies.
 constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
 constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);
-// The most threads that poll at a time: the raft loop, the log loop and one loop for clients.
+// At most this many threads poll at once: enough for the Raft loop, log loop and one client loop.
 constexpr int kPollersMax = 3;
 
 std::atomic<int> pollers = 0;
@@ -46,7 +46,7 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout, bool m
     // Check once before any sched_yield, so that a busy thread does not give up its CPU.
     count = wait(0);
     while (admitted && count == 0 && polled < kPollLimit) {
-      sched_yield();  // The thread that makes the next event may be waiting for this processor.
+      sched_yield();  // The thread that produces the next event may need this CPU.
       count = wait(0);
       polled = Clock::now() - begun;
     }

@@ -1,9 +1,9 @@
 // Lets a thread poll for a short time before it sleeps in epoll_wait.
 //
-// On a virtual machine, a thread on an idle processor takes 30 to 200 µs to wake up. That is most
-// of the latency for a client that waits for each response. Polling avoids it, but takes processor
-// time. So a thread polls only while its waits are short (PollBalance), and it yields its processor
-// while it polls. At most three threads of a process poll at a time.
+// On a virtual machine, waking a thread on an idle CPU takes 30 to 200 µs, which dominates the
+// latency of a client that sends one request at a time. Polling avoids the wakeup but costs CPU
+// time, so a thread only polls while its waits tend to be short (PollBalance), and yields the CPU
+// between polls. At most three threads per process poll at once.
 #pragma once
 
 #include <sys/epoll.h>
@@ -14,12 +14,11 @@
 
 namespace kv {
 
-// Decides whether a wait begins with a poll.
+// Decides from recent waits whether polling is worthwhile.
 //
-// Each short wait adds limit / 8 to a balance. Each poll that reaches the time limit subtracts the
-// time that it took. The thread polls while the balance is positive. So it never polls if its waits
-// are long, and seldom if other threads need the processor. A wait of 20 ms or more makes the
-// balance negative.
+// The thread polls while its balance is positive. Each short wait adds limit / 8, and each poll
+// that runs into the limit subtracts its duration, so a thread with long waits never polls and one
+// that competes for the CPU rarely does. A wait of 20 ms or more makes the balance negative.
 class PollBalance {
  public:
   bool polls() const { return balance_ > absl::ZeroDuration(); }

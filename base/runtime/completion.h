@@ -1,8 +1,8 @@
-// The callback of a request, which is called exactly once.
+// A request's completion callback, guaranteed to be called exactly once.
 //
-// A Completion moves with its request through queues and loops. If it is destroyed without an
-// answer, for example because a queue is cleared, it answers with the default result set by
-// Otherwise. It also counts the request as in flight until the answer. Not thread-safe.
+// A Completion travels with its request through queues and loops. If it is destroyed unanswered,
+// for example because a queue is cleared, it calls the callback with a default result. It can also
+// count the request as in flight until then. Not thread-safe.
 #pragma once
 
 #include <atomic>
@@ -13,7 +13,7 @@
 
 namespace kv {
 
-// The requests that are accepted and not answered yet. Thread-safe.
+// Counts the requests that were accepted but not yet answered. Thread-safe.
 struct Inflight {
   std::atomic<size_t> requests = 0;
   std::atomic<size_t> bytes = 0;
@@ -37,15 +37,15 @@ class Completion {
   }
   ~Completion() { Drop(); }
 
-  // Counts one request of `bytes` in `inflight` until just before the answer.
+  // Adds this request and its `bytes` to `inflight` until just before the callback runs.
   void Hold(Inflight* inflight, size_t bytes) {
     inflight->requests.fetch_add(1, std::memory_order_relaxed);
     inflight->bytes.fetch_add(bytes, std::memory_order_relaxed);
     inflight_ = inflight;
     bytes_ = bytes;
   }
-  // Sets the result that the destructor sends if there was no answer. Change the result once the
-  // request may take effect, for example from kStopped to kUnknown.
+  // Sets the result that the destructor reports if the request is still unanswered. Update it once
+  // the request may have taken effect, for example from kStopped to kUnknown.
   void Otherwise(Result otherwise) { otherwise_ = std::move(otherwise); }
 
   void Answer(Result result) {

@@ -14,7 +14,7 @@
 namespace kv {
 namespace {
 
-// How long a thread may run another loop's tasks. Short, because its own loop waits meanwhile.
+// How long a thread may run another loop's tasks. Kept short, since its own loop has to wait.
 constexpr std::chrono::milliseconds kInlineMax{2};
 constexpr absl::Duration kDelayMax = absl::Hours(1'000'000);  // More could overflow the clock.
 
@@ -50,8 +50,8 @@ void EventLoop::Stop() {
   timers.swap(timers_);
 }
 
-// Post and PostAfter copy a shared_ptr to signal the poller after the unlock. By then the task may
-// have run, and the owner may have destroyed this loop.
+// Post and PostAfter signal the poller after unlocking. They do so through a copied shared_ptr,
+// because by then the task may have run and the owner may have destroyed this loop.
 void EventLoop::Post(Task task) {
   EventLoop* const poster = current_loop;
   const bool runs_here = options_.runs_inline && poster != nullptr &&

@@ -1,13 +1,12 @@
-// The event loop of production: one thread that waits for sockets, tasks and timers.
+// The production event loop: a single thread that waits for sockets, tasks and timers.
 //
-// It works in batches. A batch runs the callbacks of the sockets that are ready, then all queued
-// tasks, then the timers that are due, then LoopOptions::after_batch. So a member that got no
-// processor for a while handles its peers' messages before its own election timeout. A post to a
-// loop that is awake costs no system call.
+// Each iteration runs the callbacks of ready sockets, then all queued tasks, then expired timers,
+// and finally LoopOptions::after_batch. This order lets a member that was starved of CPU handle its
+// peers' messages before its election timeout. Posting to an awake loop needs no system call.
 //
-// Inline execution: to wake a thread takes 30 µs and more. So if a loop with `runs_inline` posts to
-// another such loop that sleeps, its thread runs the tasks of that loop itself, for 2 ms at most.
-// Only the loop's own thread runs timers and the callbacks of sockets.
+// Inline execution: waking a thread takes at least 30 µs. To avoid that, when a loop posts to a
+// sleeping loop and both have `runs_inline` set, the posting thread runs the target's tasks itself
+// for up to 2 ms. Timers and socket callbacks always run on the loop's own thread.
 #pragma once
 
 #include <atomic>
@@ -47,11 +46,11 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
                                                    Poller::Ready ready) {
     return poller_->Watch(socket, events, std::move(ready));
   }
-  // Edge-triggered: calls `ready` once at the beginning, and once each time that `socket` has
-  // received bytes, has become writable again, or was closed.
+  // Edge-triggered: calls `ready` once initially, and then whenever `socket` receives data, becomes
+  // writable again or is closed.
   [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> ready);
 
-  // Only code that runs on this loop may call the next three functions.
+  // The next three functions may only be called from this loop.
   bool IsInline() const { return inline_until_.has_value(); }  // True on another loop's thread.
   // Whether an inline run has used up its time. If so, leave further work to a timer.
   bool MustYield() const { return IsInline() && Clock::now() >= *inline_until_; }
@@ -59,7 +58,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
 
  private:
   using Clock = std::chrono::steady_clock;
-  // The lock that a thread holds to run the loop. Other loops share it, so it may outlive the loop.
+  // The lock that a thread must hold to run the loop. Other loops may keep it alive after Stop.
   struct Runner {
     std::mutex mutex;
     EventLoop* loop = nullptr;  // Null after Stop.
@@ -77,7 +76,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   const std::shared_ptr<Runner> runner_ = std::make_shared<Runner>();
 
   Mutex mutex_;
-  std::atomic<bool> closed_ = false;             // It is set while `mutex_` is held.
+  std::atomic<bool> closed_ = false;             // Only written while holding `mutex_`.
   bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and may need a signal.
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);
@@ -91,7 +90,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   std::thread thread_;
 };
 
-// Each loop from ThreadRuntime::NewLoop is an EventLoop. Those of the simulation are not.
+// Downcasts a loop created by ThreadRuntime::NewLoop. Aborts for others, such as simulated loops.
 EventLoop& AsEventLoop(Loop& loop);
 
 }  // namespace kv

@@ -1,13 +1,13 @@
-// A queue that is fair to clients: weighted fair queuing on two levels, between clients and
-// between the connections of each client. A client is a user, or else a network address.
+// A two-level weighted fair queue: it is fair between clients, and between the connections of each
+// client. A client is an authenticated user or, failing that, a network address.
 //
-// The items of one connection keep their order. Each item has a cost. All clients that wait get
-// the same share of the total cost, and so do the connections of one client. So a cheap item
-// overtakes expensive ones, no item starves, and a client with many items delays mostly itself.
-// Equal costs result in round robin. The algorithm is self-clocked fair queuing (Golestani, 1994).
+// Each item has a cost, and the items of one connection stay in order. All waiting clients get an
+// equal share of the total cost served, as do the connections of one client. Cheap items therefore
+// overtake expensive ones, nothing starves, and a client with many items mostly delays itself. With
+// equal costs, this is round robin. The algorithm is self-clocked fair queuing (Golestani, 1994).
 //
-// The queue has no limit. It is a deterministic value. It has no clock and no lock, and it does not
-// prefer a client for its number, or for that of its connection.
+// The queue is unbounded and not thread-safe. It is deterministic: the order depends neither on a
+// clock nor on the numeric values of client and connection ids.
 #pragma once
 
 #include <algorithm>
@@ -23,7 +23,7 @@
 namespace kv {
 
 struct ConnectionId {
-  uint64_t client = 0;            // RemoteAddress::number, or after a login a hash of the user.
+  uint64_t client = 0;            // RemoteAddress::number, or a hash of the authenticated user.
   const void* session = nullptr;  // The pointer is only compared, never dereferenced.
   friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
 };
@@ -56,8 +56,8 @@ class FairQueue {
     return Remove(clients_.next().connections.next().entries.begin(), Position::kServed);
   }
 
-  // Pops the first item in the order of service for which `matches` is true. Looks only at the next
-  // item of a few connections of each client, and gives up after some hundred.
+  // Pops the first item, in service order, that satisfies `matches`. To bound the cost, it only
+  // checks the head of up to 32 connections per client, and 512 items in total.
   template <typename Matches>
   std::optional<Item> PopFirst(Matches matches) {
     constexpr int kConnectionsMax = 32;
@@ -75,9 +75,8 @@ class FairQueue {
     return std::nullopt;
   }
 
-  // Acts like RemoveIf, but only if an eighth of the queue's bytes has arrived since it last did.
-  // So a call before each Push is cheap, and keeps the items of clients that have left from piling
-  // up.
+  // An amortized RemoveIf: does nothing until the bytes pushed since the last sweep reach 1/8 of
+  // the queue (at least 1 MiB). Call it before each Push so that abandoned items don't pile up.
   template <typename Matches>
   std::vector<Item> Sweep(Matches matches) {
     constexpr size_t kLeastBytes = size_t{1} << 20;
@@ -123,8 +122,8 @@ class FairQueue {
 
  private:
   using Entries = std::list<Entry>;
-  // A flow's place after Change: the same (kKeep), at the back (kLast), or at the back with the
-  // virtual time advanced (kServed).
+  // Where Change puts a flow: in the same place (kKeep), at the back (kLast), or at the back after
+  // advancing the virtual time (kServed).
   enum class Position { kKeep, kLast, kServed };
 
   // A client or a connection that has items.
@@ -154,7 +153,7 @@ class FairQueue {
         return;
       }
       if (flow.sequence == 0 || position != Position::kKeep) {
-        // After a Pop, start at the flow's own finish, so its next item keeps the time it waited.
+        // After a Pop, continue from the flow's finish time, so it keeps its credit for waiting.
         const bool continues = position == Position::kServed && flow.penalty == 0;
         flow.start = continues ? flow.finish : virtual_time;
         flow.sequence = ++last_sequence;

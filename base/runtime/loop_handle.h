@@ -1,5 +1,5 @@
-// A handle to a loop that may outlive the loop. Callbacks that run on other threads hold one, for
-// example those of the network: once the handle is closed, it drops whatever they post.
+// A weak reference to a loop, for callbacks that run on other threads and may outlive the loop,
+// such as network callbacks. Once the handle is closed, anything posted through it is dropped.
 #pragma once
 
 #include <memory>
@@ -19,7 +19,7 @@ class LoopHandle {
     MutexLock lock(mutex_);
     loop_ = loop;
   }
-  // After Close returns, no call of Post or With is under way.
+  // Waits for any Post or With call in progress.
   void Close() {
     MutexLock lock(mutex_);
     loop_ = nullptr;
@@ -28,8 +28,8 @@ class LoopHandle {
     MutexLock lock(mutex_);
     if (loop_ != nullptr) loop_->Post(std::move(task));
   }
-  // Calls `use` with the loop at once, on this thread. Returns false if the handle is closed.
-  // Close blocks meanwhile, so `use` may safely use the loop's owner.
+  // Calls `use(loop)` synchronously, or returns false if the handle is closed. Close blocks until
+  // `use` returns, so `use` can safely access the loop's owner.
   template <typename Use>
   bool With(Use use) {
     MutexLock lock(mutex_);

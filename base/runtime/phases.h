@@ -1,5 +1,5 @@
-// The latency breakdown of a request. The replica and the services fill it in, and the log of slow
-// requests prints it. The phases do not overlap. The request spent the rest of its time in queues.
+// The latency breakdown of a request, filled in by the replica and the services for the slow
+// request log. The phases don't overlap, and any time not accounted for was spent in queues.
 #pragma once
 
 #include "absl/time/time.h"
@@ -13,10 +13,10 @@ inline float Millis(absl::Duration time) {
 // The fields are floats to keep the struct small, because each request copies it several times.
 struct Phases {
   float log_ms = 0;  // The time from the leader's append until its disk has synced the entry.
-  // The further time until a quorum has the entry or, for a read, has confirmed the leader.
+  // The additional time until a quorum has the entry or, for a read, has confirmed the leader.
   float followers_ms = 0;
-  float apply_ms = 0;  // The further time until this member has applied the entry or read index.
-  float read_ms = 0;   // The time on a reading thread.
+  float apply_ms = 0;  // The additional time until the entry or read index is applied locally.
+  float read_ms = 0;   // The time spent on a reader thread.
 
   void Add(const Phases& other) {
     log_ms += other.log_ms;

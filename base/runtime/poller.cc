@@ -20,7 +20,7 @@ Poller::Poller()
 
 void Poller::Control(int operation, int socket, uint32_t events, uint64_t id) const {
   epoll_event event{.events = events, .data = {.u64 = id}};
-  // Without its events, a socket would hang silently. A failed removal loses no event.
+  // A socket that fails to register would hang silently, whereas a failed removal is harmless.
   KV_CHECK(epoll_ctl(epoll_.get(), operation, socket, &event) == 0 || operation == EPOLL_CTL_DEL,
            std::string(std::strerror(errno)) + "; check the memory and fs.epoll.max_user_watches");
 }
@@ -43,7 +43,7 @@ void Poller::Unwatch(int socket, uint64_t id) {
   watched_.erase(id);
 }
 
-// Wakes Wait. The eventfd is edge-triggered, so it is never read. Its 64 bits do not overflow.
+// Wakes up Wait. The eventfd is edge-triggered and can't overflow, so it never needs to be read.
 void Poller::Signal() { eventfd_write(signal_.get(), 1); }
 
 void Poller::Close() {

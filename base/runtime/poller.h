@@ -31,10 +31,10 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void Signal();
   void Close();  // Drops the callbacks. Later calls of Watch return null.
 
-  // Sleeps until a signal, an event of a socket, or the timeout. `timeout` is in milliseconds, and
-  // -1 means no timeout. Only the loop's thread may call this.
+  // Blocks until Signal is called, a socket is ready or `timeout` milliseconds have passed (-1
+  // waits indefinitely). Only the loop's thread may call this.
   void Wait(int timeout, bool may_poll);
-  // Calls the callbacks of the sockets that Wait has found. Returns whether there were any.
+  // Runs the callbacks of the sockets that Wait found ready. Returns whether there were any.
   bool Dispatch();
 
  private:
@@ -60,8 +60,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
   int found_ = 0;
 };
 
-// Keeps a socket watched. Destroy it before the socket is closed. Any thread may do so, even after
-// the loop is destroyed. A callback that is already running continues.
+// A socket's registration with a Poller. Destroy it before closing the socket; any thread may do
+// so, even after the loop is gone. The destructor doesn't wait for a running callback.
 class SocketWatch {
  public:
   SocketWatch(std::shared_ptr<Poller> poller, int socket, uint64_t id)

@@ -1,8 +1,8 @@
 // The interface to threads, the clock and random numbers.
 //
-// ThreadRuntime implements it for production. The simulation runs all tasks from one queue in
-// virtual time. For that reason, no other code in the folders raft, replica, kv, watch and
-// cluster may read a clock or draw random numbers.
+// ThreadRuntime is the production implementation, while the simulation runs all tasks from a single
+// queue in virtual time. To keep simulations deterministic, the code they run (such as server/raft,
+// server/replica and server/kv) must not get time or random numbers from anywhere else.
 #pragma once
 
 #include <cstdint>
@@ -24,9 +24,9 @@ class Executor {
  public:
   using Task = absl::AnyInvocable<void() &&>;
   virtual ~Executor() = default;  // Calls Stop.
-  // Waits for the running tasks, and drops all queued tasks and all that are posted later. If a
-  // running task may still post to this executor, call Stop before you destroy it. Must not be
-  // called from one of its tasks. A second call does nothing.
+  // Waits for running tasks to finish, and drops queued tasks and any posted later. Call it before
+  // destroying the executor if a running task may still post to it. Idempotent, but must not be
+  // called from one of the executor's own tasks.
   virtual void Stop() = 0;
   virtual void Post(Task task) = 0;
   virtual void PostAfter(absl::Duration delay, Task task) = 0;
@@ -34,21 +34,21 @@ class Executor {
 
 // An executor whose tasks run one at a time, in the order posted: an event loop or a sequence.
 //
-// A component with mutable state owns one, and annotates the state ABSL_GUARDED_BY(*loop_), which
-// clang checks.
+// A component with mutable state owns a loop and annotates that state with ABSL_GUARDED_BY(*loop_),
+// so that clang checks every access.
 class ABSL_LOCKABLE Loop : public Executor {
  public:
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
 };
 
 struct LoopOptions {
-  // Called on the loop after each batch of tasks. So the tasks can collect work, and this hook does
-  // all of it at once.
+  // Called on the loop after each batch of tasks, so that tasks can accumulate work for this hook
+  // to process in one go.
   std::function<void()> after_batch = nullptr;
   // The thread may poll for a moment before it sleeps (busy_poll.h).
   bool polls = false;
-  // Other loops with this option may run the tasks on their threads, one thread at a time
-  // (event_loop.h). Set it only if the loop never blocks.
+  // Lets other loops with this option run this loop's tasks on their own threads, one thread at a
+  // time (see event_loop.h). Only for loops that never block.
   bool runs_inline = false;
 };
 
@@ -64,8 +64,8 @@ class Runtime {
   virtual std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) = 0;
   std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, {}); }
 
-  // Sequences and work queues use the threads of a shared pool while they have tasks. Their tasks
-  // may block, which delays no other executor. The runtime must outlive them.
+  // Sequences and work queues borrow threads from a shared pool while they have tasks. Their tasks
+  // may block without delaying other executors. The runtime must outlive them.
   //
   // A sequence runs its tasks one at a time, in order.
   virtual std::unique_ptr<Loop> NewSequence(std::string_view name) { return NewLoop(name); }

@@ -1,5 +1,5 @@
-// A separate stack for the signal handlers of one thread. Without it, no handler can report that
-// the thread's own stack has overflowed. Make it a local variable of the thread's first function.
+// An alternate signal stack for the current thread, without which a signal handler could not report
+// a stack overflow. Declare one as a local variable in the thread's entry function.
 #pragma once
 
 #include <signal.h>

@@ -1,10 +1,11 @@
 // Coroutines for requests with several steps. They wrap callbacks, and schedule nothing themselves.
 //
-// After a co_await, a coroutine runs either on the thread that called the callback, or still on its
-// previous thread. So it must not block, hold a mutex across a co_await, or use a loop's state.
+// After a co_await, a coroutine may be running either on its previous thread or on the one that
+// invoked the callback. It must therefore not block, hold a mutex across a co_await, or touch state
+// that belongs to a loop.
 //
-// g++ 12 miscompiles some expressions with co_await. So co_await must begin a statement, an
-// initializer or the value of co_return, and its operand must not create a struct with braces.
+// Because g++ 12 miscompiles some uses of co_await, only use it at the start of a statement, an
+// initializer or a co_return value, and don't brace-initialize a struct in its operand.
 #pragma once
 
 #include <atomic>
@@ -44,8 +45,8 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
     }
   };
 
-  // Called twice, in any order: when `start_` returns, and when the callback is called or dropped.
-  // The second call returns true (resume) if there is a result, and else destroys the coroutine.
+  // Called twice, in either order: when `start_` returns and when the callback runs or is dropped.
+  // The second call returns true (resume) if there is a result; otherwise it destroys the frame.
   bool Arrive() {
     if (!arrived_.exchange(true)) return false;
     if (result_) return true;
@@ -68,8 +69,8 @@ CallbackAwaiter<T, Start> Await(Start start) {
   return CallbackAwaiter<T, Start>(start);
 }
 
-// A coroutine that yields a StatusOr<T>; Task<> yields a Status. It begins when it is awaited or
-// started. Arguments that it takes by reference must live until it ends.
+// A lazy coroutine that returns StatusOr<T> (Status for Task<>). It doesn't run until it is awaited
+// or started. Arguments passed by reference must outlive it.
 template <typename T = void>
 class [[nodiscard]] Task {
  public:

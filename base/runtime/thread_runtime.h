@@ -1,5 +1,5 @@
-// The Runtime for production: threads, a monotonic clock and the kernel's random numbers. No other
-// code of the server starts threads.
+// The production Runtime: real threads, a monotonic clock and the kernel's random numbers. All of
+// the server's own threads are started here.
 #pragma once
 
 #include <memory>
@@ -14,7 +14,7 @@ namespace kv {
 
 class ThreadRuntime final : public Runtime {
  public:
-  // Without `busy_poll`, no loop polls.
+  // LoopOptions::polls only takes effect if `busy_poll` is true.
   explicit ThreadRuntime(bool busy_poll = false);
 
   absl::Duration Uptime() override;
@@ -25,7 +25,7 @@ class ThreadRuntime final : public Runtime {
   std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads_max) override;
 
  private:
-  WorkerPool& pool();  // Creates the pool at its first use, because it starts a thread.
+  WorkerPool& pool();  // Created lazily, because the pool starts a thread.
 
   const absl::Duration start_;  // The value of CLOCK_BOOTTIME at construction.
   const bool busy_poll_;

@@ -80,7 +80,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
     current_queue = nullptr;
   }
 
-  // Returns the next task, or null. After null, another thread may destroy the queue at once.
+  // Returns the next task. Once it returns null, another thread may destroy the queue at any time.
   Task TakeOrLeave() {
     MutexLock lock(mutex_);
     if (tasks_.empty()) {

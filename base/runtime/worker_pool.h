@@ -1,8 +1,8 @@
-// The threads that all sequences and work queues of a ThreadRuntime share.
+// The thread pool behind all sequences and work queues of a ThreadRuntime.
 //
-// A queue with a task to run gets an idle thread, or else a new one. So a queue never waits for the
-// tasks of another queue, even if those wait for a disk that hangs. The limits of the queues bound
-// the number of threads. A thread exits when it has been idle for a few seconds.
+// The pool starts a new thread whenever none is idle, so one queue never waits for another, even if
+// that one is stuck on a hung disk. The thread count is bounded by the sum of the queues' limits.
+// Threads exit after a few idle seconds.
 #pragma once
 
 #include <condition_variable>

@@ -1,4 +1,4 @@
-// Certificates, private keys and revocation lists as objects of OpenSSL. Errors name the file.
+// Loads certificates, private keys and CRLs into OpenSSL objects. Error messages name the file.
 #pragma once
 
 #include <openssl/types.h>
@@ -38,13 +38,13 @@ struct File {
 // Reads a regular file. Returns an empty File for an empty path.
 absl::StatusOr<File> ReadKeyFile(const std::string& path);
 
-// The parsers fail if the file has no such object, or if it ends in the middle of one.
+// These parsers fail if the file is truncated or contains no object of the expected type.
 absl::StatusOr<Chain> ParseCertificates(const File& file);
 absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also accepts a certificate.
 
-// Installs `cert` and `key` in `side` and returns the chain. Fails if `key` does not fit the leaf.
+// Installs `cert` and `key` in `side` and returns the chain. Fails if the key doesn't match.
 absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key);
 
 std::string CommonName(const X509& certificate);  // Empty if the subject has no common name.

@@ -24,7 +24,7 @@ constexpr int kKeyBitsMax = 8192;      // Larger keys make a handshake too expen
 constexpr int kExponentBitsMax = 31;
 // The system's CA bundle. It is loaded by path, because the image lacks OpenSSL's symlinks to it.
 constexpr char kSystemBundle[] = "/etc/ssl/certs/ca-certificates.crt";
-// A certificate with any other critical extension is refused.
+// A certificate with any other critical extension is rejected.
 constexpr std::array kKnownExtensions = {NID_basic_constraints,  NID_key_usage,
                                          NID_ext_key_usage,      NID_subject_alt_name,
                                          NID_name_constraints,   NID_certificate_policies,
@@ -55,7 +55,7 @@ bool HasUnknownCriticalExtension(const X509& certificate) {
   return false;
 }
 
-// Refuses the RSA exponent 1, which lets anybody sign, and huge ones, which make verifying slow.
+// Rejects the RSA exponent 1, which lets anyone sign, and huge ones, which make verification slow.
 bool HasGoodExponent(const EVP_PKEY& key) {
   BIGNUM* exponent = nullptr;
   const bool good = EVP_PKEY_get_bn_param(&key, OSSL_PKEY_PARAM_RSA_E, &exponent) == 1 &&

@@ -1,6 +1,6 @@
-// Verifies the certificates that the other end of a connection presents. kvd and kvctl use it.
+// Certificate chain verification for kvd and kvctl.
 //
-// The rules are those of Go's crypto/x509, because people bring the certificates that they have
+// The rules are those of Go's crypto/x509, because users bring certificates that they originally
 // made for etcd. server/net/tls/README.md lists how OpenSSL's own verification differs. Revocation
 // is not checked here. All functions are thread-safe.
 #pragma once
@@ -16,13 +16,14 @@
 
 namespace kv::tls {
 
-// Why a certificate is refused.
+// The reason why a certificate was rejected, if any.
 struct Fault {
   int code = 0;  // OpenSSL's X509_V_ERR_… code, which selects the TLS alert, or 0 for no fault.
   bool of_ca = false;  // The fault is in a CA of the chain.
 
   explicit operator bool() const { return code != 0; }
-  // Returns a sentence with the given subject, such as "its certificate". Never quotes the chain.
+  // Describes the error, calling the certificate `certificate` (such as "its certificate"). The
+  // result never includes text from the untrusted chain.
   std::string Describe(std::string_view certificate) const;
 };
 
@@ -42,11 +43,11 @@ Owned<X509_STORE> TrustOnly(const Chain& certificates);  // Also accepts interme
 Owned<X509_STORE> TrustSystem();                         // Obeys SSL_CERT_FILE and SSL_CERT_DIR.
 bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether the store has this certificate.
 
-// Succeeds if any path from the first certificate in `shown` to a trusted one is valid. The other
-// certificates may have any order. Checks at most 100 signatures. It uses the key of a shown
-// certificate only after that certificate has proved to be a valid CA below a trusted one.
+// Succeeds if there is a valid path from the first certificate in `presented` to a trusted one; the
+// others may be in any order. To bound the cost, it checks at most 100 signatures, and only uses a
+// presented certificate's key after verifying that it is a valid CA under a trusted one.
 Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements);
-// Runs only those checks of Verify that need no other certificate.
+// Runs the checks of Verify that don't involve other certificates.
 Fault VerifyAlone(X509& certificate, const Requirements& requirements);
 
 }  // namespace kv::tls

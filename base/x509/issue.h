@@ -1,5 +1,4 @@
-// Makes certificates, each with a new P-256 key. They are valid from one hour before the call,
-// because the clock of a verifier may be behind.
+// Issues certificates, each with a new P-256 key and backdated by an hour to allow for clock skew.
 #pragma once
 
 #include <string>
@@ -11,8 +10,8 @@
 namespace kv::tls {
 
 struct CertificateRequest {
-  // A CA signs no other CA. A server's certificate cannot log in, and a client's cannot serve.
-  // kAutoTls is self-signed, and has both of these uses.
+  // A CA cannot sign other CAs. Server and client certificates are only valid in their own role,
+  // while a kAutoTls certificate is self-signed and valid in both.
   enum class Kind { kCa, kServer, kClient, kAutoTls };
   static constexpr size_t kNameBytesMax = 64;  // The limit of RFC 5280.
 
@@ -28,8 +27,8 @@ struct Signer {
   Owned<EVP_PKEY> key;
 };
 
-// Returns the CA of `certificates` to which `key` belongs. A file has two CAs while one replaces
-// the other. Fails with NOT_FOUND if both files are valid, but there is no such CA.
+// Returns the CA in `certificates` that matches `key`; the file holds two CAs during a rotation.
+// Fails with NOT_FOUND if both files are valid but no CA matches.
 absl::StatusOr<Signer> FindSigner(const File& certificates, const File& key);
 
 struct PemPair {
@@ -48,9 +47,9 @@ absl::StatusOr<KeyPair> NewKeyLike(const File& private_key);
 // Whether `public_key`, which may be a certificate, belongs to `private_key`. False on any error.
 bool IsPublicKeyOf(const File& public_key, const File& private_key);
 
-// Returns the revocation lists of `old` as PEM, with the `revoked` certificates added to the list
-// of `signer`, which must have issued them. That list expires with its CA. Lists of other issuers
-// than `cas` are dropped. `old` may have no path.
+// Returns the CRLs in `old` as PEM, with the `revoked` certificates added to the CRL of `signer`,
+// which must have issued them. That CRL expires with its CA. CRLs from issuers not in `cas` are
+// dropped. `old` may be an empty File.
 absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked,
                                            const Signer& signer, const Chain& cas);
 

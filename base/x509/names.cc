@@ -109,7 +109,7 @@ bool Permits(const std::vector<Name>& permitted, const std::vector<Name>& exclud
   const auto contains = [&](const Name& subtree) {
     return same_kind(subtree) && IsWithin(name, subtree.value);
   };
-  // The wildcard "*.b.c" is refused if "a.b.c" is excluded, because it covers that name.
+  // The wildcard "*.b.c" is rejected if "a.b.c" is excluded, because it covers that name.
   const auto overlaps = [&](const Name& subtree) {
     return contains(subtree) ||
            (same_kind(subtree) && name.kind == GEN_DNS && name.value.starts_with("*.") &&

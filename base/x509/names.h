@@ -1,5 +1,5 @@
-// Compares the subject alternative names of a certificate with hosts and with name constraints, by
-// the rules of Go's crypto/x509. The common name never counts.
+// Matches a certificate's subject alternative names against hosts and name constraints, following
+// Go's crypto/x509. The common name is ignored.
 #pragma once
 
 #include <openssl/types.h>
@@ -12,8 +12,8 @@ namespace kv::tls {
 bool IsAddress(const std::string& host);  // Whether `host` is an IPv4 or IPv6 address.
 std::vector<std::string> HostsOf(const X509& certificate);  // Its host names and IP addresses.
 
-// Whether a name of the certificate matches the host name or IP address. A wildcard stands for
-// exactly one label, the first.
+// Whether the certificate is valid for the host name or IP address. A wildcard matches exactly one
+// label, and only the leftmost.
 bool IsValidFor(const X509& certificate, const std::string& host);
 
 // Whether the name constraints of `authority` allow all host names, IP addresses, e-mail addresses

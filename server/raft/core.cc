@@ -25,7 +25,7 @@ bool IsKnown(EntryKind kind) {
 }
 
 // Whether a leader of `term` could have sent this append (RULE 56).
-bool IsSoundAppend(const Append& append, Term term) {
+bool IsValidAppend(const Append& append, Term term) {
   if (!IsPossible(append.prev, term) || append.commit > kIndexMax) return false;
   if (append.entries.size() > kIndexMax - append.prev.index) return false;
   Position previous = append.prev;
@@ -42,13 +42,13 @@ bool IsSoundAppend(const Append& append, Term term) {
   return true;
 }
 
-bool IsSoundOffer(const SnapshotOffer& offer, Term term) {
+bool IsValidOffer(const SnapshotOffer& offer, Term term) {
   if (!IsPossible(offer.at, term) || offer.at.index == 0 || offer.at.term == 0) return false;
   const std::optional<Members> members = DecodeMembers(offer.members);
   return members.has_value() && !members->voters.empty();
 }
 
-bool IsSoundReply(const AppendReply& reply, Term term) {
+bool IsValidReply(const AppendReply& reply, Term term) {
   if (const auto* accepted = std::get_if<Accepted>(&reply.verdict)) {
     return accepted->match <= kIndexMax;
   }
@@ -87,10 +87,10 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
       hard_state_(InitialHardState(stored)),
       log_(stored.base, std::move(stored.base_members), std::move(stored.entries)),
       commit_(stored.applied),
-      given_(stored.applied),
+      applying_(stored.applied),
       applied_(stored.applied),
-      durable_(stored.applied),
-      hard_state_given_(stored.hard_state),
+      flushed_(stored.applied),
+      hard_state_submitted_(stored.hard_state),
       hard_state_durable_(stored.hard_state) {
   KV_CHECK(self_ != 0);
   KV_CHECK(options_.heartbeat_ticks >= 1 && options_.election_ticks > options_.heartbeat_ticks);
@@ -108,7 +108,7 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   } else if (IsStartingUp() && MayCampaign()) {
     // The whole cluster may have restarted, so prepare an early election. If there is a live
     // leader, either its heartbeat arrives first or its followers deny the pre-votes.
-    early_ticks_ = startup_ticks_ + 2 * options_.election_ticks;
+    early_election_ticks_ = startup_ticks_ + 2 * options_.election_ticks;
   }
   RefreshStatus();
 }
@@ -125,18 +125,18 @@ void Core::Tick() {
 }
 
 void Core::Step(Envelope received) {
-  const bool sound = IsSound(received);
+  const bool valid = IsValid(received);
   // RULE 26: ignore removed members, except for messages of old terms, vote requests, Removed, and
   // the current leader, which must be able to transfer its leadership.
-  const bool heard = !WasRemoved(received.from) || received.term < hard_state_.term ||
-                     (received.term == hard_state_.term && received.from == leader_) ||
-                     std::holds_alternative<PreVoteRequest>(received.message) ||
-                     std::holds_alternative<VoteRequest>(received.message) ||
-                     std::holds_alternative<Removed>(received.message);
-  if (sound && heard) {
+  const bool allowed = !WasRemoved(received.from) || received.term < hard_state_.term ||
+                       (received.term == hard_state_.term && received.from == leader_) ||
+                       std::holds_alternative<PreVoteRequest>(received.message) ||
+                       std::holds_alternative<VoteRequest>(received.message) ||
+                       std::holds_alternative<Removed>(received.message);
+  if (valid && allowed) {
     Receive(std::move(received));
   } else {
-    if (!sound) ++refused_messages_;
+    if (!valid) ++refused_messages_;
     if (auto* offer = std::get_if<SnapshotOffer>(&received.message)) {
       refused_snapshots_.push_back(std::move(*offer));
     }
@@ -144,7 +144,7 @@ void Core::Step(Envelope received) {
   RefreshStatus();
 }
 
-bool Core::IsSound(const Envelope& received) const {
+bool Core::IsValid(const Envelope& received) const {
   if (received.from == 0 || received.from == self_ || received.to != self_) return false;
   if (received.term > kTermMax || received.term > hard_state_.term + kTermJumpMax) return false;
   return FitsLimits(received.message, received.term);
@@ -163,13 +163,13 @@ bool Core::FitsLimits(const Message& message, Term term) const {
         } else if constexpr (std::is_same_v<M, VoteRequest>) {
           return term > 0 && IsPossible(m.last, term);
         } else if constexpr (std::is_same_v<M, Append>) {
-          return term > 0 && IsSoundAppend(m, term);
+          return term > 0 && IsValidAppend(m, term);
         } else if constexpr (std::is_same_v<M, AppendReply>) {
-          return term > 0 && IsSoundReply(m, term);
+          return term > 0 && IsValidReply(m, term);
         } else if constexpr (std::is_same_v<M, Heartbeat>) {
           return term > 0 && m.commit <= kIndexMax && m.leader_commit <= kIndexMax;
         } else if constexpr (std::is_same_v<M, SnapshotOffer>) {
-          return term > 0 && IsSoundOffer(m, term);
+          return term > 0 && IsValidOffer(m, term);
         } else if constexpr (std::is_same_v<M, ReadReply>) {
           return term > 0 && m.index <= kIndexMax;
         } else {
@@ -182,11 +182,13 @@ bool Core::FitsLimits(const Message& message, Term term) const {
 void Core::Receive(Envelope received) {
   // A pre-vote request never changes this member's term (§9.6). A reply with a newer term does,
   // because the pre-candidate is behind.
-  const bool request = std::holds_alternative<PreVoteRequest>(received.message);
-  const bool reply = std::holds_alternative<PreVoteReply>(received.message);
-  const bool removed = std::holds_alternative<Removed>(received.message);
-  if (received.term > hard_state_.term && !request && !removed && !TakeNewerTerm(received)) return;
-  if (received.term < hard_state_.term && !request && !removed && !reply) {
+  const bool ignores_term = std::holds_alternative<PreVoteRequest>(received.message) ||
+                            std::holds_alternative<Removed>(received.message);
+  const bool is_pre_vote_reply = std::holds_alternative<PreVoteReply>(received.message);
+  if (received.term > hard_state_.term && !ignores_term) {
+    if (!HandleNewerTerm(received)) return;
+  }
+  if (received.term < hard_state_.term && !ignores_term && !is_pre_vote_reply) {
     return AnswerOlderTerm(received);
   }
   std::visit([this, from = received.from](auto& message) { On(from, message); }, received.message);
@@ -194,11 +196,11 @@ void Core::Receive(Envelope received) {
 
 // Becomes a follower in the message's newer term, and returns true. Returns false instead for a
 // vote request that comes from a removed member or would disrupt a live leader.
-bool Core::TakeNewerTerm(const Envelope& received) {
+bool Core::HandleNewerTerm(const Envelope& received) {
   if (const auto* request = std::get_if<VoteRequest>(&received.message)) {
-    if (AnswerRemoved(received.from)) return false;
+    if (NotifyIfRemoved(received.from)) return false;
     // §4.2.3: a member that hears from a leader does not help to depose it.
-    if (request->cause != Cause::kTransfer && HearsFromLeader()) {
+    if (request->cause != Cause::kTransfer && HasLiveLeader()) {
       MARK("raft.ignore_disruptive_vote_request");
       return false;
     }
@@ -212,7 +214,7 @@ bool Core::TakeNewerTerm(const Envelope& received) {
 // Answers a request from an older term with the current term, so that its sender steps down.
 void Core::AnswerOlderTerm(const Envelope& received) {
   if (std::holds_alternative<VoteRequest>(received.message)) {
-    if (!AnswerRemoved(received.from)) Send(received.from, VoteReply{.vote = Vote::kDenied});
+    if (!NotifyIfRemoved(received.from)) Send(received.from, VoteReply{.vote = Vote::kDenied});
     return;
   }
   if (const auto* offer = std::get_if<SnapshotOffer>(&received.message)) {
@@ -222,7 +224,7 @@ void Core::AnswerOlderTerm(const Envelope& received) {
     return;
   }
   MARK("raft.tell_old_leader");
-  Send(received.from, HeartbeatReply{.round = 0, .flow = FlowHere()});
+  Send(received.from, HeartbeatReply{.round = 0, .flow = LocalFlow()});
 }
 
 void Core::BecomeFollower(Term term, MemberId leader) {
@@ -244,20 +246,21 @@ void Core::BecomeFollower(Term term, MemberId leader) {
 void Core::EnterTerm(Term term, MemberId vote) {
   KV_CHECK(term > hard_state_.term && term <= kTermMax);
   hard_state_ = {.term = term, .vote = vote};
-  early_ticks_ = 0;
+  early_election_ticks_ = 0;
   // Drop the old term's unsent messages. They may acknowledge entries that the new leader
   // overwrites before they reach the disk.
   after_sync_.clear();
 }
 
-void Core::HearLeader(MemberId from) {
+void Core::OnLeaderContact(MemberId from) {
   KV_CHECK(!IsLeader(), "a second leader in term " + std::to_string(hard_state_.term) + ": " +
                             std::to_string(from));
   KV_CHECK(leader_ == 0 || leader_ == from,
            "two leaders in term " + std::to_string(hard_state_.term) + ": " +
                std::to_string(leader_) + " and " + std::to_string(from));
   BecomeFollower(hard_state_.term, from);
-  early_ticks_ = leaderless_timeouts_ = 0;
+  early_election_ticks_ = 0;
+  leaderless_timeouts_ = 0;
   ResetElectionTimer();
 }
 
@@ -271,14 +274,14 @@ void Core::Send(MemberId to, Message message) {
 
 void Core::DropReads() {
   if (auto* leader = std::get_if<Leader>(&role_)) {
-    for (auto* reads : {&leader->confirming, &leader->gathering}) {
-      for (const OpenRead& read : *reads) {
+    for (auto* reads : {&leader->confirming, &leader->queued}) {
+      for (const PendingRead& read : *reads) {
         if (read.from == self_) dropped_reads_.push_back(read.number);
       }
       reads->clear();
     }
   }
-  for (auto* reads : {&forwarded_.asked, &forwarded_.gathering}) {
+  for (auto* reads : {&forwarded_.in_flight, &forwarded_.queued}) {
     dropped_reads_.insert(dropped_reads_.end(), reads->begin(), reads->end());
     reads->clear();
   }
@@ -291,10 +294,10 @@ void Core::CommitThrough(Index index) {
 
 // Returns kPaused if the leader must stop sending entries to this member. Only committed entries
 // count toward max_log_bytes: they can be compacted without further appends, which avoids deadlock.
-Flow Core::FlowHere() const {
+Flow Core::LocalFlow() const {
   if (adopting_ || flow_ == Flow::kHold) return Flow::kHold;
-  return log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes ? Flow::kHold
-                                                                            : Flow::kOpen;
+  const bool log_full = log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes;
+  return log_full ? Flow::kHold : Flow::kOpen;
 }
 
 void Core::Persisted(WriteId id) {
@@ -312,28 +315,28 @@ void Core::Persisted(WriteId id) {
 }
 
 void Core::Applied(Index index) {
-  KV_CHECK(index <= given_, "the machine applied an entry that was not handed out");
+  KV_CHECK(index <= applying_, "the machine applied an entry that was not handed out");
   applied_ = std::max(applied_, index);
 }
 
 void Core::DropThrough(Position position) {
   const std::optional<Term> term = log_.TermAt(position.index);
   KV_CHECK(adopting_ || !term || *term == position.term, "the machine's state is not of this log");
-  durable_ = std::max(durable_, position.index);
+  flushed_ = std::max(flushed_, position.index);
 }
 
 Output Core::TakeOutput() {
   if (auto* leader = std::get_if<Leader>(&role_)) {
     StartReadRound(*leader);
     SendAppends(*leader);
-    if (IsDismissed(*leader)) StepDownDismissed(*leader);
+    if (IsRemovedOrDemoted(*leader)) StepDownToSuccessor(*leader);
   }
-  AskLeader();
+  ForwardReads();
   Output output;
-  ReleaseBacklog(output);
-  ForgetOldEntries(output);
-  TakeWrite(output);
-  TakeCommitted(output);
+  MaybeDropBacklog(output);
+  CompactLog(output);
+  EmitWrite(output);
+  EmitCommitted(output);
   output.lost = std::exchange(lost_, {});
   output.messages = std::exchange(messages_, {});
   output.reads = std::exchange(grants_, {});
@@ -341,12 +344,13 @@ Output Core::TakeOutput() {
   output.need_snapshot = std::exchange(need_snapshot_, {});
   output.fetches = std::exchange(fetches_, {});
   output.refused_snapshots = std::exchange(refused_snapshots_, {});
-  if (std::exchange(status_changed_, false)) output.status = status_;
+  if (status_changed_) output.status = status_;
+  status_changed_ = false;
   return output;
 }
 
-void Core::TakeWrite(Output& output) {
-  const bool state_changed = hard_state_ != hard_state_given_;
+void Core::EmitWrite(Output& output) {
+  const bool state_changed = hard_state_ != hard_state_submitted_;
   if (!state_changed && !log_.HasUnwritten() && after_sync_.empty()) return;
   const WriteId id = ++last_write_;
   Write& write = output.write.emplace();
@@ -354,37 +358,38 @@ void Core::TakeWrite(Output& output) {
   write.update = log_.TakeUnwritten(id);
   if (state_changed) {
     write.update.hard_state = hard_state_;
-    hard_state_given_ = hard_state_;
+    hard_state_submitted_ = hard_state_;
     hard_states_in_flight_.emplace_back(id, hard_state_);
   }
   write.after_sync = std::exchange(after_sync_, {});
 }
 
-void Core::TakeCommitted(Output& output) {
+void Core::EmitCommitted(Output& output) {
   if (adopting_) {
     // Return the snapshot only after its term and all earlier log writes are durable, because
     // startup fails if the state machine has a newer term than the log store.
     const bool settled = hard_state_durable_.term >= adopting_term_ && log_.IsSettled();
-    if (!settled || adopting_given_) return;
+    if (!settled || snapshot_submitted_) return;
     output.adopt = adopting_;
-    adopting_given_ = true;
+    snapshot_submitted_ = true;
     return;
   }
   if (replacing_) {
     // A restart requires the log to be durable through the snapshot's index, so wait for that.
     if (log_.stable() < replacing_->at.index) return;
-    if (!std::exchange(adopting_given_, true)) output.adopt = replacing_;
+    if (!snapshot_submitted_) output.adopt = replacing_;
+    snapshot_submitted_ = true;
     return;
   }
   if (health_ == Health::kStalled || IsPausedForRepair()) return;
   Index through = std::min(commit_, log_.stable());
-  if (std::max(through, given_) < commit_ && MayApplyAhead()) {
+  if (std::max(through, applying_) < commit_ && MayApplyAhead()) {
     MARK("raft.apply_ahead_of_disk");
     through = commit_;
   }
-  if (through <= given_) return;
-  output.committed.reserve(through - given_);
-  while (given_ < through) output.committed.push_back(log_.At(++given_));
+  if (through <= applying_) return;
+  output.committed.reserve(through - applying_);
+  while (applying_ < through) output.committed.push_back(log_.At(++applying_));
 }
 
 // RULE 107. These conditions ensure that after a crash, the durable log is a prefix of the applied
@@ -399,12 +404,13 @@ bool Core::MayApplyAhead() const {
 }
 
 // Returns the compaction index that retains about max_log_bytes / 2 for slow followers, or 0.
-Index Core::BeforeTail() const {
+Index Core::CompactionLimit() const {
   const uint64_t bytes = log_.bytes();
   const uint64_t tail = options_.max_log_bytes / 2;
   const uint64_t step = options_.max_log_bytes / kDropDivisor;
   if (bytes < tail + 2 * step) return 0;
   Index through = log_.EndOfPrefix(bytes - tail);
+  // Until the log is 75% full, also retain whatever an active follower still needs (RULE 78).
   const auto* leader = std::get_if<Leader>(&role_);
   if (leader != nullptr && bytes < tail + 4 * step) {
     for (const auto& [id, follower] : leader->followers) {
@@ -415,50 +421,52 @@ Index Core::BeforeTail() const {
 }
 
 // Whether the follower will need entries up to `index` from the backlog.
-bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const {
-  if ((follower.recovering || follower.wants_repair) && (follower.active || follower.was_active)) {
+bool Core::NeedsBacklog(MemberId id, const Progress& follower, Index index) const {
+  if ((follower.catching_up || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
   // A new leader doesn't know the match index of a voter that is down, so assume replicated_. That
   // doesn't hold for a learner, which may never have started.
-  const Index has = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
-  const uint64_t lacks = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
-  return has < index && has >= backlog_.value_or(log_.base()).index &&
-         lacks < data_bytes_ / kBacklogDivisor;
+  const Index match = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
+  const Index oldest_available = backlog_.value_or(log_.base()).index;
+  const uint64_t catch_up_bytes = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
+  const bool cheaper_than_snapshot = catch_up_bytes < data_bytes_ / kBacklogDivisor;
+  return match < index && match >= oldest_available && cheaper_than_snapshot;
 }
 
-void Core::ForgetOldEntries(Output& output) {
+void Core::CompactLog(Output& output) {
   if (const auto* leader = std::get_if<Leader>(&role_)) {
-    Index least = commit_;
+    Index min_match = commit_;
     for (const auto& [id, follower] : leader->followers) {
       // Ignore a learner that stays down, so that it doesn't hold up compaction on the voters.
       const bool left_behind =
           !follower.active && !follower.was_active && follower.match() < log_.base().index;
-      if (!left_behind || log_.members().IsVoter(id)) least = std::min(least, follower.match());
+      if (!left_behind || log_.members().IsVoter(id))
+        min_match = std::min(min_match, follower.match());
     }
-    replicated_ = std::max(replicated_, least);
+    replicated_ = std::max(replicated_, min_match);
   }
   const Index base = log_.base().index;
   const Index through =
-      std::min({durable_, applied_, log_.stable(), std::max(replicated_, BeforeTail())});
+      std::min({flushed_, applied_, log_.stable(), std::max(replicated_, CompactionLimit())});
   if (through <= base) return;
   const bool early = base < drop_early_ && drop_early_ <= through;
   if (!early && log_.BytesIn(base, through) < options_.max_log_bytes / kDropDivisor) return;
-  KeepForStragglers(through, output);
+  ExtendBacklog(through, output);
   log_.DropThrough(through);
   output.drop = log_.base();
 }
 
-void Core::ReleaseBacklog(Output& output) {
+void Core::MaybeDropBacklog(Output& output) {
   if (!backlog_) return;
   const Index base = log_.base().index;
   bool wanted = false;
   if (auto* leader = std::get_if<Leader>(&role_)) {
     for (auto& [id, follower] : leader->followers) {
       if (follower.state() != Progress::State::kSnapshot && follower.match() >= base) {
-        follower.recovering = false;
+        follower.catching_up = false;
       }
-      wanted = wanted || WantsBefore(id, follower, base);
+      wanted = wanted || NeedsBacklog(id, follower, base);
     }
   }
   if (!wanted) DropBacklog(output);
@@ -470,21 +478,20 @@ void Core::DropBacklog(Output& output) {
   BacklogLost();
 }
 
-void Core::KeepForStragglers(Index through, Output& output) {
+void Core::ExtendBacklog(Index through, Output& output) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
-  if (std::none_of(leader->followers.begin(), leader->followers.end(), [&](const auto& each) {
-        return WantsBefore(each.first, each.second, through);
-      })) {
-    return;
-  }
+  const bool needed = std::ranges::any_of(leader->followers, [&](const auto& each) {
+    return NeedsBacklog(each.first, each.second, through);
+  });
+  if (!needed) return;
   const Position base = log_.base();
   const uint64_t bytes = log_.BytesIn(base.index, through);
   if (!backlog_) backlog_bytes_ = 0;
   if (backlog_bytes_ + bytes > options_.max_backlog_bytes + data_bytes_ / kBacklogDivisor) {
     MARK("raft.backlog_too_long");
     if (backlog_) DropBacklog(output);
-    for (auto& [id, follower] : leader->followers) follower.recovering = false;
+    for (auto& [id, follower] : leader->followers) follower.catching_up = false;
     return;
   }
   MARK("raft.keep_for_a_straggler");
@@ -496,7 +503,8 @@ void Core::KeepForStragglers(Index through, Output& output) {
 // A pending AppendReply does not count, because the caller sends Write::after_sync itself.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || adopting_) return true;
-  return commit_ > std::min(given_, log_.stable()) || (IsLeader() && commit_ < log_.last_index());
+  return commit_ > std::min(applying_, log_.stable()) ||
+         (IsLeader() && commit_ < log_.last_index());
 }
 
 uint64_t Core::AwaitedWrites() const {
@@ -557,13 +565,13 @@ std::vector<FollowerStatus> Core::Followers() const {
 
 void Core::CheckInvariants() const {
   log_.CheckInvariants();
-  KV_CHECK(log_.base().index <= applied_ && applied_ <= given_);
-  KV_CHECK(given_ <= commit_ && commit_ <= log_.last_index());
-  KV_CHECK(given_ <= log_.stable() ||
-           (apply_ahead_ && log_.TermAt(given_) == log_.TermAt(log_.stable())));
+  KV_CHECK(log_.base().index <= applied_ && applied_ <= applying_);
+  KV_CHECK(applying_ <= commit_ && commit_ <= log_.last_index());
+  KV_CHECK(applying_ <= log_.stable() ||
+           (apply_ahead_ && log_.TermAt(applying_) == log_.TermAt(log_.stable())));
   KV_CHECK(log_.last().term <= hard_state_.term && hard_state_.term <= kTermMax);
-  KV_CHECK(hard_state_durable_.term <= hard_state_given_.term);
-  KV_CHECK(hard_state_given_.term <= hard_state_.term);
+  KV_CHECK(hard_state_durable_.term <= hard_state_submitted_.term);
+  KV_CHECK(hard_state_submitted_.term <= hard_state_.term);
   KV_CHECK(persisted_ <= last_write_);
   KV_CHECK(!backlog_ || backlog_->index < log_.base().index);
   KV_CHECK(std::all_of(after_sync_.begin(), after_sync_.end(), [this](const Envelope& envelope) {
@@ -573,10 +581,10 @@ void Core::CheckInvariants() const {
                         [](const Envelope& envelope) { return WaitsForSync(envelope.message); }));
   KV_CHECK(election_elapsed_ >= 0 && election_timeout_ >= options_.election_ticks);
   KV_CHECK(election_timeout_ < 2 * options_.election_ticks);
-  const bool forwards = !forwarded_.asked.empty() || !forwarded_.gathering.empty();
+  const bool forwards = !forwarded_.in_flight.empty() || !forwarded_.queued.empty();
   KV_CHECK(!forwards || (leader_ != 0 && leader_ != self_));
   KV_CHECK((leader_ == self_) == IsLeader());
-  KV_CHECK(early_ticks_ == 0 || leader_ == 0);
+  KV_CHECK(early_election_ticks_ == 0 || leader_ == 0);
   const bool candidate = std::holds_alternative<Candidate>(role_);
   KV_CHECK(!candidate || (hard_state_.vote == self_ && leader_ == 0));
   KV_CHECK(!std::holds_alternative<PreCandidate>(role_) || leader_ == 0);

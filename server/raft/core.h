@@ -311,7 +311,7 @@ class Core {
   };
   // A request for a read index. `number` is the ReadId if the request comes from Core::Read, and
   // ReadRequest::number if it is from a follower.
-  struct OpenRead {
+  struct PendingRead {
     MemberId from = 0;
     uint64_t number = 0;
   };
@@ -323,66 +323,66 @@ class Core {
     int quorum_elapsed = 0;
     MemberId successor = 0;
     int successor_elapsed = 0;
-    Index stable_seen = 0;  // log_.stable() at the last check of the leader's disk.
-    int disk_elapsed = 0;   // Ticks for which log_.stable() has been stuck below commit_.
-    ReadRound round = 1;    // The latest heartbeat round. Round 1 confirms no read.
-    std::vector<OpenRead> confirming;  // Reads waiting for the current round.
-    ReadRound confirming_round = 1;    // The round that `confirming` waits for.
-    Index confirming_index = 0;        // The commit index at the start of `confirming_round`.
-    Time ask_all_at = 0;               // When read_round_delay expires, or 0.
-    std::vector<OpenRead> gathering;   // Reads waiting for the next round.
-    Index awaited = 0;                 // Commits through this index are announced at once.
-    Time untold_since = 0;             // When commit_notice_delay began, or 0 if not running.
-    MemberId repairing = 0;            // The follower whose turn it is to be repaired, or 0.
+    Index last_stable = 0;     // log_.stable() at the last check of the leader's disk.
+    int disk_stuck_ticks = 0;  // Ticks for which log_.stable() has been stuck below commit_.
+    ReadRound round = 1;       // The latest heartbeat round. Round 1 confirms no read.
+    std::vector<PendingRead> confirming;  // Reads waiting for the current round.
+    ReadRound confirming_round = 1;       // The round that `confirming` waits for.
+    Index confirming_index = 0;           // The commit index at the start of `confirming_round`.
+    Time ask_all_at = 0;                  // When read_round_delay expires, or 0.
+    std::vector<PendingRead> queued;      // Reads waiting for the next round.
+    Index urgent_commit = 0;              // Commits through this index are announced at once.
+    Time commit_pending_since = 0;        // When commit_notice_delay began, or 0 if not running.
+    MemberId repairing = 0;               // The follower whose turn it is to be repaired, or 0.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
     uint64_t number = 0;            // The latest ReadRequest::number. The next is one higher.
     uint64_t first = 0;             // The first ReadRequest::number sent for `in_flight`.
-    std::vector<ReadId> asked;      // Reads waiting for a ReadReply in [first, number].
+    std::vector<ReadId> in_flight;  // Reads waiting for a ReadReply in [first, number].
     int elapsed = 0;                // Ticks since the request was sent.
-    std::vector<ReadId> gathering;  // Reads waiting for the next request.
+    std::vector<ReadId> queued;     // Reads waiting for the next request.
   };
 
   // Input handling (core.cc).
-  bool IsSound(const Envelope& received) const;
+  bool IsValid(const Envelope& received) const;
   bool FitsLimits(const Message& message, Term term) const;
   void Receive(Envelope received);
-  bool TakeNewerTerm(const Envelope& received);
+  bool HandleNewerTerm(const Envelope& received);
   void AnswerOlderTerm(const Envelope& received);
   void BecomeFollower(Term term, MemberId leader);
   void EnterTerm(Term term, MemberId vote);
-  void HearLeader(MemberId from);
+  void OnLeaderContact(MemberId from);
   void Send(MemberId to, Message message);  // Queues in messages_ or after_sync_.
   void DropReads();
   void CommitThrough(Index index);
   void RefreshStatus();
-  Flow FlowHere() const;
+  Flow LocalFlow() const;
   bool IsLeader() const { return std::holds_alternative<Leader>(role_); }
   void CountRefusedMessage() { ++refused_messages_; }
 
   // Building the output (core.cc).
-  void TakeWrite(Output& output);
-  void TakeCommitted(Output& output);
+  void EmitWrite(Output& output);
+  void EmitCommitted(Output& output);
   bool MayApplyAhead() const;
-  void ForgetOldEntries(Output& output);
-  Index BeforeTail() const;
-  bool WantsBefore(MemberId id, const Progress& follower, Index index) const;
-  void ReleaseBacklog(Output& output);  // Drops the backlog if no follower needs it.
+  void CompactLog(Output& output);
+  Index CompactionLimit() const;
+  bool NeedsBacklog(MemberId id, const Progress& follower, Index index) const;
+  void MaybeDropBacklog(Output& output);  // Drops the backlog if no follower needs it.
   void DropBacklog(Output& output);
-  void KeepForStragglers(Index through, Output& output);
+  void ExtendBacklog(Index through, Output& output);
 
   // Elections (election.cc).
   void TickElection();
   void ResetElectionTimer();
   bool MayCampaign() const;
-  bool HearsFromLeader() const;
+  bool HasLiveLeader() const;
   bool IsSyncingVote() const;
   bool IsStartingUp() const;
   bool WithholdsVote() const;
   bool IsUpToDate(Position last) const;
   bool Outranks(MemberId rival, Position last) const;
-  bool AnswerRemoved(MemberId from);
+  bool NotifyIfRemoved(MemberId from);
   void StartPreVote();
   void Campaign(Cause cause);
   void CountOwnVote();
@@ -394,16 +394,16 @@ class Core {
   void On(MemberId from, const VoteRequest& request);
   void On(MemberId from, const VoteReply& reply);
   void On(MemberId from, const TimeoutNow& request);
-  void On(MemberId from, const Removed& told);
+  void On(MemberId from, const Removed& notice);
 
   // The follower role (follower.cc).
   void On(MemberId from, Append& append);
-  void TakeEntries(std::vector<EntryPtr>& entries);
+  void AppendNewEntries(std::vector<EntryPtr>& entries);
   void On(MemberId from, const Heartbeat& heartbeat);
   void On(MemberId from, SnapshotOffer& offer);
   void On(MemberId from, const ReadReply& reply);
   void TickForwardedReads();
-  void AskLeader();
+  void ForwardReads();
 
   // The leader role (leader.cc).
   void BecomeLeader();
@@ -411,8 +411,8 @@ class Core {
   bool IsIdle(const Leader& leader) const;
   Index CommitFor(const Progress& follower) const;
   void SendHeartbeat(MemberId to, Progress& follower, ReadRound round);
-  void AppendOwn(EntryKind kind, std::string data);
-  void FollowMembers(Leader& leader);  // Makes leader.followers match the configuration.
+  void AppendAsLeader(EntryKind kind, std::string data);
+  void UpdateFollowers(Leader& leader);  // Makes leader.followers match the configuration.
   void SendAppends(Leader& leader);
   bool MaySendEntries(const Progress& follower) const;
   void SendAppendsTo(MemberId to, Progress& follower);
@@ -421,14 +421,14 @@ class Core {
   void FetchFor(MemberId to, Progress& follower);
   void AdvanceCommit();
   void MembersCommitted(Leader& leader);
-  bool IsDismissed(const Leader& leader) const;
-  void StepDownDismissed(Leader& leader);
-  void HandOver(Leader& leader);
+  bool IsRemovedOrDemoted(const Leader& leader) const;
+  void StepDownToSuccessor(Leader& leader);
+  void MaybeSendTimeoutNow(Leader& leader);
   void StartReadRound(Leader& leader);
-  void GrantReads(const std::vector<OpenRead>& reads, Index index);
+  void GrantReads(const std::vector<PendingRead>& reads, Index index);
   void On(MemberId from, const AppendReply& reply);
-  void Take(MemberId from, Leader& leader, Progress& follower, const Accepted& accepted);
-  void Take(Progress& follower, const Rejected& rejected);
+  void HandleAccepted(MemberId from, Leader& leader, Progress& follower, const Accepted& accepted);
+  void HandleRejected(Progress& follower, const Rejected& rejected);
   void On(MemberId from, const HeartbeatReply& reply);
   void On(MemberId from, const ReadRequest& request);
 
@@ -438,7 +438,7 @@ class Core {
   void StateReplaced(Position at, Members members);
   void TickRepairs(Leader& leader);
   RepairOffer OfferFor(MemberId follower) const;
-  void TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply);
+  void UpdateFollowerHealth(MemberId from, Leader& leader, const HeartbeatReply& reply);
 
   void CheckLeader(const Leader& leader) const;
 
@@ -453,21 +453,21 @@ class Core {
   MemberId leader_ = 0;       // The leader of this term, or 0 if none is known.
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
-  int startup_ticks_ = 0;  // The remaining ticks of Options::startup_ticks.
-  int early_ticks_ = 0;    // Remaining ticks of an early election (RULES 96 and 97).
+  int startup_ticks_ = 0;         // The remaining ticks of Options::startup_ticks.
+  int early_election_ticks_ = 0;  // Remaining ticks of an early election (RULES 96 and 97).
   bool removed_ = false;
   Flow flow_ = Flow::kOpen;  // The last value passed to SetFlow.
 
   Log log_;
-  // Invariant: base <= applied_ <= given_ <= commit_ <= last index.
+  // Invariant: base <= applied_ <= applying_ <= commit_ <= last index.
   Index commit_ = 0;
   Index leader_commit_ = 0;   // The highest Heartbeat::leader_commit. It may exceed the last index.
-  bool apply_ahead_ = false;  // If false, given_ <= log_.stable().
-  Index given_ = 0;           // The last index returned in Output::committed.
+  bool apply_ahead_ = false;  // If false, applying_ <= log_.stable().
+  Index applying_ = 0;        // The last index returned in Output::committed.
   Index applied_ = 0;
   // The state machine is flushed through this index. It may be ahead of applied_, because
   // DropThrough and Applied are separate calls.
-  Index durable_ = 0;
+  Index flushed_ = 0;
   // All members have the entries through this index, except new ones and absent learners. It only
   // decides what the log keeps; safety does not depend on it.
   Index replicated_ = 0;
@@ -475,8 +475,8 @@ class Core {
   uint64_t data_bytes_ = 0;
   std::optional<SnapshotOffer> adopting_;
   MemberId adopting_from_ = 0;
-  Term adopting_term_ = 0;       // The term in which `adopting_` was offered.
-  bool adopting_given_ = false;  // The snapshot was returned in Output::install.
+  Term adopting_term_ = 0;           // The term in which `adopting_` was offered.
+  bool snapshot_submitted_ = false;  // The snapshot was returned in Output::install.
 
   Health health_ = Health::kSound;
   bool wants_repair_ = false;
@@ -494,7 +494,7 @@ class Core {
   // Write tracking. A hard state becomes durable with the write that contains it.
   WriteId last_write_ = 0;
   WriteId persisted_ = 0;
-  HardState hard_state_given_;
+  HardState hard_state_submitted_;
   HardState hard_state_durable_;
   std::deque<std::pair<WriteId, HardState>> hard_states_in_flight_;
 

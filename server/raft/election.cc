@@ -8,7 +8,7 @@ namespace kv::raft {
 
 // A corrupt member sits out this many election timeouts so that a healthy member can win. After
 // that it campaigns anyway, because it may be the only member with an up-to-date log.
-constexpr int kTimeoutsOfDamaged = 2;
+constexpr int kTimeoutsSkippedIfCorrupt = 2;
 
 // If `peer` is the leader, starts an election before the timeout. The leader may be alive behind a
 // firewall, so this member still needs a majority of pre-votes.
@@ -17,7 +17,8 @@ void Core::PeerDown(MemberId peer) {
   MARK("raft.early_election");
   BecomeFollower(hard_state_.term, 0);
   // Retry for 2 * election_ticks. By then, voters that got no PeerDown have timed out too.
-  if (MayCampaign() && health_ == Health::kSound) early_ticks_ = 2 * options_.election_ticks;
+  if (MayCampaign() && health_ == Health::kSound)
+    early_election_ticks_ = 2 * options_.election_ticks;
   RefreshStatus();
 }
 
@@ -29,14 +30,16 @@ bool Core::IsSyncingVote() const {
 
 void Core::TickElection() {
   if (IsSyncingVote()) return;
-  if (early_ticks_ > 0) {
-    --early_ticks_;
+  if (early_election_ticks_ > 0) {
+    --early_election_ticks_;
     if (!IsStartingUp() && MayCampaign()) return StartPreVote();
   }
-  if (++election_elapsed_ < election_timeout_) return;
+  ++election_elapsed_;
+  if (election_elapsed_ < election_timeout_) return;
   ResetElectionTimer();
   if (IsStartingUp()) return;
-  const bool sits_out = health_ != Health::kSound && leaderless_timeouts_ < kTimeoutsOfDamaged;
+  const bool sits_out =
+      health_ != Health::kSound && leaderless_timeouts_ < kTimeoutsSkippedIfCorrupt;
   if (sits_out) ++leaderless_timeouts_;
   if (MayCampaign() && !sits_out) {
     StartPreVote();
@@ -60,13 +63,13 @@ bool Core::MayCampaign() const {
   if (log_.members().IsVoter(self_)) return true;
   // §4.2.2: a voter campaigns until its removal commits, as it may be the only one that can win.
   const Members* previous = log_.previous_members();
-  const bool may =
+  const bool leaving =
       log_.members_index() > commit_ && previous != nullptr && previous->IsVoter(self_);
-  if (may) MARK("raft.campaign_while_leaving");
-  return may;
+  if (leaving) MARK("raft.campaign_while_leaving");
+  return leaving;
 }
 
-bool Core::HearsFromLeader() const {
+bool Core::HasLiveLeader() const {
   if (IsLeader()) return true;  // A leader without a quorum would have stepped down.
   return WithholdsVote() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
 }
@@ -88,7 +91,7 @@ bool Core::Outranks(MemberId rival, Position last) const {
 
 // §4.2.3: a removed member may not receive the entry that removes it, so it is told when it asks
 // for votes. Returns whether `from` was removed.
-bool Core::AnswerRemoved(MemberId from) {
+bool Core::NotifyIfRemoved(MemberId from) {
   if (!WasRemoved(from)) return false;
   MARK("raft.tell_removed_member");
   Send(from, Removed{});
@@ -98,7 +101,8 @@ bool Core::AnswerRemoved(MemberId from) {
 void Core::StartPreVote() {
   std::optional<Candidate> timed_out;
   if (const auto* candidate = std::get_if<Candidate>(&role_)) timed_out = *candidate;
-  if (const auto* asking = std::get_if<PreCandidate>(&role_)) timed_out = asking->timed_out;
+  if (const auto* pre_candidate = std::get_if<PreCandidate>(&role_))
+    timed_out = pre_candidate->timed_out;
   BecomeFollower(hard_state_.term, 0);
   ResetElectionTimer();
   role_ = PreCandidate{.votes = {{self_, Vote::kGranted}}, .timed_out = std::move(timed_out)};
@@ -146,58 +150,63 @@ std::optional<Vote> Core::Outcome(const Votes& votes) const {
 }
 
 void Core::CountVotes() {
-  if (const auto* asking = std::get_if<PreCandidate>(&role_)) {
-    const std::optional<Vote> outcome = Outcome(asking->votes);
-    if (outcome == Vote::kGranted) Campaign(Cause::kTimeout);
-    if (outcome == Vote::kDenied) MARK("raft.pre_vote_denied");
-    if (outcome == Vote::kDenied) BecomeFollower(hard_state_.term, 0);
+  if (const auto* pre_candidate = std::get_if<PreCandidate>(&role_)) {
+    const std::optional<Vote> outcome = Outcome(pre_candidate->votes);
+    if (outcome == Vote::kGranted) {
+      Campaign(Cause::kTimeout);
+    } else if (outcome == Vote::kDenied) {
+      MARK("raft.pre_vote_denied");
+      BecomeFollower(hard_state_.term, 0);
+    }
   } else if (const auto* candidate = std::get_if<Candidate>(&role_)) {
     const std::optional<Vote> outcome = Outcome(candidate->votes);
     // If this member's own vote is not durable yet, wait: CountOwnVote will count again.
-    if (outcome == Vote::kGranted && candidate->votes.contains(self_)) BecomeLeader();
-    if (outcome == Vote::kDenied) MARK("raft.election_lost");
-    if (outcome == Vote::kDenied) BecomeFollower(hard_state_.term, 0);
+    if (outcome == Vote::kGranted && candidate->votes.contains(self_)) {
+      BecomeLeader();
+    } else if (outcome == Vote::kDenied) {
+      MARK("raft.election_lost");
+      BecomeFollower(hard_state_.term, 0);
+    }
   }
 }
 
 void Core::On(MemberId from, const PreVoteRequest& request) {
-  if (AnswerRemoved(from) || IsSyncingVote()) return;
-  if (HearsFromLeader()) MARK("raft.pre_vote_refused_for_a_leader");
-  bool grants =
-      request.proposed > hard_state_.term && !HearsFromLeader() && IsUpToDate(request.last);
+  if (NotifyIfRemoved(from) || IsSyncingVote()) return;
+  if (HasLiveLeader()) MARK("raft.pre_vote_refused_for_a_leader");
+  const bool eligible =
+      request.proposed > hard_state_.term && !HasLiveLeader() && IsUpToDate(request.last);
   // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
   // to a higher-ranked member, and then stop campaigning. A member that is still starting up does
   // not compete yet, so it must not block a lower rank.
-  if (grants && early_ticks_ > 0) {
-    grants = IsStartingUp() || !Outranks(from, request.last);
-    if (grants) {
-      MARK("raft.withdraw_from_early_election");
-      early_ticks_ = 0;
-      BecomeFollower(hard_state_.term, 0);
-    }
+  const bool competing = early_election_ticks_ > 0 && !IsStartingUp();
+  const bool grants = eligible && !(competing && Outranks(from, request.last));
+  if (grants && early_election_ticks_ > 0) {
+    MARK("raft.withdraw_from_early_election");
+    early_election_ticks_ = 0;
+    BecomeFollower(hard_state_.term, 0);
   }
   Send(from,
        PreVoteReply{.proposed = request.proposed, .vote = grants ? Vote::kGranted : Vote::kDenied});
 }
 
 void Core::On(MemberId from, const PreVoteReply& reply) {
-  auto* asking = std::get_if<PreCandidate>(&role_);
-  if (asking == nullptr || reply.proposed != hard_state_.term + 1) {
+  auto* pre_candidate = std::get_if<PreCandidate>(&role_);
+  if (pre_candidate == nullptr || reply.proposed != hard_state_.term + 1) {
     MARK("raft.late_pre_vote_reply");
     return;
   }
-  asking->votes[from] = reply.vote;
+  pre_candidate->votes[from] = reply.vote;
   CountVotes();
 }
 
 void Core::On(MemberId from, const VoteRequest& request) {
-  if (AnswerRemoved(from)) return;
-  // TakeNewerTerm has checked this too, but only if the request began a newer term.
+  if (NotifyIfRemoved(from)) return;
+  // HandleNewerTerm has checked this too, but only if the request began a newer term.
   if (request.cause != Cause::kTransfer && WithholdsVote()) return;
-  const bool free = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
-  if (!free) MARK("raft.deny_second_vote");
-  if (!free || !IsUpToDate(request.last)) {
-    if (free) MARK("raft.deny_vote_to_old_log");
+  const bool can_vote = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
+  if (!can_vote) MARK("raft.deny_second_vote");
+  if (!can_vote || !IsUpToDate(request.last)) {
+    if (can_vote) MARK("raft.deny_vote_to_old_log");
     Send(from, VoteReply{.vote = Vote::kDenied});
     return;
   }
@@ -208,10 +217,10 @@ void Core::On(MemberId from, const VoteRequest& request) {
 }
 
 void Core::On(MemberId from, const VoteReply& reply) {
-  const auto* asking = std::get_if<PreCandidate>(&role_);
-  if (asking != nullptr && asking->timed_out && reply.vote == Vote::kGranted) {
+  const auto* pre_candidate = std::get_if<PreCandidate>(&role_);
+  if (pre_candidate != nullptr && pre_candidate->timed_out && reply.vote == Vote::kGranted) {
     MARK("raft.late_vote_counts");
-    role_ = Candidate(*asking->timed_out);
+    role_ = Candidate(*pre_candidate->timed_out);
   }
   auto* candidate = std::get_if<Candidate>(&role_);
   if (candidate == nullptr) return;

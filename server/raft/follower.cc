@@ -9,7 +9,7 @@
 namespace kv::raft {
 
 void Core::On(MemberId from, Append& append) {
-  HearLeader(from);
+  OnLeaderContact(from);
   // Ignore the append, because the snapshot that is being installed will replace the log.
   if (adopting_) {
     MARK("raft.ignore_append_while_adopting");
@@ -19,17 +19,17 @@ void Core::On(MemberId from, Append& append) {
   if (end <= commit_) {
     // These entries are all committed, so acknowledge commit_: every leader has them too (§3.6.3).
     MARK("raft.append_of_old_news");
-    Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = FlowHere()});
+    Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = LocalFlow()});
     return;
   }
   if (append.prev.index < log_.base().index) {
     // Skip the entries through the log's base. They are committed, so they match the leader's.
     MARK("raft.append_reaches_before_base");
-    const Index known = log_.base().index - append.prev.index;
-    const auto first_unknown = append.entries.begin() + static_cast<std::ptrdiff_t>(known);
-    const Term term = (*std::prev(first_unknown))->term;
+    const Index skipped = log_.base().index - append.prev.index;
+    const auto first_new = append.entries.begin() + static_cast<std::ptrdiff_t>(skipped);
+    const Term term = (*std::prev(first_new))->term;
     KV_CHECK(term == log_.base().term, "the leader's log differs from the committed one");
-    append.entries.erase(append.entries.begin(), first_unknown);
+    append.entries.erase(append.entries.begin(), first_new);
     append.prev = log_.base();
   }
   if (!log_.Holds(append.prev)) {
@@ -37,17 +37,17 @@ void Core::On(MemberId from, Append& append) {
     if (append.prev.index <= log_.last_index()) MARK("raft.reject_conflicting_append");
     const Position hint = log_.LastAtMost(append.prev.index, append.prev.term);
     Send(from, AppendReply{.verdict = Rejected{.prev = append.prev.index, .hint = hint},
-                           .flow = FlowHere()});
+                           .flow = LocalFlow()});
     return;
   }
-  TakeEntries(append.entries);
+  AppendNewEntries(append.entries);
   // §3.5: commit only the entries that this append has verified, not the whole log.
   // A heartbeat with a later commit index may have overtaken this append.
   CommitThrough(std::min(std::max(append.commit, leader_commit_), end));
-  Send(from, AppendReply{.verdict = Accepted{.match = end}, .flow = FlowHere()});
+  Send(from, AppendReply{.verdict = Accepted{.match = end}, .flow = LocalFlow()});
 }
 
-void Core::TakeEntries(std::vector<EntryPtr>& entries) {
+void Core::AppendNewEntries(std::vector<EntryPtr>& entries) {
   auto entry = entries.begin();
   while (entry != entries.end() && log_.Holds((*entry)->position())) ++entry;
   if (entry == entries.end()) return;
@@ -64,14 +64,16 @@ void Core::TakeEntries(std::vector<EntryPtr>& entries) {
 // When the flow reopens, tells the leader without waiting for a heartbeat. The AppendReply is sent
 // after the earlier writes, so it cannot overtake replies that still say kPaused.
 void Core::SetFlow(Flow flow) {
-  if (std::exchange(flow_, flow) == flow || FlowHere() == Flow::kHold) return;
+  if (flow_ == flow) return;
+  flow_ = flow;
+  if (LocalFlow() == Flow::kHold) return;
   if (leader_ == 0 || IsLeader()) return;
   MARK("raft.follower_ends_its_hold");
   Send(leader_, AppendReply{.verdict = Accepted{.match = commit_}, .flow = Flow::kOpen});
 }
 
 void Core::On(MemberId from, const Heartbeat& heartbeat) {
-  HearLeader(from);
+  OnLeaderContact(from);
   if (!adopting_) {
     if (heartbeat.commit > log_.last_index()) {
       lost_ = {.leader = from, .acknowledged = heartbeat.commit};
@@ -87,15 +89,15 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
   if (heartbeat.round > 0) {
     const bool awaits_snapshot = IsPausedForRepair() && !adopting_ && !replacing_;
     Send(from, HeartbeatReply{.round = heartbeat.round,
-                              .flow = FlowHere(),
+                              .flow = LocalFlow(),
                               .health = health_,
                               .wants_repair = wants_repair_,
-                              .paused_at = awaits_snapshot ? given_ : 0});
+                              .paused_at = awaits_snapshot ? applying_ : 0});
   }
 }
 
-// Does not call HearLeader, because the sender may no longer be the leader. Its snapshot is still
-// valid, because it contains only committed entries.
+// Does not call OnLeaderContact, because the sender may no longer be the leader. Its snapshot is
+// still valid, because it contains only committed entries.
 void Core::On(MemberId from, SnapshotOffer& offer) {
   if (from == leader_) ResetElectionTimer();
   if (IsLeader() || replacing_ || (health_ != Health::kSound && !wants_repair_)) {
@@ -107,7 +109,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     BecomeFollower(hard_state_.term, leader_);
     CommitThrough(offer.at.index);
     replacing_ = std::move(offer);
-    adopting_given_ = false;
+    snapshot_submitted_ = false;
     return;
   }
   const bool held = log_.Holds(offer.at);
@@ -118,7 +120,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
     if (!adopting_ && held) CommitThrough(offer.at.index);
     if (!adopting_) {
-      Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = FlowHere()});
+      Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = LocalFlow()});
     }
     refused_snapshots_.push_back(std::move(offer));
     return;
@@ -129,45 +131,47 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   adopting_ = std::move(offer);
   adopting_from_ = from;
   adopting_term_ = hard_state_.term;
-  adopting_given_ = false;
+  snapshot_submitted_ = false;
 }
 
 void Core::SnapshotAdopted(Position at, Members members) {
   if (replacing_) return StateReplaced(at, std::move(members));
-  KV_CHECK(adopting_ && adopting_given_ && adopting_->at == at,
+  KV_CHECK(adopting_ && snapshot_submitted_ && adopting_->at == at,
            "the core did not request this adoption");
   KV_CHECK(!IsLeader() && at.index > commit_);
   adopting_.reset();
   if (members.IsJoint()) MARK("raft.snapshot_while_joint");
   log_.Reset(at, std::move(members));
-  commit_ = given_ = applied_ = durable_ = at.index;
+  commit_ = applying_ = applied_ = flushed_ = at.index;
   const MemberId sender = leader_ != 0 ? leader_ : adopting_from_;
-  Send(sender, AppendReply{.verdict = Accepted{.match = at.index}, .flow = FlowHere()});
+  Send(sender, AppendReply{.verdict = Accepted{.match = at.index}, .flow = LocalFlow()});
   RefreshStatus();
 }
 
 void Core::On(MemberId from, const ReadReply& reply) {
   // Accept only numbers in [first, number]: those requests were sent after the reads began.
+  // The subtractions keep the comparison correct if the numbers wrap around.
   const bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
   if (late) MARK("raft.late_read_reply");
-  if (late || from != leader_ || forwarded_.asked.empty()) return;
-  for (const ReadId id : std::exchange(forwarded_.asked, {})) {
+  if (late || from != leader_ || forwarded_.in_flight.empty()) return;
+  for (const ReadId id : std::exchange(forwarded_.in_flight, {})) {
     grants_.push_back({.id = id, .index = reply.index});
   }
 }
 
 void Core::TickForwardedReads() {
-  if (forwarded_.asked.empty()) return;
+  if (forwarded_.in_flight.empty()) return;
   // Resend the ReadRequest, but only after the leader has had time to repeat a lost heartbeat.
-  if (++forwarded_.elapsed < 2 * options_.heartbeat_ticks + 1) return;
+  ++forwarded_.elapsed;
+  if (forwarded_.elapsed < 2 * options_.heartbeat_ticks + 1) return;
   MARK("raft.repeat_read_request");
   forwarded_.elapsed = 0;
   Send(leader_, ReadRequest{.number = ++forwarded_.number});
 }
 
-void Core::AskLeader() {
-  if (!forwarded_.asked.empty() || forwarded_.gathering.empty()) return;
-  forwarded_.asked = std::exchange(forwarded_.gathering, {});
+void Core::ForwardReads() {
+  if (!forwarded_.in_flight.empty() || forwarded_.queued.empty()) return;
+  forwarded_.in_flight = std::exchange(forwarded_.queued, {});
   forwarded_.elapsed = 0;
   forwarded_.first = ++forwarded_.number;
   Send(leader_, ReadRequest{.number = forwarded_.number});

@@ -23,47 +23,54 @@ void Core::BecomeLeader() {
   leader.term_start = log_.last_index() + 1;
   if (log_.members().IsJoint()) MARK("raft.lead_while_joint");
   if (commit_ < log_.last_index()) MARK("raft.lead_with_uncommitted_entries");
-  FollowMembers(leader);
+  UpdateFollowers(leader);
   // §6.4, §3.6.2: append a no-op. Until an entry of this term is committed, entries of earlier
   // terms cannot commit and reads are not safe.
-  AppendOwn(EntryKind::kEmpty, {});
+  AppendAsLeader(EntryKind::kEmpty, {});
 }
 
 void Core::TickLeader(Leader& leader) {
-  if (++leader.quorum_elapsed >= options_.election_ticks) {
+  ++leader.quorum_elapsed;
+  if (leader.quorum_elapsed >= options_.election_ticks) {
     leader.quorum_elapsed = 0;
-    const bool heard = IsQuorum(log_.members(), [this, &leader](MemberId id) {
+    const bool quorum_active = IsQuorum(log_.members(), [this, &leader](MemberId id) {
       return id == self_ || leader.followers.at(id).active;
     });
     for (auto& [id, follower] : leader.followers) {
       follower.was_active = std::exchange(follower.active, false);
     }
-    if (!heard) {
+    if (!quorum_active) {
       MARK("raft.step_down_without_quorum");
       BecomeFollower(hard_state_.term, 0);
       return;
     }
   }
-  if (leader.successor != 0 && ++leader.successor_elapsed >= options_.election_ticks) {
-    MARK("raft.transfer_times_out");
-    leader.successor = 0;
+  if (leader.successor != 0) {
+    ++leader.successor_elapsed;
+    if (leader.successor_elapsed >= options_.election_ticks) {
+      MARK("raft.transfer_times_out");
+      leader.successor = 0;
+    }
   }
   const Index stable = log_.stable();
-  const bool stuck = stable < commit_ && std::exchange(leader.stable_seen, stable) == stable;
-  leader.disk_elapsed = stuck ? leader.disk_elapsed + 1 : 0;
+  const bool disk_behind = stable < commit_;
+  const bool stuck = disk_behind && stable == leader.last_stable;
+  if (disk_behind) leader.last_stable = stable;
+  leader.disk_stuck_ticks = stuck ? leader.disk_stuck_ticks + 1 : 0;
   TickRepairs(leader);
-  if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
+  ++leader.heartbeat_elapsed;
+  if (leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
   // IsIdle needs a new round number to tell whether the latest heartbeat was answered.
   if (options_.idle_heartbeat_ticks > 0) ++leader.round;
   for (auto& [id, follower] : leader.followers) {
-    follower.nudge = true;
-    follower.asked_first = false;  // Ask all voters in the next read round, to find the fastest.
+    follower.may_probe = true;
+    follower.fast_voter = false;  // Ask all voters in the next read round, to find the fastest.
     SendHeartbeat(id, follower, leader.round);
   }
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
-  HandOver(leader);
+  MaybeSendTimeoutNow(leader);
 }
 
 // Whether all followers have every entry and the commit index, and answered the last heartbeat.
@@ -71,7 +78,7 @@ bool Core::IsIdle(const Leader& leader) const {
   const Index last = log_.last_index();
   return leader.successor == 0 && std::ranges::all_of(leader.followers, [&](const auto& each) {
            const Progress& follower = each.second;
-           return follower.match() == last && follower.commit_told == last &&
+           return follower.match() == last && follower.commit_sent == last &&
                   follower.round == leader.round;
          });
 }
@@ -79,7 +86,7 @@ bool Core::IsIdle(const Leader& leader) const {
 bool Core::DiskHangs() const {
   const auto* leader = std::get_if<Leader>(&role_);
   return leader != nullptr &&
-         leader->disk_elapsed >= kHangingDiskElections * options_.election_ticks;
+         leader->disk_stuck_ticks >= kHangingDiskElections * options_.election_ticks;
 }
 
 // Returns the commit index that the follower would reach if it received a heartbeat now.
@@ -91,7 +98,7 @@ Index Core::CommitFor(const Progress& follower) const {
 void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   // Cap the commit index at the follower's match index, because a heartbeat doesn't compare logs.
   const Index commit = std::min(follower.match(), commit_);
-  follower.commit_told = std::max(follower.commit_told, CommitFor(follower));
+  follower.commit_sent = std::max(follower.commit_sent, CommitFor(follower));
   Send(to, Heartbeat{.commit = commit,
                      .round = round,
                      .replicated = replicated_,
@@ -99,7 +106,7 @@ void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
                      .leader_commit = apply_ahead_ ? commit_ : 0});
 }
 
-void Core::AppendOwn(EntryKind kind, std::string data) {
+void Core::AppendAsLeader(EntryKind kind, std::string data) {
   KV_CHECK(log_.last_index() < kIndexMax);
   log_.Append(MakeEntry(log_.last_index() + 1, hard_state_.term, kind, std::move(data)));
 }
@@ -113,8 +120,8 @@ ProposeResult Core::Propose(std::vector<std::string> commands, bool forwarded) {
     return {.refusal = ProposeRefusal::kLogFull, .first = {}};
   }
   const Position first = {.index = log_.last_index() + 1, .term = hard_state_.term};
-  for (std::string& command : commands) AppendOwn(EntryKind::kCommand, std::move(command));
-  if (forwarded) leader->awaited = log_.last_index();
+  for (std::string& command : commands) AppendAsLeader(EntryKind::kCommand, std::move(command));
+  if (forwarded) leader->urgent_commit = log_.last_index();
   return {.refusal = ProposeRefusal::kNone, .first = first};
 }
 
@@ -135,14 +142,14 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
   }
   const ChangeOutcome outcome = PlanChange(log_.members(), change);
   if (outcome.refusal != ChangeRefusal::kNone) return refuse(outcome.refusal);
-  AppendOwn(EntryKind::kMembers, Encode(outcome.next));
-  FollowMembers(*leader);
+  AppendAsLeader(EntryKind::kMembers, Encode(outcome.next));
+  UpdateFollowers(*leader);
   RefreshStatus();
   return {
       .refusal = ChangeRefusal::kNone, .position = log_.last(), .joint = outcome.next.IsJoint()};
 }
 
-void Core::FollowMembers(Leader& leader) {
+void Core::UpdateFollowers(Leader& leader) {
   const std::vector<MemberId> all = log_.members().All();
   std::erase_if(leader.followers, [&](const auto& follower) {
     if (std::binary_search(all.begin(), all.end(), follower.first)) return false;
@@ -158,30 +165,31 @@ void Core::FollowMembers(Leader& leader) {
 
 void Core::SendAppends(Leader& leader) {
   const Time delay = options_.commit_notice_delay;
-  const bool due = delay == 0 || (leader.untold_since > 0 && now_ - leader.untold_since >= delay);
-  bool untold = false;
+  const bool due = delay == 0 ||
+                   (leader.commit_pending_since > 0 && now_ - leader.commit_pending_since >= delay);
+  bool pending = false;
   for (auto& [id, follower] : leader.followers) {
     SendAppendsTo(id, follower);
-    if (CommitFor(follower) <= follower.commit_told) continue;
-    if (due || follower.commit_told < leader.awaited) {
+    if (CommitFor(follower) <= follower.commit_sent) continue;
+    if (due || follower.commit_sent < leader.urgent_commit) {
       SendHeartbeat(id, follower, /*round=*/0);
     } else {
       MARK("raft.commit_told_later");
-      untold = true;
+      pending = true;
     }
   }
-  if (!untold) {
-    leader.untold_since = 0;
-  } else if (leader.untold_since == 0) {
-    leader.untold_since = now_;
+  if (!pending) {
+    leader.commit_pending_since = 0;
+  } else if (leader.commit_pending_since == 0) {
+    leader.commit_pending_since = now_;
   }
 }
 
 Time Core::next_due() const {
   const auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return 0;
-  if (leader->untold_since == 0) return leader->ask_all_at;
-  const Time notice = leader->untold_since + options_.commit_notice_delay;
+  if (leader->commit_pending_since == 0) return leader->ask_all_at;
+  const Time notice = leader->commit_pending_since + options_.commit_notice_delay;
   return leader->ask_all_at == 0 ? notice : std::min(notice, leader->ask_all_at);
 }
 
@@ -228,7 +236,7 @@ void Core::SendAppend(MemberId to, Progress& follower, Append append) {
   follower.Sent(end, bytes);
   follower.append_due = false;
   if (follower.state() == Progress::State::kReplicate) {
-    follower.commit_told = std::max(follower.commit_told, std::min(commit_, end));
+    follower.commit_sent = std::max(follower.commit_sent, std::min(commit_, end));
   }
   Send(to, std::move(append));
 }
@@ -236,7 +244,7 @@ void Core::SendAppend(MemberId to, Progress& follower, Append append) {
 void Core::FetchFor(MemberId to, Progress& follower) {
   const bool more = follower.flow == Flow::kOpen && MaySendEntries(follower);
   if (follower.fetching || (!more && !follower.append_due)) return;
-  follower.fetching = follower.recovering = true;
+  follower.fetching = follower.catching_up = true;
   fetches_.push_back(
       {.to = to, .after = follower.next() - 1, .bytes_max = more ? options_.max_append_bytes : 0});
 }
@@ -284,20 +292,20 @@ void Core::MembersCommitted(Leader& leader) {
   for (const MemberId id : std::exchange(leader.departed, {})) Send(id, Removed{});
   if (log_.members().IsJoint()) {
     MARK("raft.leave_joint");
-    AppendOwn(EntryKind::kMembers, Encode(LeaveJoint(log_.members())));
-    FollowMembers(leader);
+    AppendAsLeader(EntryKind::kMembers, Encode(LeaveJoint(log_.members())));
+    UpdateFollowers(leader);
   }
 }
 
 // §4.2.2: whether the leader must step down because its removal or demotion is committed.
-bool Core::IsDismissed(const Leader& leader) const {
+bool Core::IsRemovedOrDemoted(const Leader& leader) const {
   return commit_ >= leader.term_start && log_.members_index() <= commit_ &&
          !log_.members().IsVoter(self_);
 }
 
 // Asks a successor to campaign, so that failover doesn't take an election timeout. There is no time
 // to catch the successor up, so a longer log takes priority over the caller's preference.
-void Core::StepDownDismissed(Leader& leader) {
+void Core::StepDownToSuccessor(Leader& leader) {
   MARK("raft.dismissed_leader_steps_down");
   const auto rank = [&](MemberId id) {
     const Progress& follower = leader.followers.at(id);
@@ -322,12 +330,12 @@ TransferRefusal Core::TransferLeadership(MemberId to) {
   leader->successor = to;
   leader->successor_elapsed = 0;
   leader->followers.at(to).append_due = true;
-  HandOver(*leader);
+  MaybeSendTimeoutNow(*leader);
   RefreshStatus();
   return TransferRefusal::kNone;
 }
 
-void Core::HandOver(Leader& leader) {
+void Core::MaybeSendTimeoutNow(Leader& leader) {
   if (leader.successor == 0) return;
   const auto successor = leader.followers.find(leader.successor);
   if (successor == leader.followers.end()) {
@@ -339,9 +347,9 @@ void Core::HandOver(Leader& leader) {
 
 void Core::Read(ReadId id) {
   if (auto* leader = std::get_if<Leader>(&role_)) {
-    leader->gathering.push_back({.from = self_, .number = id});
+    leader->queued.push_back({.from = self_, .number = id});
   } else if (leader_ != 0) {
-    forwarded_.gathering.push_back(id);
+    forwarded_.queued.push_back(id);
   } else {
     dropped_reads_.push_back(id);
   }
@@ -351,7 +359,7 @@ void Core::Read(ReadId id) {
 // A voter that answers this round or a later one was still in our term when the reads began.
 void Core::StartReadRound(Leader& leader) {
   if (commit_ < leader.term_start) {
-    if (!leader.gathering.empty()) MARK("raft.read_waits_for_own_commit");
+    if (!leader.queued.empty()) MARK("raft.read_waits_for_own_commit");
     return;
   }
   const auto confirmed = [this, &leader] {
@@ -359,47 +367,50 @@ void Core::StartReadRound(Leader& leader) {
       return id == self_ || leader.followers.at(id).round >= leader.confirming_round;
     });
   };
-  const auto ask = [this, &leader](auto whom) {
+  const auto ask = [this, &leader](auto selected) {
     for (auto& [id, follower] : leader.followers) {
-      if (log_.members().IsVoter(id) && whom(follower)) SendHeartbeat(id, follower, leader.round);
+      if (log_.members().IsVoter(id) && selected(follower))
+        SendHeartbeat(id, follower, leader.round);
     }
   };
   if (!leader.confirming.empty() && confirmed()) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
     leader.ask_all_at = 0;
     for (auto& [id, follower] : leader.followers) {
-      follower.asked_first = follower.round >= leader.confirming_round;
+      follower.fast_voter = follower.round >= leader.confirming_round;
     }
   }
   if (leader.ask_all_at > 0 && now_ >= leader.ask_all_at) {
     MARK("raft.round_goes_to_the_other_voters");
     leader.ask_all_at = 0;
-    ask([](const Progress& follower) { return !follower.asked_first; });
+    ask([](const Progress& follower) { return !follower.fast_voter; });
   }
-  if (!leader.confirming.empty() || leader.gathering.empty()) return;
+  if (!leader.confirming.empty() || leader.queued.empty()) return;
   ++leader.round;
-  leader.confirming = std::exchange(leader.gathering, {});
+  leader.confirming = std::exchange(leader.queued, {});
   leader.confirming_round = leader.round;
   leader.confirming_index = commit_;
   if (confirmed()) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
     return;
   }
-  const bool few = options_.round_delay > 0 && IsQuorum(log_.members(), [&](MemberId id) {
-                     return id == self_ || leader.followers.at(id).asked_first;
-                   });
-  if (few) leader.ask_all_at = now_ + options_.round_delay;
-  ask([few](const Progress& follower) { return follower.asked_first || !few; });
+  // RULE 95: if the voters that confirmed the previous round form a quorum, ask only them for now.
+  const auto is_fast = [&](MemberId id) {
+    return id == self_ || leader.followers.at(id).fast_voter;
+  };
+  const bool fast_only = options_.round_delay > 0 && IsQuorum(log_.members(), is_fast);
+  if (fast_only) leader.ask_all_at = now_ + options_.round_delay;
+  ask([fast_only](const Progress& follower) { return follower.fast_voter || !fast_only; });
 }
 
-void Core::GrantReads(const std::vector<OpenRead>& reads, Index index) {
-  for (const OpenRead& read : reads) {
+void Core::GrantReads(const std::vector<PendingRead>& reads, Index index) {
+  for (const PendingRead& read : reads) {
     if (read.from == self_) {
       grants_.push_back({.id = read.number, .index = index});
     } else {
       Send(read.from, ReadReply{.number = read.number, .index = index});
-      Index& awaited = std::get<Leader>(role_).awaited;
-      awaited = std::max(awaited, index);
+      Index& urgent_commit = std::get<Leader>(role_).urgent_commit;
+      urgent_commit = std::max(urgent_commit, index);
     }
   }
 }
@@ -413,27 +424,29 @@ void Core::On(MemberId from, const AppendReply& reply) {
   follower.active = follower.responsive = true;
   follower.flow = reply.flow;
   if (const auto* rejected = std::get_if<Rejected>(&reply.verdict)) {
-    Take(follower, *rejected);
+    HandleRejected(follower, *rejected);
   } else {
-    Take(from, *leader, follower, std::get<Accepted>(reply.verdict));
+    HandleAccepted(from, *leader, follower, std::get<Accepted>(reply.verdict));
   }
 }
 
-void Core::Take(MemberId from, Leader& leader, Progress& follower, const Accepted& accepted) {
+void Core::HandleAccepted(MemberId from, Leader& leader, Progress& follower,
+                          const Accepted& accepted) {
   if (accepted.match > log_.last_index()) return CountRefusedMessage();
   if (follower.Accepted(accepted.match)) AdvanceCommit();
-  if (leader.successor == from) HandOver(leader);
+  if (leader.successor == from) MaybeSendTimeoutNow(leader);
 }
 
-void Core::Take(Progress& follower, const Rejected& rejected) {
-  if (rejected.hint.index < log_.base().index) MARK("raft.follower_before_base");
-  // If the hint is before the log's base, the follower needs the backlog or a snapshot.
-  const Index next = rejected.hint.index < log_.base().index
-                         ? rejected.hint.index + 1
-                         : log_.LastAtMost(rejected.hint.index, rejected.hint.term).index + 1;
-  if (!follower.Rejected(rejected.prev, next)) return;
+void Core::HandleRejected(Progress& follower, const Rejected& rejected) {
+  Index probe_after = rejected.hint.index;
+  if (probe_after < log_.base().index) {
+    MARK("raft.follower_before_base");  // The follower needs the backlog or a snapshot.
+  } else {
+    probe_after = log_.LastAtMost(rejected.hint.index, rejected.hint.term).index;
+  }
+  if (!follower.Rejected(rejected.prev, probe_after + 1)) return;
   follower.append_due = true;
-  follower.commit_told = 0;
+  follower.commit_sent = 0;
 }
 
 void Core::On(MemberId from, const HeartbeatReply& reply) {
@@ -446,9 +459,10 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.active = follower.responsive = true;
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
-  TakeHealth(from, *leader, reply);
+  UpdateFollowerHealth(from, *leader, reply);
   // The rest runs once per heartbeat interval, so that many read rounds do not cause many probes.
-  if (!std::exchange(follower.nudge, false)) return;
+  if (!follower.may_probe) return;
+  follower.may_probe = false;
   follower.HeardFrom();
   // Always send an append in kProbe, even an empty one, because only its reply ends that state.
   const bool behind = follower.match() < log_.last_index();
@@ -462,12 +476,12 @@ void Core::On(MemberId from, const ReadRequest& request) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
   // Queue at most one request per follower, because the reply to the latest covers earlier ones.
-  for (OpenRead& read : leader->gathering) {
+  for (PendingRead& read : leader->queued) {
     if (read.from != from) continue;
     read.number = std::max(read.number, request.number);
     return;
   }
-  leader->gathering.push_back({.from = from, .number = request.number});
+  leader->queued.push_back({.from = from, .number = request.number});
 }
 
 void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
@@ -475,13 +489,15 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   if (leader == nullptr) return;
   const auto found = leader->followers.find(to);
   if (found == leader->followers.end()) return;
+  Progress& follower = found->second;
   if (!delivered) MARK("raft.snapshot_failed");
   // Pause repairs for an election timeout, so that stale replies do not cause a second snapshot.
-  if (std::exchange(found->second.repair_requested, false)) {
-    found->second.repair_rest = options_.election_ticks;
+  if (follower.repair_requested) {
+    follower.repair_requested = false;
+    follower.repair_cooldown = options_.election_ticks;
   }
-  found->second.SnapshotEnded(delivered ? std::min(at.index, log_.last_index()) : 0);
-  found->second.commit_told = 0;
+  follower.SnapshotEnded(delivered ? std::min(at.index, log_.last_index()) : 0);
+  follower.commit_sent = 0;
 }
 
 void Core::Unreachable(MemberId peer) {
@@ -493,7 +509,7 @@ void Core::Unreachable(MemberId peer) {
   if (found->second.state() != Progress::State::kReplicate) return;
   MARK("raft.probe_lost_peer");
   found->second.BecomeProbe();
-  found->second.commit_told = 0;
+  found->second.commit_sent = 0;
 }
 
 }  // namespace kv::raft

@@ -48,7 +48,7 @@ class Decoder {
 
   uint64_t Number(size_t width) {
     if (bytes_.size() < width) Fail();
-    if (!sound_) return 0;
+    if (!ok_) return 0;
     uint64_t value = 0;
     for (size_t i = 0; i < width; ++i) {
       value |= uint64_t{static_cast<unsigned char>(bytes_[i])} << (8 * i);
@@ -61,7 +61,7 @@ class Decoder {
     const uint64_t count = Number(4);
     if (count > count_max || bytes_.size() / 8 < count) Fail();
     Ids ids;
-    if (!sound_) return ids;
+    if (!ok_) return ids;
     ids.reserve(count);
     for (uint64_t i = 0; i < count; ++i) ids.push_back(Number(8));
     return ids;
@@ -70,25 +70,25 @@ class Decoder {
   std::string Bytes(size_t size_max) {
     const uint64_t size = Number(4);
     if (size > size_max || bytes_.size() < size) Fail();
-    if (!sound_) return {};
+    if (!ok_) return {};
     std::string out(bytes_.substr(0, size));
     bytes_.remove_prefix(size);
     return out;
   }
 
   void Fail() {
-    sound_ = false;
+    ok_ = false;
     bytes_ = {};
   }
-  bool sound() const { return sound_; }
-  bool AtEnd() const { return sound_ && bytes_.empty(); }
+  bool ok() const { return ok_; }
+  bool AtEnd() const { return ok_ && bytes_.empty(); }
 
  private:
   std::string_view bytes_;
-  bool sound_ = true;
+  bool ok_ = true;
 };
 
-bool TargetsAreSound(const MemberChange& change) {
+bool TargetsAreValid(const MemberChange& change) {
   Ids named;
   for (const MemberTarget& target : change.targets) {
     if (target.id == 0 || Contains(named, target.id)) return false;
@@ -207,7 +207,7 @@ std::optional<Members> DecodeMembers(std::string_view bytes) {
   members.removed = decoder.IdList(kTombstonesMax);
   const uint64_t records = decoder.Number(4);
   if (records > kMembersMax) return std::nullopt;
-  for (uint64_t i = 0; i < records && decoder.sound(); ++i) {
+  for (uint64_t i = 0; i < records && decoder.ok(); ++i) {
     const MemberId id = decoder.Number(8);
     // Only ascending ids are valid, so that equal values have equal bytes.
     if (!members.records.empty() && members.records.rbegin()->first >= id) return std::nullopt;
@@ -219,7 +219,7 @@ std::optional<Members> DecodeMembers(std::string_view bytes) {
 
 ChangeOutcome PlanChange(const Members& from, const MemberChange& change) {
   if (from.IsJoint()) return {ChangeRefusal::kUnderWay, {}};
-  if (!TargetsAreSound(change)) return {ChangeRefusal::kInvalid, {}};
+  if (!TargetsAreValid(change)) return {ChangeRefusal::kInvalid, {}};
   if (change.from && *change.from != from) return {ChangeRefusal::kMoved, {}};
   ChangeOutcome outcome{ChangeRefusal::kNone, from};
   Members& next = outcome.next;

@@ -60,12 +60,12 @@ std::optional<Members> DecodeMembers(std::string_view bytes);
 
 // Returns whether `agrees(id)` is true for a majority of `voters` and, in a joint configuration,
 // also of `outgoing` (§4.3). Returns false if there are no voters. Calls `agrees` only for voters.
-template <typename Holds>
-bool IsQuorum(const Members& members, const Holds& holds) {
-  const auto majority = [&holds](const std::vector<MemberId>& ids) {
-    size_t agree = 0;
-    for (const MemberId id : ids) agree += holds(id) ? size_t{1} : size_t{0};
-    return agree > ids.size() / 2;
+template <typename Agrees>
+bool IsQuorum(const Members& members, const Agrees& agrees) {
+  const auto majority = [&agrees](const std::vector<MemberId>& ids) {
+    size_t count = 0;
+    for (const MemberId id : ids) count += agrees(id) ? size_t{1} : size_t{0};
+    return count > ids.size() / 2;
   };
   return majority(members.voters) && (!members.IsJoint() || majority(members.outgoing));
 }
@@ -82,8 +82,8 @@ int SpareVoters(const Members& members, const IsUp& is_up) {
   const auto spare = [&is_up](const std::vector<MemberId>& ids) {
     return static_cast<int>(std::ranges::count_if(ids, is_up) - std::ssize(ids) / 2 - 1);
   };
-  return std::min(spare(members.voters),
-                  spare(members.IsJoint() ? members.outgoing : members.voters));
+  if (!members.IsJoint()) return spare(members.voters);
+  return std::min(spare(members.voters), spare(members.outgoing));
 }
 
 // Returns the highest index replicated on a quorum, given each member's match index `matched(id)`.
@@ -157,7 +157,7 @@ Index QuorumIndex(const Members& members, const Matched& matched) {
   const Index incoming = majority(members.voters);
   if (!members.IsJoint()) return incoming;
   const Index outgoing = majority(members.outgoing);
-  return incoming < outgoing ? incoming : outgoing;
+  return std::min(incoming, outgoing);
 }
 
 }  // namespace kv::raft

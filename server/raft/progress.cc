@@ -32,24 +32,25 @@ void Progress::Sent(Index last, uint64_t bytes) {
 }
 
 bool Progress::Accepted(Index match) {
-  const bool news = match > match_;
-  if (!news) MARK("raft.acknowledged_again");
+  const bool advanced = match > match_;
+  if (!advanced) MARK("raft.acknowledged_again");
   match_ = std::max(match_, match);
   next_ = std::max(next_, match_ + 1);
   while (!window_.empty() && window_.front().last <= match) {
     window_bytes_ -= window_.front().bytes;
     window_.pop_front();
   }
-  if (news) window_rejected_ = false;
+  if (advanced) window_rejected_ = false;
   // A stale or duplicate reply doesn't end probing, or each one would resend a whole window.
-  if ((state_ == State::kProbe && match == match_ && !window_rejected_) ||
-      (state_ == State::kSnapshot && match_ >= floor_)) {
+  const bool probe_done = state_ == State::kProbe && match == match_ && !window_rejected_;
+  const bool snapshot_done = state_ == State::kSnapshot && match_ >= pending_snapshot_;
+  if (probe_done || snapshot_done) {
     state_ = State::kReplicate;
     next_ = match_ + 1;
     ClearWindow();
     probe_sent_ = false;
   }
-  return news;
+  return advanced;
 }
 
 bool Progress::Rejected(Index rejected, Index next) {
@@ -59,7 +60,7 @@ bool Progress::Rejected(Index rejected, Index next) {
   }
   if (state_ == State::kProbe && rejected != next_ - 1) return false;
   if (state_ == State::kReplicate && rejected >= next_) return false;
-  window_rejected_ |= state_ == State::kReplicate;
+  if (state_ == State::kReplicate) window_rejected_ = true;
   BecomeProbe();
   next_ = std::clamp(next, match_ + 1, rejected);
   return true;
@@ -72,10 +73,10 @@ void Progress::BecomeProbe() {
   ClearWindow();
 }
 
-void Progress::BecomeSnapshot(Index floor) {
+void Progress::BecomeSnapshot(Index min_index) {
   state_ = State::kSnapshot;
-  floor_ = floor;
-  recovering = true;
+  pending_snapshot_ = min_index;
+  catching_up = true;
   ClearWindow();
   probe_sent_ = false;
 }

@@ -40,29 +40,29 @@ class Progress {
   // Returns false and changes nothing if the rejection is stale.
   bool Rejected(Index rejected, Index next);
   void BecomeProbe();
-  void BecomeSnapshot(Index floor);
+  void BecomeSnapshot(Index min_index);
   // Ends a snapshot transfer, and probes at max(match, at) + 1. `at` is 0 if the transfer failed.
   void SnapshotEnded(Index at);
   void HeardFrom();  // Allows another probe, because the follower has sent a message.
 
   // The follower may soon need the entries after this index.
-  Index wanted() const { return state_ == State::kSnapshot ? floor_ : match_; }
+  Index wanted() const { return state_ == State::kSnapshot ? pending_snapshot_ : match_; }
 
   bool active = true;       // The follower sent a message since the last quorum check.
   bool was_active = false;  // The follower sent a message between the last two quorum checks.
   bool responsive = false;  // The follower sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
   ReadRound round = 0;       // The latest read round that the follower acknowledged.
-  bool asked_first = false;  // Its read heartbeats skip Options::read_round_delay.
-  Index commit_told = 0;     // The latest commit index that was sent to the follower.
+  bool fast_voter = false;   // Its read heartbeats skip Options::read_round_delay.
+  Index commit_sent = 0;     // The latest commit index that was sent to the follower.
   bool append_due = false;   // The follower must get an append, even an empty one.
   bool fetching = false;     // Entries for the follower are being read from the backlog.
-  bool recovering = false;   // The follower still needs a snapshot or the backlog.
-  bool nudge = true;         // The next heartbeat reply may trigger an append (RULE 49).
+  bool catching_up = false;  // The follower still needs a snapshot or the backlog.
+  bool may_probe = true;     // The next heartbeat reply may trigger an append (RULE 49).
   Health health = Health::kSound;
   bool wants_repair = false;
   bool repair_requested = false;  // A repair snapshot was requested; SnapshotSent is pending.
-  int repair_rest = 0;            // Ticks until the follower may get another repair snapshot.
+  int repair_cooldown = 0;        // Ticks until the follower may get another repair snapshot.
 
   void CheckInvariants() const;
 
@@ -73,8 +73,8 @@ class Progress {
   bool probe_sent_ = false;
   // The follower rejected a pipelined append, and match_ has not advanced since.
   bool window_rejected_ = false;
-  Index floor_ = 0;    // The requested snapshot will be at this index or later.
-  struct Unanswered {  // An append with entries.
+  Index pending_snapshot_ = 0;  // The requested snapshot will be at this index or later.
+  struct Unanswered {           // An append with entries.
     Index last = 0;
     uint64_t bytes = 0;
   };

@@ -10,7 +10,7 @@
 namespace kv::raft {
 namespace {
 
-bool Answers(const Progress& follower) {
+bool IsResponsive(const Progress& follower) {
   return follower.responsive && (follower.active || follower.was_active);
 }
 
@@ -18,8 +18,9 @@ bool Answers(const Progress& follower) {
 
 void Core::SetHealth(Health health, bool wants_repair) {
   wants_repair_ = wants_repair;
-  if (std::exchange(health_, health) == health) return;
-  if (health != Health::kSound) early_ticks_ = 0;
+  if (health_ == health) return;
+  health_ = health;
+  if (health != Health::kSound) early_election_ticks_ = 0;
   RefreshStatus();
 }
 
@@ -27,13 +28,13 @@ void Core::SetHealth(Health health, bool wants_repair) {
 bool Core::IsPausedForRepair() const { return wants_repair_ && repair_offer_ == RepairOffer::kNow; }
 
 bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
-  return wants_repair_ && !adopting_ && log_.Holds(offer.at) && offer.at.index >= given_;
+  return wants_repair_ && !adopting_ && log_.Holds(offer.at) && offer.at.index >= applying_;
 }
 
 void Core::StateReplaced(Position at, Members members) {
-  KV_CHECK(adopting_given_ && replacing_->at == at, "the core did not request this adoption");
+  KV_CHECK(snapshot_submitted_ && replacing_->at == at, "the core did not request this adoption");
   replacing_.reset();
-  given_ = applied_ = durable_ = at.index;
+  applying_ = applied_ = flushed_ = at.index;
   // If the base's configuration was lost, use the snapshot's. That is safe because it is committed.
   if (log_.MembersAt(log_.base().index).voters.empty()) log_.SetBaseMembers(std::move(members));
   RefreshStatus();
@@ -46,8 +47,8 @@ void Core::TickRepairs(Leader& leader) {
   };
   MemberId next = 0;
   for (auto& [id, follower] : leader.followers) {
-    if (follower.repair_rest > 0) --follower.repair_rest;
-    if (health_ != Health::kSound || !follower.wants_repair || !Answers(follower)) continue;
+    if (follower.repair_cooldown > 0) --follower.repair_cooldown;
+    if (health_ != Health::kSound || !follower.wants_repair || !IsResponsive(follower)) continue;
     if (id != leader.repairing && follower.repair_requested) continue;
     if (next == 0 || rank(id) > rank(next)) next = id;
   }
@@ -59,13 +60,13 @@ RepairOffer Core::OfferFor(MemberId follower) const {
   return std::get<Leader>(role_).repairing == follower ? RepairOffer::kNow : RepairOffer::kLater;
 }
 
-void Core::TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply) {
+void Core::UpdateFollowerHealth(MemberId from, Leader& leader, const HeartbeatReply& reply) {
   if (reply.round == 0) return;  // A reply from AnswerOlderTerm carries no health.
   Progress& follower = leader.followers.at(from);
   follower.health = reply.health;
   follower.wants_repair = reply.wants_repair;
   if (from != leader.repairing || reply.paused_at == 0 || reply.paused_at > applied_) return;
-  if (follower.repair_requested || follower.repair_rest > 0) return;
+  if (follower.repair_requested || follower.repair_cooldown > 0) return;
   follower.repair_requested = true;
   // If the follower needs dropped entries, this snapshot also serves to catch it up.
   if (follower.next() <= log_.base().index) follower.BecomeSnapshot(applied_);

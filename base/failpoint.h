@@ -17,7 +17,7 @@
 
 namespace kv {
 
-inline void DieIfToldTo(std::string_view point) {
+inline void ExitIfSelected(std::string_view point) {
   const char* wanted = std::getenv("FAILPOINT");
   const char* once = std::getenv("FAILPOINT_ONCE");
   if (wanted == nullptr || once == nullptr || point != wanted) return;
@@ -27,7 +27,7 @@ inline void DieIfToldTo(std::string_view point) {
 
 }  // namespace kv
 
-#define FAILPOINT(name, when) ((when) ? ::kv::DieIfToldTo(name) : static_cast<void>(0))
+#define FAILPOINT(name, when) ((when) ? ::kv::ExitIfSelected(name) : static_cast<void>(0))
 
 #else
 

@@ -81,31 +81,32 @@ OwnedPath::OwnedPath(const std::string& path, Use use) : name_(path) {
 void OwnedPath::Resolve(Use use) {
   std::deque<std::string> rest;
   PrependParts(name_, rest);
-  held_ = Descriptor(open(name_.starts_with('/') ? "/" : ".", O_PATH | O_CLOEXEC));
+  resolved_ = Descriptor(open(name_.starts_with('/') ? "/" : ".", O_PATH | O_CLOEXEC));
   struct stat directory{};
   bool passes_other_user = false;
-  for (int links = 0; !rest.empty() && fstat(held_.get(), &directory) == 0;) {
+  for (int links = 0; !rest.empty() && fstat(resolved_.get(), &directory) == 0;) {
     passes_other_user |= directory.st_uid != 0;
-    Descriptor part = OpenPart(held_, rest.front());
-    struct stat about{};
-    if (fstat(part.get(), &about) != 0) break;
-    const bool is_link = S_ISLNK(about.st_mode);
+    Descriptor part = OpenPart(resolved_, rest.front());
+    struct stat info{};
+    if (fstat(part.get(), &info) != 0) break;
+    const bool is_link = S_ISLNK(info.st_mode);
     const bool is_shared = (directory.st_mode & (S_IWGRP | S_IWOTH)) != 0;
-    has_foreign_link_ = is_link && (directory.st_uid != 0 || (is_shared && about.st_uid != 0) ||
-                                    ++links > kLinksInPathMax);
+    const bool is_foreign = directory.st_uid != 0 || (is_shared && info.st_uid != 0);
+    if (is_link) ++links;
+    has_foreign_link_ = is_link && (is_foreign || links > kLinksInPathMax);
     if (has_foreign_link_ || (rest.size() == 1 && use == Use::kChange)) break;
     rest.pop_front();
     std::array<char, PATH_MAX + 1> target{};
     if (is_link && readlinkat(part.get(), "", target.data(), PATH_MAX) > 0) {
       PrependParts(target.data(), rest);
     } else {
-      held_ = std::move(part);
+      resolved_ = std::move(part);
     }
   }
   if (!passes_other_user) return;
   if (!rest.empty()) user_ = directory.st_uid;
   if (user_ != 0) group_ = GroupOfOwner(directory);
-  const std::string held = "/proc/self/fd/" + std::to_string(held_.get());
+  const std::string held = "/proc/self/fd/" + std::to_string(resolved_.get());
   if (access(held.c_str(), F_OK) != 0) return;  // A chroot may have no /proc.
   name_ = held;
   for (const std::string& part : rest) name_.append("/").append(part);

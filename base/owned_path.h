@@ -38,7 +38,7 @@ class OwnedPath {
   void Resolve(Use use);
 
   std::string name_;
-  Descriptor held_{-1};
+  Descriptor resolved_{-1};
   uid_t user_ = 0;
   gid_t group_ = 0;
   bool has_foreign_link_ = false;  // If true, `name_` must not be accessed as root.

@@ -35,8 +35,10 @@ std::optional<absl::Duration> ParseDurationOrDays(std::string_view text) {
     return days ? std::optional(absl::Hours(24 * *days)) : std::nullopt;
   }
   const std::optional<absl::Duration> duration = ParseDuration(text);
-  return duration >= absl::ZeroDuration() && duration < absl::InfiniteDuration() ? duration
-                                                                                 : std::nullopt;
+  if (!duration || *duration < absl::ZeroDuration() || *duration == absl::InfiniteDuration()) {
+    return std::nullopt;
+  }
+  return duration;
 }
 
 std::string_view Trim(std::string_view text) {

@@ -25,17 +25,17 @@ class Completion {
   using Done = absl::AnyInvocable<void(Result) &&>;
 
   Completion() = default;
-  Completion(Done done, Result otherwise)
-      : done_(std::move(done)), otherwise_(std::move(otherwise)) {}
-  Completion(Completion&& other) noexcept { Take(other); }
+  Completion(Done done, Result default_result)
+      : done_(std::move(done)), default_result_(std::move(default_result)) {}
+  Completion(Completion&& other) noexcept { MoveFrom(other); }
   Completion& operator=(Completion&& other) noexcept {
     if (this != &other) {
-      Drop();
-      Take(other);
+      AnswerWithDefault();
+      MoveFrom(other);
     }
     return *this;
   }
-  ~Completion() { Drop(); }
+  ~Completion() { AnswerWithDefault(); }
 
   // Adds this request and its `bytes` to `inflight` until just before the callback runs.
   void Hold(Inflight* inflight, size_t bytes) {
@@ -46,7 +46,7 @@ class Completion {
   }
   // Sets the result that the destructor reports if the request is still unanswered. Update it once
   // the request may have taken effect, for example from kStopped to kUnknown.
-  void Otherwise(Result otherwise) { otherwise_ = std::move(otherwise); }
+  void Otherwise(Result default_result) { default_result_ = std::move(default_result); }
 
   void Answer(Result result) {
     if (done_ == nullptr) return;
@@ -60,19 +60,19 @@ class Completion {
   explicit operator bool() const { return done_ != nullptr; }
 
  private:
-  void Drop() {
-    if (done_ != nullptr) Answer(std::move(otherwise_));
+  void AnswerWithDefault() {
+    if (done_ != nullptr) Answer(std::move(default_result_));
   }
-  void Take(Completion& other) {
+  void MoveFrom(Completion& other) {
     done_ = std::move(other.done_);
     other.done_ = nullptr;
-    otherwise_ = std::move(other.otherwise_);
+    default_result_ = std::move(other.default_result_);
     inflight_ = std::exchange(other.inflight_, nullptr);
     bytes_ = other.bytes_;
   }
 
   Done done_;
-  Result otherwise_;
+  Result default_result_;
   Inflight* inflight_ = nullptr;
   size_t bytes_ = 0;
 };

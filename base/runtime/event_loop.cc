@@ -62,7 +62,7 @@ void EventLoop::Post(Task task) {
     if (closed_) return;
     tasks_.push_back(std::move(task));
     if (!asleep_ || IsCurrent()) return;
-    asleep_ = runs_here;
+    asleep_ = runs_here;  // The thread keeps sleeping if the poster runs the task inline.
     runner = runner_;
   }
   if (!runs_here) return runner->poller->Signal();
@@ -78,7 +78,8 @@ void EventLoop::PostAfter(absl::Duration delay, Task task) {
     MutexLock lock(mutex_);
     if (closed_) return;
     const auto added = timers_.emplace(due, std::move(task));
-    if (added != timers_.begin() || !std::exchange(asleep_, false)) return;
+    if (added != timers_.begin() || !asleep_) return;
+    asleep_ = false;
     poller = poller_;
   }
   poller->Signal();
@@ -108,7 +109,8 @@ void EventLoop::Run() {
     const bool had_tasks = RunTasks();
     if ((had_events || had_tasks) && options_.after_batch && !closed_) options_.after_batch();
     RunInlineTargets();
-    may_poll = !std::exchange(skips_poll_, false) && options_.polls;
+    may_poll = options_.polls && !skips_poll_;
+    skips_poll_ = false;
   }
 }
 

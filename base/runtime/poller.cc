@@ -54,13 +54,16 @@ void Poller::Close() {
 }
 
 void Poller::Wait(int timeout, bool may_poll) {
-  const bool needless = timeout == 0 && last_id_ == kSignal;  // No socket was ever watched.
-  found_ = needless ? 0 : std::max(0, busy_poll_.Wait(epoll_.get(), events_, timeout, may_poll));
+  if (timeout == 0 && last_id_ == kSignal) {
+    ready_count_ = 0;  // No socket was ever watched, so skip the system call.
+    return;
+  }
+  ready_count_ = std::max(0, busy_poll_.Wait(epoll_.get(), events_, timeout, may_poll));
 }
 
 bool Poller::Dispatch() {
   bool any = false;
-  for (const epoll_event& event : std::span(events_).first(static_cast<size_t>(found_))) {
+  for (const epoll_event& event : std::span(events_).first(static_cast<size_t>(ready_count_))) {
     const std::shared_ptr<const Ready> ready = Find(event.data.u64);
     if (ready == nullptr) continue;
     (*ready)(uint32_t{event.events});

@@ -57,7 +57,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   // Only the loop's thread uses these fields.
   BusyPoll busy_poll_;
   std::array<epoll_event, 256> events_{};
-  int found_ = 0;
+  int ready_count_ = 0;
 };
 
 // A socket's registration with a Poller. Destroy it before closing the socket; any thread may do

@@ -109,8 +109,8 @@ WorkerPool::~WorkerPool() {
   MutexLock lock(mutex_);
   closed_ = true;
   for (Worker* worker : idle_) worker->wake.notify_one();
-  while (!workers_.empty()) mutex_.Await(worker_ended_);
-  if (ended_.joinable()) ended_.join();
+  while (!workers_.empty()) mutex_.Await(worker_exited_);
+  if (exited_.joinable()) exited_.join();
 }
 
 std::unique_ptr<Loop> WorkerPool::NewQueue(std::string_view name, int threads_max) {
@@ -146,9 +146,9 @@ void WorkerPool::Work(Workers::iterator self) {
     std::move(job)();
     mutex_.lock();
   }
-  std::thread previous = std::exchange(ended_, std::move(self->thread));
+  std::thread previous = std::exchange(exited_, std::move(self->thread));
   workers_.erase(self);
-  worker_ended_.notify_all();
+  worker_exited_.notify_all();
   mutex_.unlock();
   if (previous.joinable()) previous.join();
 }

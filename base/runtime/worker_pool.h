@@ -42,13 +42,13 @@ class WorkerPool {
 
   const std::unique_ptr<Loop> timers_;
   Mutex mutex_;
-  std::condition_variable worker_ended_;
+  std::condition_variable worker_exited_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Executor::Task> jobs_ ABSL_GUARDED_BY(mutex_);
   Workers workers_ ABSL_GUARDED_BY(mutex_);
   // A stack: the most recently idle worker gets the next job, so surplus workers time out and exit.
   std::vector<Worker*> idle_ ABSL_GUARDED_BY(mutex_);
-  std::thread ended_ ABSL_GUARDED_BY(mutex_);  // An exited worker. The next to exit joins it.
+  std::thread exited_ ABSL_GUARDED_BY(mutex_);  // An exited worker. The next to exit joins it.
 };
 
 }  // namespace kv

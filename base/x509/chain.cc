@@ -163,22 +163,22 @@ Fault CheckPath(const Chain& path) {
 // key ids may be missing or wrong, so only the signature tells which CA is the issuer.
 class PathSearch {
  public:
-  PathSearch(const Chain& shown, const Requirements& requirements)
-      : shown_(shown), requirements_(requirements) {}
+  PathSearch(const Chain& presented, const Requirements& requirements)
+      : presented_(presented), requirements_(requirements) {}
 
   Verification Run(X509_STORE& trusted) {
-    for (const Owned<X509>& top : shown_) {
+    for (const Owned<X509>& top : presented_) {
       for (Owned<X509>& authority : TrustedWithName(trusted, X509_get_issuer_name(top.get()))) {
         path_.clear();
         path_.push_back(std::move(authority));
         if (TryBelow(*top)) return {.path = std::move(path_)};
       }
     }
-    if (of_first_path_) return {.fault = of_first_path_};
-    if (of_first_issuer_) return {.fault = of_first_issuer_};
+    if (first_path_fault_) return {.fault = first_path_fault_};
+    if (first_issuer_fault_) return {.fault = first_issuer_fault_};
     if (checks_ > kSignatureChecksMax) return {.fault = {X509_V_ERR_CERT_CHAIN_TOO_LONG}};
-    return {.fault = {wrong_key_ ? X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE
-                                 : X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY}};
+    if (wrong_key_) return {.fault = {X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE}};
+    return {.fault = {X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY}};
   }
 
  private:
@@ -187,40 +187,43 @@ class PathSearch {
     const X509* const issuer = path_.front().get();
     const auto is_next = [&next](const auto& each) { return X509_cmp(each.get(), &next) == 0; };
     if (X509_NAME_cmp(X509_get_issuer_name(&next), X509_get_subject_name(issuer)) != 0 ||
-        std::ranges::any_of(path_, is_next) || ++checks_ > kSignatureChecksMax) {
+        std::ranges::any_of(path_, is_next)) {
       return false;
     }
+    ++checks_;
+    if (checks_ > kSignatureChecksMax) return false;
     // Skip the signature check if the issuer is invalid, because an attacker can craft a slow key.
     // A trust anchor with a good key is checked anyway, to tell a wrong key from an invalid CA.
-    const Fault of_issuer{CheckIssuer(path_, requirements_), true};
-    const bool may_use_key = !of_issuer || (path_.size() == 1 && HasGoodKey(*issuer));
+    const Fault issuer_fault{CheckIssuer(path_, requirements_), true};
+    const bool may_use_key = !issuer_fault || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
       wrong_key_ = true;
       return false;
     }
-    if (of_issuer) {
-      if (!of_first_issuer_) of_first_issuer_ = of_issuer;
+    if (issuer_fault) {
+      if (!first_issuer_fault_) first_issuer_fault_ = issuer_fault;
       return false;
     }
     path_.insert(path_.begin(), Share(next));
-    if (&next == shown_.front().get()) {
+    if (&next == presented_.front().get()) {
       const Fault fault = CheckPath(path_);
       if (!fault) return true;
-      if (!of_first_path_) of_first_path_ = fault;
-    } else if (std::ranges::any_of(shown_, [this](const auto& each) { return TryBelow(*each); })) {
+      if (!first_path_fault_) first_path_fault_ = fault;
+    } else if (std::ranges::any_of(presented_,
+                                   [this](const auto& each) { return TryBelow(*each); })) {
       return true;
     }
     path_.erase(path_.begin());
     return false;
   }
 
-  const Chain& shown_;
+  const Chain& presented_;
   const Requirements& requirements_;
   Chain path_;  // The path so far. It grows at the front, towards the leaf.
   int checks_ = 0;
   bool wrong_key_ = false;
-  Fault of_first_path_;
-  Fault of_first_issuer_;
+  Fault first_path_fault_;
+  Fault first_issuer_fault_;
 };
 
 std::string_view PredicateOf(int code) {
@@ -269,7 +272,7 @@ std::string_view PredicateOf(int code) {
 }  // namespace
 
 std::string Fault::Describe(std::string_view certificate) const {
-  return fmt::format("{}{} {}", of_ca ? "a CA of " : "", certificate, PredicateOf(code));
+  return fmt::format("{}{} {}", in_ca ? "a CA of " : "", certificate, PredicateOf(code));
 }
 
 Owned<X509_STORE> TrustOnly(const Chain& certificates) {
@@ -303,13 +306,13 @@ Fault VerifyAlone(X509& certificate, const Requirements& requirements) {
   return {HasHugeKey(certificate) ? X509_V_ERR_EE_KEY_TOO_SMALL : X509_V_OK};
 }
 
-Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements) {
-  KV_CHECK(!shown.empty());
-  Verification result{.fault = VerifyAlone(*shown.front(), requirements)};
-  if (!result.fault && IsTrusted(trusted, *shown.front())) {
-    result.path.push_back(Share(*shown.front()));
+Verification Verify(X509_STORE& trusted, const Chain& presented, const Requirements& requirements) {
+  KV_CHECK(!presented.empty());
+  Verification result{.fault = VerifyAlone(*presented.front(), requirements)};
+  if (!result.fault && IsTrusted(trusted, *presented.front())) {
+    result.path.push_back(Share(*presented.front()));
   } else if (!result.fault) {
-    result = PathSearch(shown, requirements).Run(trusted);
+    result = PathSearch(presented, requirements).Run(trusted);
   }
   ERR_clear_error();  // Otherwise the next TLS call on this thread would see stale errors.
   return result;

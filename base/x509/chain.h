@@ -19,7 +19,7 @@ namespace kv::tls {
 // The reason why a certificate was rejected, if any.
 struct Fault {
   int code = 0;  // OpenSSL's X509_V_ERR_… code, which selects the TLS alert, or 0 for no fault.
-  bool of_ca = false;  // The fault is in a CA of the chain.
+  bool in_ca = false;  // The fault is in a CA of the chain.
 
   explicit operator bool() const { return code != 0; }
   // Describes the error, calling the certificate `certificate` (such as "its certificate"). The
@@ -46,7 +46,7 @@ bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether the store ha
 // Succeeds if there is a valid path from the first certificate in `presented` to a trusted one; the
 // others may be in any order. To bound the cost, it checks at most 100 signatures, and only uses a
 // presented certificate's key after verifying that it is a valid CA under a trusted one.
-Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements);
+Verification Verify(X509_STORE& trusted, const Chain& presented, const Requirements& requirements);
 // Runs the checks of Verify that don't involve other certificates.
 Fault VerifyAlone(X509& certificate, const Requirements& requirements);
 

@@ -136,9 +136,10 @@ absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked
   std::erase_if(lists, [&](const auto& each) {
     return std::ranges::none_of(cas, [&](const auto& ca) { return is_from(each, ca); });
   });
-  const auto own = std::ranges::find_if(
+  auto own = std::ranges::find_if(
       lists, [&](const auto& each) { return is_from(each, signer.certificate); });
-  X509_CRL* const list = (own != lists.end() ? *own : lists.emplace_back(X509_CRL_new())).get();
+  if (own == lists.end()) own = lists.emplace(lists.end(), X509_CRL_new());
+  X509_CRL* const list = own->get();
   const std::unique_ptr<ASN1_TIME, decltype(&ASN1_TIME_free)> now(X509_gmtime_adj(nullptr, 0),
                                                                   ASN1_TIME_free);
   bool made = X509_CRL_set_issuer_name(list, issuer) == 1 &&

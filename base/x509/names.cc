@@ -83,6 +83,11 @@ std::string_view DomainOf(const Name& name) {
   return text.starts_with('[') || IsAddress(std::string(text)) ? "" : text;
 }
 
+bool IsMalformedConstraint(const Name& constraint) {
+  if (constraint.kind != GEN_IPADD) return constraint.value.ends_with('.');
+  return constraint.value.size() != 8 && constraint.value.size() != 32;  // An address and a mask.
+}
+
 // Whether `name` matches a name constraint of its kind. An IP `subtree` is an address and a mask.
 bool IsWithin(const Name& name, std::string_view subtree) {
   if (name.kind == GEN_IPADD) {
@@ -164,10 +169,8 @@ bool PermitsNamesOf(const X509& authority, const X509& certificate) {
       const std::optional<Name> name = NameOf(*sk_GENERAL_SUBTREE_value(subtrees, i)->base);
       if (name) names.push_back(*name);
       // Fail the check if a constraint is malformed, because it would silently exclude nothing.
-      const bool malformed =
-          name && (name->kind == GEN_IPADD ? name->value.size() != 8 && name->value.size() != 32
-                                           : name->value.ends_with('.'));
-      if (malformed || (!name && critical == 1)) understood = false;
+      if (name && IsMalformedConstraint(*name)) understood = false;
+      if (!name && critical == 1) understood = false;
     }
     return names;
   };

@@ -13,7 +13,7 @@
 namespace kv {
 namespace {
 
-// The most entries per StateMachine::Apply. It bounds how long the first one waits for its reply.
+// Limits the batch size, and with it how long the first entry of a batch waits for its reply.
 constexpr size_t kRunEntriesMax = 1024;
 constexpr absl::Duration kSlowApply = absl::Seconds(1);
 
@@ -69,8 +69,8 @@ size_t Applier::ApplySome(std::span<Work> run) {
   if (!replies.empty()) run = run.first(replies.size());
   const absl::Duration now = parts_.runtime->Uptime();
   EndWaits(run.back().entry->index, now);
-  // No replies: damage has stalled the state machine. Skip the entries, because a repair snapshot
-  // will contain them. Their requests fail with kUnknown.
+  // No replies means that corruption has stalled the state machine. Skip the entries, because the
+  // repair snapshot will contain them. Their requests fail with kUnknown.
   if (replies.empty()) return run.size();
   const absl::Duration took = now - begun;
   if (parts_.metrics.applied) parts_.metrics.applied(took, run.size());

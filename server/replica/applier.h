@@ -1,8 +1,8 @@
 // Applies committed entries to the state machine and passes its replies to the callers.
 //
-// The entries that are queued when the apply loop wakes are offered to the machine together. It
-// applies as many of them as it can in one batch. Their callers get the replies before the next
-// batch begins. Only the apply loop writes to the machine.
+// The apply loop passes all queued entries to the state machine, which applies as many as it can in
+// one batch. Their replies go out before the next batch begins. Only the apply loop writes to the
+// state machine.
 #pragma once
 
 #include <cstddef>
@@ -25,37 +25,35 @@ class Applier {
  public:
   struct Work {
     EntryPtr entry;
-    Completion<ProposalResult> completion;  // It is empty if no request waits for the entry.
+    Completion<ProposalResult> completion;  // Empty if no request waits for the entry.
     Phases phases{};                        // The request's timings up to `committed_at`.
     absl::Duration committed_at{};
   };
-  // Called when the machine has applied everything up to a position. Runs on the apply loop, before
-  // the replies are sent.
+  // Called on the apply loop after each batch, with its last position, before the replies go out.
   using Applied = std::function<void(Position)>;
 
   Applier(const ReplicaParts& parts, Applied applied);
 
-  // Queues one or more entries, which must come in the order of the log. Thread-safe.
+  // Queues one or more entries, which must be in log order. Thread-safe.
   void Submit(std::vector<Work> work);
   // Calls `done` on the apply loop with the result of StateMachine::DryRun.
   void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
-  // After applying all submitted entries, replaces the machine's state by the verified snapshot and
-  // calls `adopted`.
+  // Applies all submitted entries, then installs the verified snapshot and calls `installed`.
   void Adopt(Snapshot snapshot, Loop::Task adopted);
   // Calls `closed` after applying all submitted entries.
   void Close(Loop::Task closed);
-  // Returns the longest wait of a submitted entry since the last call. An entry that is not applied
-  // yet counts with its time so far. Thread-safe.
+  // Returns the longest time from commit to apply since the last call, including the time that
+  // unapplied entries have waited so far. Thread-safe.
   absl::Duration TakeLongestWait();
 
  private:
   void ApplyQueued();
-  // Applies the first entries of `run`, and returns their number.
+  // Applies a prefix of `run` and returns its length.
   size_t ApplySome(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   void EndWaits(Index through, absl::Duration now);
 
   Mutex mutex_;
-  // For each call of Submit that is not finished: its last index, and the time of its commit.
+  // The last index and the commit time of each submitted batch that is not fully applied.
   std::deque<std::pair<Index, absl::Duration>> waiting_ ABSL_GUARDED_BY(mutex_);
   absl::Duration longest_wait_ ABSL_GUARDED_BY(mutex_);
 
@@ -65,7 +63,7 @@ class Applier {
   const ReplicaParts& parts_;
   const Applied applied_;
 
-  // The loop is the last member, so that it is destroyed first, with its queued tasks.
+  // Declared last, so that the loop and its queued tasks are destroyed first.
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -55,7 +55,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     return NotFound("{} does not contain entry {}", path_, after);
   }
   const Mark& begin = *std::prev(from);
-  // Read up to a mark, so that the last entry is complete.
+  // Read up to a seek point, so that the last entry is complete.
   const auto until = std::ranges::lower_bound(
       from, marks_.end(), begin.offset + kMarkEvery + bytes_max, {}, &Mark::offset);
   const uint64_t size = (until == marks_.end() ? bytes_ : until->offset) - begin.offset;

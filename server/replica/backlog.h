@@ -1,5 +1,5 @@
-// A file with the entries that a leader's log drops while a follower receives a snapshot or is down
-// (raft::Output::keep). The follower catches up from this file, without another snapshot.
+// A spill file for the entries that the leader's log drops while a follower is down or receiving a
+// snapshot (raft::Output::keep). The follower catches up from it, without another snapshot.
 //
 // The file is never synced, and is deleted at the next start. Not thread-safe: one loop owns it.
 #pragma once
@@ -25,8 +25,8 @@ class Backlog {
   Backlog(const Backlog&) = delete;
   Backlog& operator=(const Backlog&) = delete;
 
-  // Adds entries at the end. They must follow the last ones. Fails if the file is larger than a
-  // quarter of the free disk space.
+  // Appends entries, which must directly follow the previous ones. Fails if the file is larger than
+  // 25% of the free disk space.
   absl::Status Append(const raft::Kept& kept);
 
   struct Part {
@@ -41,7 +41,7 @@ class Backlog {
   uint64_t bytes() const { return bytes_; }
 
  private:
-  // An offset in the file where an entry starts.
+  // An element of the file's sparse index: the offset at which a log entry starts.
   struct Mark {
     Position before;  // The position before that entry.
     uint64_t offset = 0;
@@ -49,7 +49,7 @@ class Backlog {
 
   rocksdb::Env* const env_;
   const std::string path_;
-  std::optional<OutputFile> file_;  // It is not set while the backlog is empty.
+  std::optional<OutputFile> file_;  // Unset while the backlog is empty.
   std::vector<Mark> marks_;
   Position last_;
   uint64_t bytes_ = 0;

@@ -12,10 +12,10 @@ namespace {
 // A member is idle if its log has not grown for kIdle. It then flushes buffers of at least 8 MiB.
 constexpr absl::Duration kIdle = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
-// Even a few entries are flushed after this time, because damage in the log would lose them.
+// Even a few entries are flushed after this time, because log corruption would lose them.
 constexpr absl::Duration kUnflushedMax = absl::Minutes(5);
 constexpr uint64_t kJitterSteps = 256;
-constexpr absl::Duration kSlowReport = absl::Minutes(1);  // The least time between two warnings.
+constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Minimum time between warnings.
 
 }  // namespace
 

@@ -1,9 +1,9 @@
-// Calls between the replicas of a cluster: "propose" and "change-members", with which a member
-// forwards requests of its own clients to the leader, and "verify" (proto/internal/peer.proto). The
-// file also defines the member record.
+// Encoding for the RPCs between replicas (proto/internal/peer.proto): "propose" and
+// "change-members", which forward client requests to the leader, and "verify". This file also
+// defines MemberRecord.
 //
-// Converts between the replica's types and messages. Decode functions accept any input: they return
-// nothing if it is malformed or contains a value that this build does not know. Stateless.
+// The Decode functions accept untrusted input, and return nullopt if it is malformed or contains a
+// value that this build doesn't know.
 #pragma once
 
 #include <cstdint>
@@ -28,14 +28,14 @@ class VerifyResponse;
 
 namespace kv {
 
-// A ProposeRequest without a term. It is only served, never sent: 0.3.0 uses it until it has
-// applied the entry that raises its cluster from version 1.
+// A ProposeRequest without a term. This release serves it but never sends it. A 0.3.0 member sends
+// it until the member has applied the entry that raises the cluster version above 1.
 inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kProposeInTermCall[] = "propose-in-term";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";
 
-// Converts the time left to and from whole milliseconds. The result is between 0 and one day.
+// Convert a timeout to and from whole milliseconds, clamped between zero and one day.
 uint64_t EncodeTimeout(absl::Duration left);
 absl::Duration DecodeTimeout(uint64_t milliseconds);
 
@@ -71,7 +71,7 @@ inline bool ShouldRetry(ReplicaError error) {
   return error == ReplicaError::kNoLeader || error == ReplicaError::kStopped;
 }
 
-// Returns nothing if the request is malformed, or for another member that once had this address.
+// Returns nullopt if the request is malformed or meant for a previous owner of this address.
 template <typename Request>
 std::optional<Request> ParseForward(std::string_view bytes, const LocalIdentity& self) {
   std::optional<Request> request = ParseMessage<Request>(bytes);
@@ -98,23 +98,23 @@ struct VoterLimit {
   friend bool operator==(const VoterLimit&, const VoterLimit&) = default;
 };
 
-// The data of one member that the cluster's configuration stores, besides its id and role.
+// What the cluster configuration stores about a member, besides its ID and role.
 struct MemberRecord {
   std::string name;  // Empty until the member has started once.
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string node_uuid;        // The id of the member's disk. Empty until a disk has joined.
+  std::string node_uuid;        // Identifies the data directory. Empty until it has joined.
   bool joins_as_voter = false;  // The learner becomes a voter once it has started and caught up.
-  bool managed = false;         // The leader promotes, replaces and removes this discovered member.
-  bool standby = false;         // See IsStandby.
-  VoterLimit limit{};           // Only managed members publish it.
+  bool managed = false;  // A discovered member: the leader promotes, replaces and removes it.
+  bool standby = false;  // See IsStandby.
+  VoterLimit limit{};    // Only managed members publish it.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;
 };
 std::string Encode(const MemberRecord& record);
 std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes);
-// Returns nothing if the member has no record or an unreadable one.
+// Returns nullopt if the member's record is missing or malformed.
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id);
-// A standby is a managed learner for which no vote is left. It serves clients like a follower.
+// A standby is a managed learner in excess of the voter limit. It serves clients like a follower.
 bool IsStandby(const raft::Members& members, MemberId id);
 
 }  // namespace kv

@@ -67,7 +67,7 @@ bool MayBeForcedOn(const raft::FollowerStatus& follower, LeaderPolicy::Cause cau
     return false;
   }
   if (cause == LeaderPolicy::Cause::kRemoval) return facts.remaining.contains(follower.id);
-  // A damaged leader still serves, so it only makes way for a voter in a better state.
+  // A corrupt leader can still serve, so it only steps down for a healthier voter.
   if (cause == LeaderPolicy::Cause::kDamage) {
     return IsConnected(follower) && follower.health && *follower.health < facts.health;
   }
@@ -111,7 +111,7 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
     }
   }
   const Slowness found = FindSlowness(self_, facts.vitals, facts.members);
-  // Once this member has been reported as an outlier, another one's recovery doesn't excuse it.
+  // Once this member is reported as an outlier, its stall can no longer be dismissed as routine.
   const bool reported = slowness_.outlier && outlier_rounds_ >= kSlowRounds;
   slow_rounds_ = found ? slow_rounds_ + 1 : 0;
   outlier_rounds_ = found.outlier ? outlier_rounds_ + 1 : 0;
@@ -122,7 +122,7 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
 
 // Identical disks stall at different times, for example when RocksDB flushes, so each would look
 // like an outlier in turn. A stall is therefore routine if a voter that is much faster right now
-// has recently had a similar one, unless it has already lasted for too many `rounds`.
+// recently had a similar stall, unless this one has already lasted kRoutineStallRounds.
 bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts& facts) const {
   if (rounds >= kRoutineStallRounds) return false;
   return std::ranges::any_of(facts.vitals, [&](const auto& member) {
@@ -175,7 +175,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& 
   std::optional<Transfer> transfer = ForcedCause(facts);
   if (!transfer) return std::nullopt;
   if (transfer->cause == forced_cause_ && facts.now < forced_retry_at_) return std::nullopt;
-  // Vitals may be a second old, so what Raft knows about a follower comes before its rank.
+  // Health statistics may be a second old, so Raft's view of a follower outweighs its rank.
   const auto key = [&](const raft::FollowerStatus& follower) {
     const int damage = static_cast<int>(follower.health.value_or(raft::Health::kSound));
     const bool caught_up = IsConnected(follower) && follower.match >= facts.commit;
@@ -198,7 +198,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransfer(const Fact
   const std::optional<Transfer> transfer = BestImprovement(facts, /*ready_only=*/true);
   if (!transfer) return std::nullopt;
   if (transfer->cause == Cause::kSlow) return slow_rounds_ >= kSlowRounds ? transfer : std::nullopt;
-  // If a higher priority may be ready soon, wait for it, because that saves a second transfer.
+  // Wait longer if a voter with a higher priority may be ready soon, to avoid a second transfer.
   const bool second_best = std::ranges::any_of(facts.members.voters, [&](MemberId id) {
     return IsHealthy(id, facts) &&
            facts.vitals.at(id).priority > facts.vitals.at(transfer->to).priority;
@@ -208,7 +208,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransfer(const Fact
 
 std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestImprovement(const Facts& facts,
                                                                     bool ready_only) const {
-  // Avoid a member in backoff, unless the alternative has priority 0 and would hand back soon.
+  // Avoid a member in backoff, unless the alternative has priority 0 and would soon step down.
   const auto key = [&](MemberId id) {
     const Vitals& vitals = facts.vitals.at(id);
     return std::pair(vitals.settled && vitals.priority > 0, RankOf(id, facts));
@@ -237,7 +237,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ImprovementBy(MemberId to,
     }
   }
   const uint32_t priority = facts.vitals.at(to).priority;
-  // The clients of a voter that the successor does not reach would have no leader.
+  // A voter that the successor can't reach would have no leader, and its clients no service.
   const bool reaches_fewer = VotersReached(to, facts.vitals, facts.members) <
                              VotersReached(self_, facts.vitals, facts.members);
   if (priority <= own.priority || reaches_fewer) return std::nullopt;
@@ -250,11 +250,12 @@ Slowness LeaderPolicy::SlownessBehind(const Transfer& transfer) const {
   return transfer.cause == Cause::kSlow ? slowness_ : Slowness();
 }
 
-// Load follows the leadership, so after one transfer under load only a fault justifies another.
+// Load moves with the leadership, so after one transfer under load, only a real fault (a much worse
+// delay, or a newly slow disk) justifies another.
 bool LeaderPolicy::LoadForbids(const Transfer& transfer, const Facts& facts) const {
   if (facts.now >= loaded_until_ || facts.vitals.at(self_).priority == 0) return false;
   const Slowness slow = SlownessBehind(transfer);
-  // A member with priority 0 would hand back soon.
+  // A member with priority 0 would soon transfer the leadership back.
   if (facts.vitals.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;
@@ -271,8 +272,9 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
   };
   const Vitals& next = facts.vitals.at(transfer.to);
   if (next.sync_age > kFreshSync) return false;
-  // A member in backoff is better than a slow leader. But a leader that has failed before waits
-  // first, or else a fault that follows the leadership would move it forever.
+  // A successor in backoff is still better than a slow leader. But a leader that has failed before
+  // waits out its own backoff, or a fault that follows the leadership would cause endless
+  // transfers.
   const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
   if (!next.settled && !(transfer.cause == Cause::kSlow && waited)) return false;
   return votes_at_once(transfer.to) && raft::IsQuorum(facts.members, votes_at_once);

@@ -1,13 +1,13 @@
-// LeaderPolicy decides every automatic leadership transfer: whether the leader steps aside, and
-// for which voter. docs/leadership.md describes the rules for operators.
+// LeaderPolicy decides every automatic leadership transfer: whether the leader steps down, and
+// which voter succeeds it. docs/leadership.md describes the rules for operators.
 //
-// A transfer is either forced or voluntary. A forced transfer starts at once and takes the best
-// voter there is, because the leader can't go on. A voluntary one only improves on a working
-// leader, so its cause must last for several seconds and the successor must prove that it is ready.
+// A transfer is either forced or voluntary. A forced transfer starts immediately and picks the best
+// available voter, because the leader can't continue. A voluntary transfer replaces a working
+// leader, so its cause must last for several seconds and the successor must be ready.
 //
-// Followers run the policy too. Each member judges its own speed and publishes the verdict, its
-// backoff and any cooldown with its vitals, so that later leaders respect them. The class has no
-// clock, thread or network, and is not thread-safe.
+// Followers run the policy too. Each member decides whether it is slow, and publishes the verdict,
+// its backoff and any cooldown in its health statistics, so that later leaders respect them. The
+// class has no clock, thread or network, and is not thread-safe.
 #pragma once
 
 #include <map>
@@ -24,7 +24,7 @@ namespace kv {
 
 class LeaderPolicy {
  public:
-  // If several causes apply, the first one counts.
+  // In order of precedence.
   enum class Cause : uint8_t { kShutdown, kRemoval, kHungDisk, kDamage, kSlow, kPriority };
 
   struct Facts {
@@ -35,13 +35,12 @@ class LeaderPolicy {
     bool shutting_down = false;
 
     // The remaining fields are set only on the leader.
-    bool stable_leader = false;  // It is established, and no membership change is in progress.
+    bool stable_leader = false;  // Established, with no membership change in progress.
     bool disk_hangs = false;     // raft::Core::DiskHangs.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers{};
-    std::set<MemberId> up_to_date{};  // The followers that kept up with the log in the last second.
-    std::set<MemberId>
-        remaining{};  // If it is about to be removed, the voters that may succeed it.
+    std::set<MemberId> up_to_date{};  // The followers that kept up during the last second.
+    std::set<MemberId> remaining{};   // Eligible successors, if about to be removed.
   };
   struct Transfer {
     MemberId to = 0;
@@ -52,18 +51,19 @@ class LeaderPolicy {
 
   LeaderPolicy(MemberId self, absl::Duration election_timeout, absl::Duration now);
 
-  // Updates the policy's memory and its fields in this member's vitals. Call it once a second.
+  // Updates the policy's state and the fields that it owns in this member's health statistics. Call
+  // it once a second.
   void Observe(Facts& facts);
   // Returns the transfer that is due now, if any. Call OnTransferBegun once it has started.
   std::optional<Transfer> Decide(const Facts& facts) const;
   void OnTransferBegun(const Transfer& transfer, absl::Duration now);
-  // Reports that another member has succeeded this one. `failed` means that it lost the leadership
-  // in an election or because its disk hung.
+  // Reports that another member has replaced this one as leader. `failed` means that this member
+  // lost an election or stepped down because its disk hung.
   void OnDeposed(bool failed, absl::Duration now);
 
-  // Returns the best of the other voters, or 0. It is for Core::SetPreferredSuccessor.
+  // Returns the best other voter, or 0, for Core::SetPreferredSuccessor.
   MemberId PreferredSuccessor(const Facts& facts) const;
-  // Whether the other members should sync, so that idle disks show their current speed.
+  // Whether to ask the other members for a test sync, so that idle disks get a fresh measurement.
   bool wants_probes() const { return candidate_rounds_ > 0; }
   ClusterVitals Conclude(const Facts& facts) const;
 
@@ -87,13 +87,13 @@ class LeaderPolicy {
   const MemberId self_;
   const absl::Duration election_timeout_;
 
-  // A round is one call of Observe. These counters are for consecutive rounds.
-  Slowness slowness_;         // What the last round found, unless it was a routine stall.
-  int slow_rounds_ = 0;       // This member was slow.
-  int outlier_rounds_ = 0;    // It was also much slower than another voter.
-  int hung_rounds_ = 0;       // Its disk hung.
-  int candidate_rounds_ = 0;  // Another voter would have been a better leader.
-  // The worst recent disk and apply delay of each other voter. The values decay.
+  Slowness slowness_;  // What the last round found, unless it was a routine stall.
+  // A round is one call to Observe. Each counter counts the consecutive rounds in which:
+  int slow_rounds_ = 0;       // this member was slow;
+  int outlier_rounds_ = 0;    // it was also much slower than another voter;
+  int hung_rounds_ = 0;       // its disk hung;
+  int candidate_rounds_ = 0;  // another voter would have been a better leader.
+  // Each other voter's peak disk delay and peak apply delay, decaying over time.
   std::map<std::pair<MemberId, SlowCause>, absl::Duration> peaks_;
 
   // Backoff: a member that failed as the leader must stay healthy for a while to lead again.
@@ -101,15 +101,15 @@ class LeaderPolicy {
   absl::Duration settled_at_, forget_failure_at_;
 
   // Retries: every attempt blocks writes until it succeeds or times out.
-  int attempts_ = 0;    // Voluntary transfers that this leader has begun.
-  Slowness attempted_;  // The slowness behind the last one.
+  int attempts_ = 0;    // The number of voluntary transfers that this leader has started.
+  Slowness attempted_;  // The slowness that caused the last attempt.
   absl::Duration retry_at_;
   Cause forced_cause_ = Cause::kShutdown;  // The cause of the last forced transfer.
   absl::Duration forced_retry_at_;
 
-  // Cooldown: load follows the leadership, so the cluster pauses after a transfer under load.
-  Slowness overload_;           // The slowness behind that transfer.
-  bool owns_cooldown_ = false;  // This member made it.
+  // Cooldown: load moves with the leadership, so a transfer under load suspends further transfers.
+  Slowness overload_;           // The slowness that caused that transfer.
+  bool owns_cooldown_ = false;  // This member made that transfer.
   absl::Duration loaded_until_, cooldown_until_;
 };
 

@@ -33,7 +33,7 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",
                                     {.after_batch = [this] { CommitQueued(); }, .polls = true})) {
-  // Update the commit index in the Floor even if no write comes: recovered entries may commit.
+  // Update the watermark even if nothing is written, because existing entries may still commit.
   loop_->Post([this] {
     loop_->AssertCurrent();
     RaiseFloorLater();
@@ -91,7 +91,7 @@ void LogWriter::RaiseFloorLater() {
     loop_->AssertCurrent();
     floor_due_ = false;
     RaiseFloor();
-    // Repeat until the floor records the last entry as committed, because no write may follow.
+    // No write may follow, so repeat until the watermark records the last entry as committed.
     if (!failed_ && floor_->mark().commit < store_->last().index) RaiseFloorLater();
   });
 }

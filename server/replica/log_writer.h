@@ -1,9 +1,8 @@
-// Writes the log to disk by group commit. Writes that arrive during one sync are all part of the
-// next, so batches grow with the latency of the disk. There is no timer, only a limit on bytes.
+// Writes the Raft log to disk with group commit. Writes that arrive during one sync share the next
+// one, so batches grow with disk latency. There is no batching timer, only a size limit.
 //
-// Owns the LogStore and its floor; uses them on the log loop. Any disk error ends the process
-// through `fatal`. If `fatal` returns, the writer reports nothing as durable any more, even if
-// later writes succeed.
+// Owns the LogStore and the LogWatermark, and uses them on the log loop. Any disk error ends the
+// process through ReplicaParts::fatal. If `fatal` returns, no later write is reported as durable.
 #pragma once
 
 #include <atomic>
@@ -23,21 +22,21 @@ class LogWriter {
   // Called on the log loop when writes are durable, in the order submitted.
   using Done = std::function<void(std::vector<raft::Write>)>;
 
-  LogWriter(ReplicaParts& parts, Done done);  // Takes the log store and the floor out of `parts`.
+  LogWriter(ReplicaParts& parts, Done done);  // Takes the store and watermark from `parts`.
   void Stop() { loop_->Stop(); }              // Drops all queued and later work.
 
   // Queues a write. Writes become durable in the order submitted. Thread-safe.
   void Submit(raft::Write write);
 
-  // Reports that the entries through `commit` are committed and durable. The index is written to
-  // the Floor's file within 200 ms. Thread-safe. Does not wake the log loop.
+  // Reports that the entries through `commit` are committed and durable. The log watermark records
+  // the index within 200 ms. Thread-safe, and doesn't wake the log loop.
   void SetCommit(Index commit) { commit_.store(commit, std::memory_order_relaxed); }
 
-  // The memory of the log's database. Thread-safe.
+  // The memory usage of the log's database. Thread-safe.
   DatabaseMemory Memory() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return store_->Memory(); }
 
-  // Records durably that the snapshot at `position` is about to become the machine's state. Then
-  // calls `recorded` on the log loop.
+  // Durably records that the snapshot at `position` is about to be installed, and then calls
+  // `recorded` on the log loop.
   void BeginAdopting(Position position, Loop::Task recorded);
 
   // Deletes the log through `position`, without a sync. `bytes_left` is the size of the rest.
@@ -45,16 +44,16 @@ class LogWriter {
 
   void SetBaseMembers(Position base, std::string members);
 
-  // Calls `done` with LogStore::Purge, after all earlier drops.
+  // Calls `done` with the result of LogStore::Purge, after all earlier DropThrough calls.
   void Purge(absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done);
 
   SyncMeter& meter() { return meter_; }
-  void ProbeDisk();  // Makes one sync for the meter. Thread-safe.
+  void ProbeDisk();  // Performs a test sync for the meter to measure. Thread-safe.
 
-  // Frees memory by starting to flush the write buffers of the log store.
+  // Starts flushing the log store's memtables, to free memory.
   void Rest();
 
-  // Syncs all submitted writes and the floor. Then calls `closed` on the log loop.
+  // Syncs all submitted writes and the log watermark, then calls `closed` on the log loop.
   void Close(Index commit, Loop::Task closed);
 
  private:
@@ -77,7 +76,7 @@ class LogWriter {
   const Done done_;
   SyncMeter meter_{*parts_.runtime};
 
-  // The loop is the last member, so that it is destroyed first, with its queued tasks.
+  // Declared last, so that the loop and its queued tasks are destroyed first.
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -1,7 +1,7 @@
 // The progress of another loop (log or apply), as seen by the raft loop.
 //
-// The raft loop reads it whenever it runs, and is woken by progress only if it asked for that. So a
-// follower's raft loop does not wake up each time its disk or machine advances.
+// The raft loop polls it whenever it runs, and is woken only on request. This saves a follower one
+// wake-up for every sync and every applied batch.
 #pragma once
 
 #include <atomic>
@@ -18,8 +18,8 @@ class LoopProgress {
   }
 
   uint64_t Get() const { return point_.load(); }
-  // Called by the raft loop before it sleeps: `wake` says whether the next progress wakes it.
-  // Returns true if there already is progress past `seen`, which Advance may not have reported. No
+  // Called by the raft loop before it sleeps, with whether the next Advance should wake it. Returns
+  // true if `wake` is set and progress has already passed `seen`, so the loop must run again. No
   // wake-up is lost, because both functions store before they load (seq_cst).
   bool WakeOnAdvance(bool wake, uint64_t seen) {
     awaited_.store(wake);

@@ -12,7 +12,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// The most pending changes, and the most pending transfers. Small, because Advance scans them all.
+// Limits pending changes and, separately, pending transfers. Small, because Advance scans them all.
 constexpr std::ptrdiff_t kChangesMax = 256;
 
 // Checks MemberChange::guard on the leader.
@@ -114,7 +114,7 @@ void MembershipChanges::BeginChange(Open& change) {
     case raft::ChangeRefusal::kUnderWay:
     case raft::ChangeRefusal::kNotEstablished:
     case raft::ChangeRefusal::kTransferring:
-      return;  // These refusals are temporary, so Advance tries again.
+      return;  // These conditions are transient, so Advance retries.
     case raft::ChangeRefusal::kNothingChanges:
       return change.completion.Answer({.members = core_.members()});
     default:
@@ -123,13 +123,13 @@ void MembershipChanges::BeginChange(Open& change) {
 }
 
 void MembershipChanges::BeginTransfer(Open& transfer) {
-  // A target whose disk is in a worse state than the leader's would only hand the leadership back.
+  // A target that is less healthy than the leader would only transfer the leadership back.
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     if (follower.id == *transfer.transfer_to && follower.health > core_.health()) {
       return transfer.completion.Answer({.error = ReplicaError::kNotAccepted});
     }
   }
-  // Every refusal except kNotVoter is temporary, so Advance tries again.
+  // Every error except kNotVoter is transient, so Advance retries.
   const raft::TransferRefusal refusal = core_.TransferLeadership(*transfer.transfer_to);
   if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kBegun;
   if (refusal == raft::TransferRefusal::kNotVoter) {
@@ -170,7 +170,7 @@ void MembershipChanges::OnForwardAnswered(Open& request,
   if (!request.completion) return;
   const auto response = ParseAnswer<pb::ChangeMembersResponse>(answer);
   std::optional<MembersResult> result = response ? DecodeResult(*response) : std::nullopt;
-  // A transfer may be repeated without harm, so it is also sent again after an unknown outcome.
+  // A transfer is idempotent, so it is retried even after an unknown outcome.
   const bool repeatable = result ? ShouldRetry(result->error)
                                  : request.transfer_to || absl::IsUnavailable(answer.status());
   if (repeatable && draining_) {

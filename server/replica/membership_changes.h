@@ -1,9 +1,9 @@
-// The requests to change the members of the cluster, or to transfer its leadership.
+// Tracks pending requests for membership changes and leadership transfers.
 //
-// The leader passes a request to the core, and tries again while another change or transfer is in
-// progress. A follower forwards it to the leader. It sends a change again only if that certainly
-// had no effect. Runs on the raft loop. The destructor answers all requests: with kStopped, or with
-// kUnknown if they were appended or forwarded.
+// The leader passes a request to the core, retrying while another change or transfer is in
+// progress. A follower forwards it to the leader, and retries a membership change only if it
+// certainly had no effect. Runs on the raft loop. The destructor fails all pending requests: with
+// kUnknown if they were appended or forwarded, and otherwise with kStopped.
 #pragma once
 
 #include <list>
@@ -24,7 +24,7 @@ class MembershipChanges {
     raft::MemberChange change{};
     std::optional<MemberId> transfer_to{};  // If set, this is a transfer, and `change` is empty.
     absl::Duration deadline;
-    bool forwarded = false;  // Another member sent the request, so it is never forwarded again.
+    bool forwarded = false;  // Received from another member, so never forwarded again.
     Completion<MembersResult> completion;
   };
 
@@ -32,26 +32,26 @@ class MembershipChanges {
                     PeerDirectory& peers)
       : machine_(machine), loop_(loop), core_(core), peers_(peers) {}
 
-  void Add(Request request);  // Answers kOverloaded if too many requests wait.
+  void Add(Request request);  // Fails with kOverloaded if too many requests are pending.
   // Adds the request that a follower has forwarded.
   void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCompletion caller);
-  void Advance();  // Begins, forwards or answers each request, as far as that is possible now.
+  void Advance();  // Starts, forwards or completes every request that can make progress.
   void OnCommitted(std::span<const EntryPtr> entries);
   void OnSnapshot(Index through);  // Fails the changes at indexes <= `through` with kUnknown.
   void OnTick();                   // Fails the requests whose deadline has passed.
   void Resume() { paused_ = false; }
-  void Drain() { draining_ = true; }  // Stops the retries of forwarded requests, for a shutdown.
+  void Drain() { draining_ = true; }  // Stops retrying forwarded requests, for shutdown.
   bool AwaitsApply() const { return !open_.empty(); }
 
  private:
   enum class Stage : uint8_t {
     kWaiting,
     kAtLeader,  // Forwarded to the leader. The request stays in open_ until OnForwardAnswered.
-    kBegun,     // The core of this member has accepted the request.
+    kBegun,     // Accepted by the local Raft core.
   };
   struct Open : Request {
     Stage stage = Stage::kWaiting;
-    raft::ChangeResult last_try{};  // The position of a change's entry, or the core's refusal.
+    raft::ChangeResult last_try{};  // The entry's position, or why the core rejected it.
   };
 
   void BeginChange(Open& change);
@@ -66,7 +66,7 @@ class MembershipChanges {
   PeerDirectory& peers_;
   std::list<Open> open_;
   bool draining_ = false;
-  bool paused_ = false;  // The leader did not take a request, so forwarding waits for Resume.
+  bool paused_ = false;  // Forwarding failed, and the retry waits for Resume.
 };
 
 }  // namespace kv

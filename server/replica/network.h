@@ -1,8 +1,8 @@
-// The interface to the network between members: Raft envelopes, snapshots and calls.
+// The interface to the network between members, which carries Raft messages, snapshots and RPCs.
 //
-// An envelope may be lost, delayed, reordered or duplicated. It is never corrupted or delivered to
-// the wrong member, because a handshake binds each connection to one process of one member of one
-// cluster. No function blocks. Callbacks run on any thread; a `done` is called exactly once.
+// A Raft message may be lost, delayed, reordered or duplicated. It is never corrupted or
+// misdelivered, because a handshake binds each connection to a cluster, member and process. No
+// function blocks. Callbacks run on any thread, and each `done` is called exactly once.
 #pragma once
 
 #include <cstdint>
@@ -22,7 +22,7 @@ namespace kv {
 
 class LoopHandle;
 
-// The completion that answers a call between members.
+// Sends the response to an RPC from another member.
 using PeerCompletion = Completion<absl::StatusOr<std::string>>;
 
 struct PeerAddress {
@@ -31,9 +31,9 @@ struct PeerAddress {
   // The peer's URLs in the local configuration. Empty if the local log does not yet have the entry
   // that adds the peer.
   std::vector<std::string> urls;
-  // Other URLs that the peer named in its handshake, for example during a move to a new address.
-  // Messages may go there. But a known member is trusted only at `urls`, because anybody can
-  // connect in its name.
+  // Other URLs from the peer's handshake, for example while it moves to a new address. Messages may
+  // be sent there, but a known member is trusted only at `urls`, because any process can claim its
+  // identity in a handshake.
   std::vector<std::string> named_urls{};
 
   std::vector<std::string> AllUrls() const;  // Returns the URLs in the order in which to try them.
@@ -41,7 +41,7 @@ struct PeerAddress {
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
 
-// Whether one of `urls` has the host and port of `url`, with or without TLS.
+// Whether one of `urls` has the same host and port as `url`, ignoring whether they use TLS.
 bool HasAddress(const std::vector<std::string>& urls, const std::string& url);
 
 // What member `by` remembers about a peer. StaleEvidence uses it to detect that the peer's disk has
@@ -51,8 +51,8 @@ struct PeerKnowledge {
   Index acknowledged = 0;          // The peer acknowledged the log through this index.
   uint64_t newest_boot_epoch = 0;  // The peer's highest boot_epoch that `by` has seen.
 };
-// Returns the proof that a disk with this last index and boot epoch has lost data, as a clause for
-// an error message; empty if there is none.
+// Checks whether a disk with this last index and boot epoch has lost data. Returns the evidence as
+// a clause for an error message, or an empty string if there is none.
 std::string StaleEvidence(const PeerKnowledge& known, Index last_index, uint64_t boot_epoch);
 
 // The identity of this process, which every handshake contains. Cluster and member ids are 0 until
@@ -62,9 +62,9 @@ struct LocalIdentity {
   MemberId member_id = 0;
   std::string name{};
   std::string node_uuid{};
-  uint64_t boot_epoch = 0;               // Counts the starts on this disk.
-  uint32_t machine_version = 1;          // The newest machine version that this build supports.
-  uint32_t oldest_machine_version = 0;   // A peer whose newest version is lower is refused.
+  uint64_t boot_epoch = 0;               // The number of starts on this data directory.
+  uint32_t machine_version = 1;          // The highest cluster version that this build supports.
+  uint32_t oldest_machine_version = 0;   // Peers that don't support this version are rejected.
   std::vector<std::string> peer_urls{};  // The URLs at which other members reach this process.
 };
 
@@ -73,14 +73,14 @@ class Network {
   virtual ~Network() = default;
 
   struct Handlers {
-    // The loop to which `receive` posts. The network may read the members' connections there, which
-    // saves a switch between threads. May be null.
+    // The loop to which `receive` posts. The network may read its Raft connections on this loop to
+    // save a context switch. May be null.
     std::shared_ptr<LoopHandle> loop{};
     std::function<void(raft::Envelope)> receive;
-    // A snapshot was received and verified. It is in incoming/, and belongs to the callee now.
+    // A snapshot was received into incoming/ and verified. The handler takes ownership of it.
     std::function<void(raft::Envelope offer, Snapshot snapshot)> receive_snapshot;
-    // Asks member `from` to confirm that it is the sender of an incoming snapshot. The network
-    // refuses the snapshot unless `done` gets true. This handler is optional.
+    // Asks member `from` to confirm that it is really sending the incoming snapshot, which is
+    // rejected unless `done` gets true. Optional.
     std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)> verify_snapshot;
     // A connection to the peer was lost, or messages to it were dropped.
     std::function<void(MemberId)> peer_lost;
@@ -89,48 +89,46 @@ class Network {
     // The peer has refused a connection, and none is open in either direction. Its process has
     // probably exited, but a firewall looks the same. The report may be repeated.
     std::function<void(MemberId)> peer_down{};
-    // A handshake with a peer succeeded. `peer` is what it says about itself.
+    // A handshake succeeded. `peer` is the identity that the peer claims.
     std::function<void(LocalIdentity peer)> peer_met;
     // Returns the last index of this member's log, for handshakes.
     std::function<Index()> last_index;
     // Returns the last committed index that a peer is known to have acknowledged. If the peer's log
-    // ends before that index, or its boot_epoch went backwards, its disk has lost data. The
-    // handshake then refuses the peer and tells it why.
+    // ends before that index, or its boot_epoch went backwards, its disk has lost data, and the
+    // handshake rejects the peer with that reason.
     std::function<Index(MemberId)> acknowledged_by;
-    // Called when a peer proves that this member's disk has lost data. `evidence` names the peer
-    // and the proof. Only a peer that this member has dialed at its configured address is believed.
+    // Called when a peer proves that the local disk has lost data. `evidence` names the peer and
+    // the proof. Only a peer that this member has dialed at its configured address is trusted.
     std::function<void(std::string evidence)> found_stale;
-    // A process of another cluster has dialed this one as one of its members, and was refused.
-    // `caller` is what it says about itself, which nothing has verified. Called for each attempt.
+    // Called each time a process from another cluster is rejected after mistaking this one for a
+    // member of its own. `caller` is its claimed identity, which is unverified.
     std::function<void(LocalIdentity caller)> foreign_call{};
   };
   // Starts to exchange Raft messages as the member `self`. Call it at most once.
   virtual void Start(const LocalIdentity& self, Handlers handlers) = 0;
-  // Sets the addresses of all members, which may include this member. Closes the connections to all
-  // other peers. If only the URLs of a member change, its connection stays until it breaks.
+  // Sets the addresses of all members, optionally including this one, and disconnects from all
+  // other peers. A connection survives a change of the member's URLs.
   virtual void SetPeers(std::vector<PeerAddress> peers) = 0;
-  // Sets the addresses to which no further connection is opened, neither for Raft nor for calls,
-  // because the settings have replaced them. They count as unreachable. Works before Start.
+  // Sets the obsolete addresses, which this member's settings have replaced. They count as
+  // unreachable and are no longer dialed, either for Raft or for RPCs. Works before Start.
   virtual void SetReplacedUrls(std::vector<std::string> urls) = 0;
 
-  // Envelopes to one member travel together and in order. They are dropped if its queue is full.
-  // Until the member is reached at its address, they use the connection that the member has opened.
+  // Messages to one member are sent together and in order, or dropped if its queue is full. While
+  // the member can't be dialed, they use its incoming connection.
   virtual void Send(std::vector<raft::Envelope> envelopes) = 0;
 
   // Sends the snapshot's files to the member `offer.to`, which verifies them before it handles
-  // `offer`. Calls `done(true)` after the receiver has accepted them. The caller keeps the
-  // directory.
+  // `offer`. Calls `done(true)` once they are accepted. The caller still owns the directory.
   using SnapshotDone = absl::AnyInvocable<void(bool delivered) &&>;
   virtual void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) = 0;
 
-  // Calls `method` of the process at `address` ("host:port" or a peer URL). The error UNAVAILABLE
-  // means that the call certainly had no effect. After any other error (DEADLINE_EXCEEDED, UNKNOWN)
-  // the outcome is unknown. Works before Start, because founding and joining a cluster need it.
+  // Calls `method` on the process at `address` ("host:port" or a peer URL). UNAVAILABLE means that
+  // the call certainly had no effect; after any other error (DEADLINE_EXCEEDED, UNKNOWN) the
+  // outcome is unknown. Works before Start, because bootstrapping and joining a cluster need it.
   using CallDone = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
   virtual void Call(const std::string& address, const std::string& method, std::string request,
                     absl::Duration timeout, CallDone done) = 0;
-  // Registers the function that serves calls of `method`, in place of any earlier one. Without one,
-  // calls fail with UNAVAILABLE.
+  // Registers or replaces the handler for `method`. Calls without a handler fail with UNAVAILABLE.
   using Answer = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
   using Serve = std::function<void(std::string request, absl::Duration timeout, Answer answer)>;
   virtual void Handle(const std::string& method, Serve serve) = 0;

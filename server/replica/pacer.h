@@ -1,14 +1,13 @@
-// Slows the growth of the log down before it is full.
+// A rate limiter that keeps the Raft log from filling up during a state machine flush.
 //
-// The log can only drop entries that the machine has flushed. If the load is higher than the disk
-// can take, the log fills up during a flush, and every proposal waits until the flush ends. So
-// while a flush runs, a member takes entries at such a rate that the free part of its log lasts
-// until the end: a leader delays proposals, and a follower tells the leader to hold. A client then
-// waits only until the disk has taken the requests before its own. On a disk that is fast enough,
-// this rate is higher than the load.
+// The log can only drop entries that the state machine has flushed. If writes outpace the disk, the
+// log would fill up during a flush and stall every proposal until the flush ends. Pacer instead
+// spreads the log's free space over the expected duration of the flush: a leader delays proposals,
+// and a follower asks the leader to pause. Each request then waits briefly rather than for a whole
+// flush. On a fast enough disk, the allowed rate exceeds the load.
 //
-// The time of a flush is the only measure of the disk that is needed. RocksDB delays a flush while
-// its compactions are behind, and entries that wait to be applied fill the log, too.
+// Flush duration is the only input needed, because RocksDB delays a flush while its compactions are
+// behind, and an apply backlog shows up as less free space in the log.
 //
 // The class reads no clock; its owner passes the time. Not thread-safe.
 #pragma once
@@ -21,7 +20,7 @@ namespace kv {
 
 class Pacer {
  public:
-  // After Admits has refused, ask again after this time.
+  // How long to wait before calling Allows again after it returned false.
   static constexpr absl::Duration kInterval = absl::Milliseconds(5);
 
   explicit Pacer(uint64_t log_bytes_max);
@@ -32,7 +31,7 @@ class Pacer {
   bool flushing() const { return flushing_; }
   absl::Duration flush_began() const { return flush_began_; }
 
-  // Whether an entry may be appended now, to a log of this size.
+  // Whether an entry may be appended now, given the log's current size.
   bool Admits(uint64_t log_bytes, absl::Duration now);
   // Charges an appended entry of `bytes` against the rate limit.
   void Took(uint64_t bytes) { credit_ -= static_cast<double>(bytes); }
@@ -46,7 +45,7 @@ class Pacer {
   uint64_t flush_bytes_ = 0;
   absl::Duration flush_began_ = absl::ZeroDuration();
 
-  double credit_ = 0;                         // The bytes that may be appended. It can be negative.
+  double credit_ = 0;                         // Bytes that may be appended. Can be negative.
   absl::Duration at_ = absl::ZeroDuration();  // When credit_ was computed.
 };
 

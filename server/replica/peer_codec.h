@@ -1,8 +1,8 @@
-// Converts Raft envelopes to and from the messages of the peer port.
+// Converts Raft messages to and from their protobuf wire format.
 //
 // All entries of an append are packed into one field, each with the checksum that the leader
-// computed. Decoding verifies the checksums, so that corrupt entries never reach the core. It
-// accepts any input, and returns nothing if that is malformed. Stateless.
+// computed. Decoding accepts untrusted input and returns nullopt if it is malformed or a checksum
+// doesn't match, so corrupt entries never reach the core.
 #pragma once
 
 #include <cstddef>

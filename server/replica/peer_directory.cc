@@ -17,7 +17,7 @@ namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
 constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After an unconfirmed raft::Removed.
-constexpr size_t kStrangersMax = 8;  // The limit for known peers outside of the configuration.
+constexpr size_t kStrangersMax = 8;  // Limits tracked peers outside the configuration.
 
 }  // namespace
 
@@ -98,7 +98,7 @@ void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion)
 }
 
 // Asks the sender to confirm the removal, at its configured URLs if it has any. A forged message
-// would be fatal, because a removed member never starts from its disk again.
+// would be fatal, because a removed member can never restart from its data directory.
 void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
   if (std::exchange(verifying_removal_, true)) return;
   const PeerAddress sender = AddressOf(envelope.from);

@@ -1,8 +1,8 @@
-// The other members, as this member knows them from the configuration and from their handshakes.
+// Tracks the other members' addresses and identities, from the configuration and from handshakes.
 //
-// Tells the network their addresses, and calls the leader. Anybody can connect in the name of a
-// member, so a snapshot or a removal counts only after that member has confirmed it at its own
-// address. Runs on the raft loop. The destructor answers all open calls of AskLeader.
+// It passes the addresses to the Network and makes RPCs to the leader. Any process can claim a
+// member's identity, so a snapshot or a removal notice is accepted only after calling the sender
+// back at its own address. Runs on the raft loop. The destructor fails pending AskLeader calls.
 #pragma once
 
 #include <atomic>
@@ -29,12 +29,12 @@ class PeerDirectory {
   void AddAddress(MemberId member, std::vector<std::string> urls) {
     found_[member] = std::move(urls);
   }
-  // What a member said about itself in its last handshake; null if there was none.
+  // The identity from a member's last handshake, or null if there was none.
   const LocalIdentity* IdentityOf(MemberId member) const;
   const LocalIdentity& self() const { return self_; }
   PeerAddress AddressOf(MemberId member) const;  // An unknown member has no URLs.
 
-  // Asks `member` whether it is sending a snapshot to this member. Yields false without an answer.
+  // Asks `member` whether it is sending a snapshot to this member. No response counts as false.
   void VerifySnapshot(MemberId member, Completion<bool> completion);
   // Passes the message raft::Removed to the core if its sender confirms it.
   void VerifyRemoval(raft::Envelope envelope);
@@ -45,7 +45,7 @@ class PeerDirectory {
   // Implements Replica::AskLeader. A leader must be known.
   void AskLeader(const char* method, std::string body, absl::Duration deadline,
                  PeerCompletion caller);
-  // Fails the open AskLeader calls to earlier leaders, because such calls may hang.
+  // Fails pending AskLeader calls to previous leaders, because such calls may hang.
   void OnLeaderChange(MemberId leader);
 
  private:

@@ -1,8 +1,8 @@
-// The ids by which a member recognizes, in the log, the commands that it has forwarded.
+// Proposal IDs let a member recognize its own forwarded commands when they appear in the log.
 //
-// An id has 64 random bits that each process draws, and a number. It uses nothing from the disk,
-// because a copied or restored disk would repeat that. The id is encoded as Command.proposal_id and
-// comes first in the command. Bytes from a client never come first, so a client cannot forge it.
+// An ID consists of 64 random bits per process and a sequence number. It doesn't depend on stored
+// state, which a copied or restored disk would duplicate. The ID is encoded as Command.proposal_id
+// at the very start of the command, where client bytes never appear, so clients can't forge one.
 #pragma once
 
 #include <cstdint>
@@ -28,7 +28,7 @@ class ProposalIds {
     joined.append(command);
     return joined;
   }
-  // Returns nothing if the command has no id of this process.
+  // Returns nullopt unless the command starts with an ID from this process.
   std::optional<uint64_t> NumberOf(std::string_view command) const {
     if (command.size() < kBytes || !command.starts_with(prefix_)) return std::nullopt;
     return ByteReader(command.substr(prefix_.size())).U64();

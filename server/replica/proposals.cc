@@ -16,17 +16,16 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr size_t kProposalOverhead = 256;             // A proposal's memory besides its command.
-constexpr std::ptrdiff_t kForwardsMax = 4;            // The most unanswered batches to the leader.
+constexpr std::ptrdiff_t kForwardsMax = 4;            // Maximum batches in flight to the leader.
 constexpr size_t kWritesInFlight = 2;                 // Submit waits at this many log writes.
 constexpr size_t kForwardBytesMax = size_t{4} << 20;  // The size limit of one forwarded batch.
 
 // All replies to a forwarded batch must fit into one 64 MiB peer message, or they are all lost.
-// Large replies get 52 MiB. Small replies are not counted, because they take at most 16384 commands
-// * 512 bytes = 8 MiB.
+// Large replies share 52 MiB. Small ones aren't counted: they total at most 16384 * 512 B = 8 MiB.
 constexpr size_t kForwardRepliesBytesMax = size_t{52} << 20;
 constexpr size_t kSmallReplyBytes = 512;
 
-// Collects the results of all proposals in one forwarded call, and answers it after the last one.
+// Collects the results of the proposals in one forwarded RPC, and responds after the last one.
 class AnswerTogether {
  public:
   AnswerTogether(size_t count, PeerCompletion caller)
@@ -56,7 +55,7 @@ class AnswerTogether {
   PeerCompletion caller_;
 };
 
-// Returns the results of `count` forwarded proposals, or nothing if their outcome is unknown.
+// Returns the results of `count` forwarded proposals, or nullopt if their outcome is unknown.
 std::optional<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::string>& answer,
                                                      size_t count) {
   if (answer.ok()) return DecodeProposalResults(*answer);
@@ -107,7 +106,7 @@ void Proposals::AddFirst(Proposal proposal) {
 
 void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflight& inflight) {
   if (request.proposals().empty()) return;
-  // Refuse a batch above kForwardBytesMax. No member sends one, and checking it would stall Raft.
+  // Reject oversized batches. No correct member sends one, and validating it would stall Raft.
   size_t total = 0;
   for (const pb::Proposal& forwarded : request.proposals()) total += forwarded.command().size();
   if (request.proposals_size() > 1 && total > kForwardBytesMax) return;
@@ -151,9 +150,9 @@ void Proposals::Submit() {
     return;
   }
   if (pause_ != Pause::kNone || status.successor != 0) return;
-  // While one write is being synced and the next one waits, another write would only wait, too. So
-  // proposals gather and become one append and one write. They wait for a tick at most, because
-  // followers can commit them even if this disk hangs.
+  // With one write syncing and another queued, a third would only wait too, so let proposals
+  // accumulate into one larger append. They wait for at most one tick, because the followers can
+  // commit them even if the local disk hangs.
   if (may_wait_for_disk_ && core_.AwaitedWrites() >= kWritesInFlight) {
     MARK("replica.proposals_gather");
     return;
@@ -196,7 +195,7 @@ bool Proposals::WaitsForMore() {
   return until.has_value();
 }
 
-// Appends as many proposals as the log and its pacer take, and pauses if some remain.
+// Appends as many proposals as the log and the Pacer allow, and pauses if any remain.
 void Proposals::AppendGathered() {
   const absl::Duration now = loop_.Now();
   const std::string suffix = options_.command_suffix ? options_.command_suffix() : "";
@@ -270,7 +269,7 @@ void Proposals::ForwardGathered(MemberId leader) {
     auto answered = loop_.Bind([this, first](std::optional<std::vector<ProposalResult>> results) {
       OnForwardAnswered(first, std::move(results));
     });
-    // The network's thread decodes the answer, because it may have many megabytes.
+    // Decode the response on the network thread, because it may be many megabytes.
     peers_.CallLeader(kProposeInTermCall, request.SerializeAsString(), longest,
                       [answered, count = forward.open](const auto& answer) mutable {
                         answered(ResultsOf(answer, count));
@@ -305,7 +304,7 @@ void Proposals::OnForwardAnswered(uint64_t first,
       loop_.AnswerWhenApplied(index, proposal.deadline, proposal.completion, std::move(result));
     } else if (ShouldRetry(result.error) || result.error == ReplicaError::kNotAccepted) {
       MARK("replica.forward_to_one_that_does_not_lead");
-      // If the leader that refused is still the leader, wait for a tick before the retry.
+      // If the term hasn't changed, the same member would get the retry, so wait for a tick.
       if (core_.term() == forward.term) pause_ = Pause::kRefused;
       Retry(std::move(proposal));
     } else {
@@ -324,7 +323,7 @@ Proposals::Proposal Proposals::Forward::Take(Proposal& proposal) {
 
 // Queues a proposal that certainly had no effect.
 void Proposals::Retry(Proposal proposal) {
-  // After a pause of this process, the deadline may have passed long before the next tick.
+  // If the process was suspended, the deadline may have passed without a tick noticing it.
   if (proposal.deadline <= loop_.Now()) return Fail(proposal.completion, ReplicaError::kNoLeader);
   proposal.completion.Otherwise({.error = ReplicaError::kStopped});
   gathered_.push_back(std::move(proposal));
@@ -373,7 +372,7 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
       } else if (!own.awaits_apply) {
         loop_.Answer(own.completion, {.position = at});
       } else if (applies_itself(own.origin)) {
-        // End the call now. Otherwise calls pile up while this member's apply loop is blocked.
+        // Respond now, without a reply, or RPCs would pile up while the apply loop is blocked.
         loop_.Answer(own.completion, {.error = ReplicaError::kUnknown, .position = at});
       } else {
         next.completion = std::move(own.completion);
@@ -384,12 +383,13 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
     if (!forwards_.empty()) MatchForwarded(next, now);
   }
   if (!work.empty()) SettleForwards(work.back().entry->term);
-  // Submit has already run in this batch. It must run again for a retry, or for a free call.
+  // Submit has already run in this batch, so run it again if there are new retries or fewer batches
+  // in flight.
   if (!gathered_.empty() && before != std::pair(gathered_.size(), forwards_.size())) loop_.WakeUp();
   return work;
 }
 
-// If this process has forwarded the entry's command, lets its own machine answer the proposal.
+// If this process forwarded the entry's command, completes the proposal with the local reply.
 void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
   const std::optional<uint64_t> number = ids_.NumberOf(work.entry->data);
   if (!number || *number < forwards_.begin()->first) return;
@@ -400,8 +400,8 @@ void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
   work.phases = {.followers_ms = Millis(now - forward.sent_at)};
 }
 
-// This member has reached a committed entry of the term `committed`. Retries the open commands of
-// earlier terms. They cannot follow that entry, because the terms in a log never fall.
+// Called when an entry of term `committed` has committed. Terms in a log never decrease, so the
+// pending commands of earlier terms can no longer commit, and are retried.
 void Proposals::SettleForwards(Term committed) {
   for (auto& [first, forward] : forwards_) {
     if (forward.term >= committed) break;
@@ -410,7 +410,7 @@ void Proposals::SettleForwards(Term committed) {
       if (proposal.completion && forward.hidden == 0) {
         MARK("replica.lost_forward_is_repeated");
         Retry(forward.Take(proposal));
-      } else if (forward.answered) {  // An open call may still bring the hidden outcome.
+      } else if (forward.answered) {  // Otherwise the RPC may still report the outcome.
         GiveUp(forward, proposal);
       }
     }
@@ -428,7 +428,7 @@ void Proposals::OnOverwritten(Appended& own) {
          .completion = std::move(own.completion)});
 }
 
-// A snapshot has no replies, and it does not say which commands it contains.
+// A snapshot has no replies and doesn't say which commands it covers, so their outcome is unknown.
 void Proposals::OnSnapshot(Position at) {
   while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
     if (auto& [key, own] = *appended_.begin(); key.second > at.index) {
@@ -442,7 +442,7 @@ void Proposals::OnSnapshot(Position at) {
   for (auto& [first, forward] : forwards_) {
     if (forward.term > at.term) break;
     forward.hidden = at.index;
-    // The other proposals go on waiting, because their entries may follow the snapshot.
+    // The other proposals keep waiting, because their entries may follow the snapshot.
     for (Proposal& proposal : forward.proposals) {
       if (proposal.committed != 0 && proposal.committed <= at.index) GiveUp(forward, proposal);
     }
@@ -454,7 +454,7 @@ void Proposals::OnSnapshot(Position at) {
 void Proposals::OnStatusChange() {
   Resume();
   if (core_.status().role == raft::Role::kLeader || appended_.empty()) return;
-  // These proposals go on waiting, because the next leader may commit their entries.
+  // These proposals keep waiting, because the next leader may commit their entries.
   MARK("replica.lose_leadership_with_waiters");
 }
 

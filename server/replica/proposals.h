@@ -1,10 +1,10 @@
-// The proposals of this member, from their arrival until they are committed or have failed.
+// Tracks this member's proposals from their arrival until they commit or fail.
 //
-// A leader appends them to the log in batches, and a follower forwards them to the leader. A member
-// proposes a command again only if it certainly had no effect (README.md, "A change of the
-// leader"). So a command is applied at most once, and only the error kUnknown leaves open whether
-// it was. Runs on the raft loop. The destructor answers all proposals: with kStopped, or with
-// kUnknown if they were appended or forwarded.
+// A leader appends them to the log in batches, and a follower forwards them to the leader. A
+// command is retried only if it certainly had no effect (README.md, "Leader changes"), so it is
+// applied at most once, and kUnknown is the only error that leaves the outcome open. Runs on the
+// raft loop. The destructor fails all pending proposals: with kUnknown if they were appended or
+// forwarded, and otherwise with kStopped.
 #pragma once
 
 #include <map>
@@ -29,16 +29,17 @@ class Proposals {
   struct Proposal {
     std::string command;
     absl::Duration deadline;
-    // The proposal is never forwarded or repeated: a follower sent it, or a leader decided it.
+    // Never forward or retry the proposal, because it came from a follower or is a leader's
+    // decision.
     bool leader_only = false;
     bool awaits_apply = true;  // If false, the leader answers at the commit.
     Term term = 0;             // If not 0, the command may be appended only in this term.
-    MemberId origin = 0;       // If not 0, this follower looks for the command in its own log.
-    Index committed = 0;  // On that follower: the index, if the leader has reported the commit.
+    MemberId origin = 0;       // If not 0, the follower that watches its log for the command.
+    Index committed = 0;       // On that follower, the commit index that the leader reported, or 0.
     Completion<ProposalResult> completion{};
   };
-  // Counts the proposal in `inflight` until it is answered. If that would exceed the limit, answers
-  // it with kOverloaded and returns false. Thread-safe.
+  // Admission control: counts the proposal in `inflight` until it completes. If that would exceed
+  // the limit, fails it with kOverloaded and returns false. Thread-safe.
   static bool Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptions& options,
                     const ReplicaMetrics& metrics);
 
@@ -53,19 +54,19 @@ class Proposals {
         ids_(parts.runtime->Random()) {}
 
   void Add(Proposal proposal);
-  void AddFirst(Proposal proposal);  // Queues the leader's own command ahead of those that wait.
+  void AddFirst(Proposal proposal);  // Queues the leader's own command ahead of all others.
   // Admits and adds the proposals that a follower has forwarded.
   void Serve(kvd::internal::ProposeRequest& request, PeerCompletion caller, Inflight& inflight);
-  // Appends or forwards the proposals that have gathered, unless they must wait.
+  // Appends or forwards the queued proposals, unless paused or waiting for a larger batch.
   void Submit();
   void OnSynced(Index after);  // Sets synced_at for the proposals in (after, stable index].
   // Pairs each entry with the completion that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
-  void OnSnapshot(Position at);  // Fails the proposals whose outcome it hides with kUnknown.
+  void OnSnapshot(Position at);  // Fails proposals that the snapshot covers with kUnknown.
   void OnStatusChange();
   void OnTick();  // Fails the proposals whose deadline has passed.
   void Resume() { pause_ = Pause::kNone; }
-  // Submits for the last time. The proposals that remain, and all later ones, fail with kStopped.
+  // Submits one last time, and fails all remaining and future proposals with kStopped.
   void Drain();
 
   bool AwaitsDisk() const { return !gathered_.empty(); }
@@ -76,12 +77,12 @@ class Proposals {
   // Why Submit is paused. Any pause ends at a tick, a change of CoreStatus, or a log compaction.
   enum class Pause : uint8_t {
     kNone,
-    kLogFull,  // The leader waits until the machine is flushed.
-    kPaced,    // The leader's pacer allows no more. This pause also ends after Pacer::kInterval.
-    kRefused,  // The leader has not taken the proposals that this follower forwarded.
+    kLogFull,  // The leader waits for a state machine flush.
+    kPaced,    // The leader's Pacer allows no more. Also ends after Pacer::kInterval.
+    kRefused,  // The leader rejected the proposals that this follower forwarded.
   };
   struct Appended {  // A proposal that was appended and waits for its commit.
-    EntryPtr entry;  // It has the command for a retry. Null if the proposal is leader_only.
+    EntryPtr entry;  // Holds the command for a retry. Null if the proposal is leader_only.
     size_t suffix_bytes = 0;
     MemberId origin = 0;
     bool awaits_apply = true;
@@ -92,16 +93,16 @@ class Proposals {
 
     Phases PhasesUntil(absl::Duration now) const;
   };
-  struct Forward {  // A batch that was sent to the leader of `term`, and has open proposals.
+  struct Forward {  // A batch with pending proposals, sent to the leader of `term`.
     Term term = 0;
     absl::Duration sent_at;
-    bool settled = false;   // An entry of a later term is committed, so no command can follow.
-    bool answered = false;  // The call has ended.
-    Index hidden = 0;       // If not 0, a snapshot through this index may contain the commands.
-    size_t open = 0;        // The number of proposals that still have their completion.
+    bool settled = false;   // An entry of a later term has committed.
+    bool answered = false;  // The RPC has finished.
+    Index hidden = 0;       // If not 0, a snapshot at this index may cover the batch.
+    size_t open = 0;        // The number of proposals that are still pending.
     std::vector<Proposal> proposals{};
 
-    Proposal Take(Proposal& proposal);  // Moves an open proposal out of the batch.
+    Proposal Take(Proposal& proposal);  // Moves a pending proposal out of the batch.
   };
 
   bool WaitsForMore();
@@ -125,7 +126,7 @@ class Proposals {
   const ProposalIds ids_;
   uint64_t next_number_ = 0;  // Each attempt to forward a proposal gets a new number.
   std::vector<Proposal> gathered_;
-  // The key has the term, because a leader that is elected again may use an index twice.
+  // The key includes the term, because a re-elected leader may use an index twice.
   std::map<std::pair<Term, Index>, Appended> appended_;
   std::map<uint64_t, Forward> forwards_;  // The key is the number of the first proposal.
   Linger linger_;

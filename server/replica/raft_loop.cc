@@ -5,7 +5,7 @@
 namespace kv {
 namespace {
 
-// The limits for one RunSomeAnswers call. They are small, because heartbeats and votes wait for it.
+// Limits for one RunSomeAnswers call. They are small, because heartbeats and votes wait for it.
 constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
 constexpr int kAnswersMax = 1024;
 // The shortest delay of WakeUpAt. It prevents a busy loop if a timer fires early.

@@ -1,8 +1,8 @@
 // The raft loop: the event loop on which the Raft core and the components of a Replica run.
 //
-// No task runs after Close, so a task may use components that are destroyed after Close. One event
-// can end any number of requests, so the loop queues their answers and runs the callbacks in short
-// portions. Heartbeats and votes go out between the portions.
+// No task runs after Close, so tasks may safely use components that are destroyed afterwards. A
+// single event can complete any number of requests, so the loop queues their callbacks ("answers")
+// and runs them in short slices, sending heartbeats and votes in between.
 #pragma once
 
 #include <algorithm>
@@ -56,7 +56,7 @@ class ABSL_LOCKABLE RaftLoop {
       waiting.Answer(std::move(answer));
     });
   }
-  // Answers with the leader's `result` once this member has applied `index`, or at `deadline`.
+  // Delivers `result` once this member has applied `index`, or at `deadline` if that is earlier.
   template <typename Result>
   void AnswerWhenApplied(Index index, absl::Duration deadline, Completion<Result>& completion,
                          Result result) {

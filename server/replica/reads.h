@@ -10,9 +10,9 @@
 
 namespace kv {
 
-// Pending ReadIndex reads. A read succeeds when the leader has confirmed its commit index in a
-// round that began after the read, and this member has applied that index. Runs on the raft loop.
-// The destructor answers all reads with kStopped.
+// Tracks pending reads. A read succeeds once the leader has confirmed its commit index with a
+// heartbeat round that started after the read arrived, and this member has applied that index. Runs
+// on the raft loop. The destructor fails all pending reads with kStopped.
 class Reads {
  public:
   struct Read {

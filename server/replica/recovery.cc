@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// Whether RULE 107 has allowed this state beside a log that ends at `last`.
+// Whether RULE 107 explains why the state machine is ahead of a log that ends at `last`.
 bool WasAppliedAhead(MemberId self, Position last, const StateMachine& machine) {
   const Position applied = machine.applied();
   return machine.cluster_version() >= kQuorumVersion && applied.index > last.index &&

@@ -1,9 +1,9 @@
-// Recovery at startup: finds out from which state a member continues.
+// Reconciles the Raft log with the state machine at startup.
 //
-// Only the log is synced, so the machine's state may be behind it. It can be ahead of the log in
-// two cases. A snapshot is adopted in this order: a record in the log store, the new state, the
-// reset of the log. And the state may be flushed with entries that only the other members have
-// synced (RULES 106 and 107).
+// Only the log is synced, so after a crash the state machine is usually behind it. The state
+// machine may be ahead for two reasons: a crash interrupted a snapshot installation before its last
+// step, the log reset; or it flushed entries that only other members had synced (RULES 106 and 107
+// in server/raft/README.md).
 #pragma once
 
 #include "absl/status/statusor.h"
@@ -14,11 +14,11 @@
 
 namespace kv {
 
-// Returns the state with which the Raft core starts. If the log contains the state machine's
-// applied position, later entries will be replayed; up to the Floor's commit index that needs no
-// leader. If the state is ahead for one of the two reasons above, durably resets the log to it.
-// Otherwise returns DataLoss. Call it before the loops start. `contents` comes from `store` and has
-// passed Floor::Open.
+// Returns the Raft core's initial state. If the log contains the state machine's applied position,
+// the later entries will be replayed, which needs no leader up to the log watermark's commit index.
+// If the state machine is ahead for one of the two reasons above, durably resets the log to its
+// position. Otherwise returns DataLoss. Call it before the loops start, with `contents` read from
+// `store` and checked by LogWatermark::Open.
 absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents contents,
                                           LogStore& store, Floor& floor,
                                           const StateMachine& machine);

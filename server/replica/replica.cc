@@ -20,24 +20,22 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kReadsMax = 100'000;  // The most reads that may wait at the same time.
+constexpr size_t kReadsMax = 100'000;  // The limit on pending reads.
 constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
 // How long a restarted member listens for a leader before it campaigns (raft::Options).
 constexpr absl::Duration kStartupWait = absl::Milliseconds(600);
-// The newest machine version of 0.3.0. With --lease-reads, a leader of that release serves reads
-// for 300 ms after a quorum has answered a heartbeat, trusting that these voters elect nobody else.
-// It takes no new lease once a voter runs a later release, whose handshake lacks that promise. But
-// the process that ran on this disk a moment ago may have made it, so until the version has risen,
-// a restarted member withholds its vote for kStartupWait: twice the lease, to allow for clock
-// drift.
+// The highest cluster version of 0.3.0. With --lease-reads, a 0.3.0 leader serves reads for 300 ms
+// after a quorum has acknowledged a heartbeat, relying on those voters' promise not to elect anyone
+// else. Later releases never make that promise, but the 0.3.0 process that just ran on this disk
+// may have. So until the cluster version is higher, a restarted member withholds its vote for
+// kStartupWait, which is twice the lease to allow for clock drift.
 constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader waits to piggyback a new commit index on the next append. A sequential client
 // sends its next command within 1 ms, so followers wake once per command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
-// How long a read waits for the fastest voters before it asks all. Less would cost more wake-ups.
+// How long a read waits for the fastest voters before asking all. A shorter delay costs wake-ups.
 constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
-// An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
-// processor time of an idle cluster.
+// An idle leader skips every second heartbeat, because they dominate an idle cluster's CPU time.
 constexpr int kIdleTicks = 2;
 
 ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machine) {
@@ -107,8 +105,8 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
                                       flusher_->pacer(), *board_});
 }
 
-// Stops the raft loop and the log loop before any field is destroyed, because they post to the
-// other loops. The destructors of the Completions then answer all open requests.
+// Stops the raft and log loops before any field is destroyed, because they post to the other loops.
+// The Completion destructors then fail all pending requests.
 Replica::~Replica() {
   stopping_.store(true);
   loop_->Stop();
@@ -153,7 +151,8 @@ void Replica::Start() {
     peers_->OnHandshake(std::move(peer));
     peers_->SetMembers(core_.members());
   });
-  // Combine the index in the replicated log with the match index, which only the leader has.
+  // Use the index recorded in the replicated log or, on the leader, the match index if it is
+  // higher.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     Index acknowledged = 0;
     handle->With([&](Loop&) {
@@ -233,8 +232,8 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
     });
   };
   if (parts_.machine->health() == raft::Health::kSound) return add(proposal);
-  // This member is damaged, so dry-run the command and refuse it if it reads damaged data. Once
-  // committed, it would stall all later commands if no member is healthy.
+  // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. Once
+  // committed, it would block all later commands if no member is healthy.
   std::string tried = proposal.command;
   applier_->DryRun(std::move(tried), [add, waiting = std::move(proposal), applies = CheckApplies()](
                                          const absl::Status& result) mutable {
@@ -270,7 +269,8 @@ void Replica::Read(absl::Duration timeout, ReadDone done) {
 }
 
 void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
-  // A stalled machine may have lost its state, so the committed entries do not complete it.
+  // Wait for the apply loop if the state machine is stalled: it may have lost data, so its state
+  // plus the committed entries is no longer the whole truth.
   BeginRead(timeout, parts_.machine->health() == raft::Health::kStalled, std::move(done));
 }
 
@@ -398,7 +398,7 @@ void Replica::AfterBatch() {
   if (!CloseIfDrained()) RequestWakeUp();
 }
 
-// Output::committed would not do, because it can wait for this member's disk.
+// Reads the log directly, because Output::committed may be held back until the local disk syncs.
 void Replica::ReportCommitted() {
   if (!parts_.on_committed || core_.status().role != raft::Role::kLeader) return;
   reported_ = std::max(reported_, core_.applied());
@@ -425,7 +425,7 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  // Exit if this disk has lost entries. The handshake can miss that: its data is up to a tick old.
+  // Exit if this disk has lost entries. The handshake can miss that, as its data is a tick old.
   if (output.lost) {
     const PeerKnowledge known{.by = output.lost->leader, .acknowledged = output.lost->acknowledged};
     parts_.fatal(DataLoss(
@@ -541,7 +541,7 @@ void Replica::RaiseClusterVersion() {
   if (!command) return;
   spdlog::info("all members support machine version {}: raising the cluster to it", version);
   raise_deadline_ = loop_->Now() + kRaiseTimeout;
-  // `leader_only` keeps the command from going to another leader, which must decide for itself.
+  // Don't forward the command, because another leader must make its own decision.
   proposals_->AddFirst(
       {.command = *std::move(command), .deadline = raise_deadline_, .leader_only = true});
 }
@@ -644,7 +644,8 @@ bool Replica::CloseIfDrained() {
   reads_.reset();
   changes_.reset();
   peers_.reset();
-  // Finish applying first. Then the log writer syncs its queue and records `commit` in the Floor.
+  // Finish applying first. The log writer then syncs its queue and records `commit` in the
+  // watermark.
   applier_->Close(
       [this, commit = core_.commit(), stopped = std::move(shutdown_->stopped)]() mutable {
         log_->Close(commit, std::move(stopped));

@@ -1,13 +1,11 @@
-// One member of the replicated log. Owns the Raft core, syncs its writes to disk, sends its
-// messages, applies committed entries to the StateMachine, and answers requests.
+// Replica runs Raft for one member. It owns the Raft core, syncs its writes to disk, sends its
+// messages, applies committed entries to the StateMachine, and completes requests.
 //
 // Thread-safe; no public function blocks. Each `done` is called exactly once: with the result, with
-// an error that means "no effect", or with kUnknown when its timeout has expired (checked once per
-// tick). A proposal that is committed on this member is answered after the machine has applied it,
-// even if that is after the timeout. Callbacks run on the replica's loops and on threads of the
-// network, so they must not block. The raft loop runs callbacks for a few milliseconds at a time,
-// even if many requests end together. Destroying a Replica without Stop answers all requests but
-// syncs nothing.
+// an error that means "no effect", or with kUnknown after a timeout (checked once per tick). Once
+// this member knows that a proposal has committed, it waits for the reply even past the timeout.
+// Callbacks run on the replica's loops or on network threads, so they must not block. Destroying a
+// Replica without Stop fails all pending requests but syncs nothing.
 #pragma once
 
 #include <atomic>
@@ -48,34 +46,35 @@ class Replica {
   using ReadDone = absl::AnyInvocable<void(ReadResult) &&>;
   using MembersDone = absl::AnyInvocable<void(MembersResult) &&>;
   using TransferDone = absl::AnyInvocable<void(ReplicaError) &&>;
-  // kThisLeader is for a leader's own decisions, which the next leader must make anew. Such a
-  // command is never forwarded or repeated: it fails with kNoLeader or kNotAccepted instead.
+  // kThisLeader is for a leader's own decisions, which the next leader must make for itself. Such a
+  // command is never forwarded or retried, and fails with kNoLeader or kNotAccepted instead.
   enum class Route : uint8_t { kAnyLeader, kThisLeader };
 
-  // `stored` comes from Recover (recovery.h). Deletes all files in outgoing/ and incoming/.
+  // `stored` comes from LoadStoredState. Deletes all files in outgoing/ and incoming/.
   Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored);
   ~Replica();
 
   // Connects to the other members and starts the Raft ticks. Call it once.
   void Start();
 
-  // Refuses new requests, transfers the leadership, waits at most `drain` for requests in progress,
-  // answers the rest, syncs the log and its floor, and calls `stopped`. The replica does nothing
-  // afterwards. Do not destroy it from within `stopped`. Call it once.
+  // Shuts down gracefully: rejects new requests, transfers leadership, waits at most `drain` for
+  // pending requests, fails the rest, syncs the log and its watermark, and calls `stopped`. Call it
+  // once, and don't destroy the replica from within `stopped`.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
-  // Tells the other members that this one will stop soon, so that it gets no leadership.
+  // Tells the other members that this one will stop soon, so that they don't transfer leadership to
+  // it.
   void AnnounceStop();
-  // Tells the LeaderPolicy that this leader is about to be removed, and that one of the `remaining`
-  // voters must succeed it first. Repeat the call for as long as this member leads.
+  // Tells the LeaderPolicy that this leader is about to be removed and must first transfer
+  // leadership to one of the `remaining` voters. Call it repeatedly until the leader changes.
   void AnnounceRemoval(std::set<MemberId> remaining);
 
-  // The next four functions work on any member: a follower forwards the request to the leader, and
-  // waits for one if there is none.
+  // Propose, Read, ChangeMembers and TransferLeadership work on any member. A follower forwards the
+  // request to the leader, waiting for an election if necessary.
 
-  // Replicates one command and returns the machine's reply. This member has applied the command by
-  // then, unless the timeout expired first. Two commands are ordered only if the first was answered
-  // before the second was proposed. A command that is lost in a leader change is proposed again.
+  // Replicates one command and passes the state machine's reply to `done`. By then this member has
+  // applied the command, unless the timeout expired first. Two commands are ordered only if the
+  // first completed before the second was proposed. A command lost in a leader change is retried.
   void Propose(std::string command, absl::Duration timeout, ProposalDone done,
                Route route = Route::kAnyLeader);
 
@@ -83,78 +82,77 @@ class Replica {
   // member acknowledged before Read was called.
   void Read(absl::Duration timeout, ReadDone done);
 
-  // The next two functions let a leader work while its apply loop is busy.
+  // Commit and ConfirmLeadership let a leader make progress while its apply loop is busy.
 
-  // Like Propose with Route::kThisLeader, but answers at the commit, and without a reply. The
-  // commands that one thread passes to Commit enter the log in that order, if at all. They skip the
-  // dry run on a damaged member, so they must not read keys.
+  // Like Propose with Route::kThisLeader, but completes on commit, without a reply. Commands from
+  // one thread enter the log in call order, if at all. They must not read keys, because they skip
+  // the dry run that Propose performs on a corrupt member.
   void Commit(std::string command, absl::Duration timeout, ProposalDone done);
-  // Like Read, but ReplicaParts::on_committed may have reported a write that is not applied yet.
-  // The caller must check afterwards that this member still leads in the same term.
+  // Like Read, but doesn't wait for the apply loop: earlier writes may only have been reported to
+  // ReplicaParts::on_committed. The caller must then check that it still leads in the same term.
   void ConfirmLeadership(absl::Duration timeout, ReadDone done);
 
   // Calls `done` when the leader has applied the change and has left any joint configuration. A
   // change waits for an earlier one to finish.
   void ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done);
 
-  // Moves the leadership on an operator's request. The result is kNone after a transfer,
-  // kNotAccepted if `to` is not a voter or did not take over, and kNoLeader if no leader was found.
+  // Transfers leadership at an operator's request. Fails with kNotAccepted if `to` is not a voter
+  // or didn't take over, and with kNoLeader if no leader was found.
   void TransferLeadership(MemberId to, absl::Duration timeout, TransferDone done);
 
-  // Calls `method` on the leader, which may be this member. The error UNAVAILABLE means that the
-  // call certainly had no effect; PERMISSION_DENIED, that this member was removed. If the leader
-  // changes before it has answered, the outcome is unknown, and the caller can ask the new leader.
-  // AnswerAsLeader registers the function that serves such calls. `serve` runs on any thread and
-  // must check itself whether this member is the leader.
+  // Calls `method` on the leader, which may be this member. UNAVAILABLE means that the call
+  // certainly had no effect, and PERMISSION_DENIED that this member was removed. If the leader
+  // changes before responding, the outcome is unknown. AnswerAsLeader registers the handler for
+  // such calls. `serve` runs on any thread and must itself check that this member is the leader.
   void AskLeader(const char* method, std::string body, absl::Duration timeout,
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
 
-  // Adds URLs at which `member` has answered, but which the configuration lacks. `urls` must not be
-  // empty. They are fully trusted, so they must not come from an incoming call.
+  // Adds URLs at which `member` has responded but which the configuration lacks. `urls` must not be
+  // empty. They are fully trusted, so they must never come from an incoming request.
   void AddAddress(MemberId member, std::vector<std::string> urls);
   // Drops all Raft messages to and from `members`, until a later call no longer lists them.
   void Quarantine(std::set<MemberId> members);
 
-  // Calls `notify` at the end of each tick in which entries were applied, the leader changed, or no
-  // leader was known. So the caller need not poll an idle member. Runs on the raft loop.
-  // Replaces the function of an earlier call.
+  // Calls `notify` on the raft loop after each tick in which entries were applied, the leader
+  // changed, or no leader was known, so that idle members need no polling. Replaces any earlier
+  // callback.
   void NotifyWhenActive(std::function<void()> notify);
 
-  // Calls `done` with a pass that removes the entries through `index` from the log's files. While
-  // the state machine or another member still needs them, the pass is null; ask again later.
+  // Calls `done` with a PurgePass that erases the entries through `index` from the log's files, or
+  // with null if the state machine or another member still needs them. In that case, retry later.
   void PurgeLog(Index index, absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done);
 
-  // Sets whether the replica may ask the leader for a repair when its machine reports damage.
+  // Sets whether to ask the leader for a repair when the state machine reports corruption.
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
-  // While the files of the log are damaged, the member avoids the leadership.
+  // A member with corrupt log files avoids becoming or staying the leader.
   void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
-  // Other members get these two values with this member's vitals.
+  // These two values are sent to the other members with the health statistics.
   void SetFullStandby(bool full) { board_->PublishFullStandby(full); }
   void SetDiskSpace(DiskSpace disk) { board_->PublishDisk(disk); }
-  // Fails if this member may not apply entries: damage has stalled it, or a repair may pause it.
+  // Fails if this member might not apply new entries, because corruption has stalled the state
+  // machine or a repair could pause it.
   absl::Status CheckApplies() const;
 
   MemberId id() const { return self_.member_id; }
   uint64_t cluster_id() const { return self_.cluster_id; }
   ReplicaStatus Status() const;
-  // The next three functions are cheap: each reads one atomic.
+  // term(), leader() and leading() are cheap: each reads one atomic.
   Term term() const { return board_->term(); }
   MemberId leader() const { return board_->leader(); }  // Returns 0 if no leader is known.
   bool leading() const { return leader() == id(); }
   uint64_t backlog_bytes() const ABSL_NO_THREAD_SAFETY_ANALYSIS;  // The size of the Backlog's file.
-  // Size of the proposals that this member took and has not answered yet.
+  // The total size of the proposals that were admitted but haven't completed.
   uint64_t inflight_bytes() const {
     return inflight_proposals_.bytes.load(std::memory_order_relaxed);
   }
-  // Whether more requests have finished than the raft loop can answer at a time. While this is
-  // true, a callback should leave all but a little work to other threads, because many callbacks
-  // wait behind it.
+  // Whether completion callbacks are queuing up on the raft loop. While they are, a callback should
+  // pass any significant work to another thread.
   bool answers_delayed() const;
   // Time without a leader; 0 if there is one.
   absl::Duration leaderless() const { return board_->leaderless(parts_.runtime->Uptime()); }
   // The time of day that all members share (cluster_clock.h). Empty until this member has heard
-  // from a quorum, or from a member that has. Cheap.
+  // from a quorum, or from a member that already has a cluster time. Cheap.
   std::optional<absl::Time> ClusterTime() const {
     return board_->ClusterTime(parts_.runtime->Uptime());
   }
@@ -170,7 +168,7 @@ class Replica {
   struct Shutdown {  // A Stop that is in progress.
     absl::Duration deadline;
     absl::AnyInvocable<void() &&> stopped;
-    absl::Duration election_deadline{};  // A leader waits for its successor's election until then.
+    absl::Duration election_deadline{};  // How long to wait for the successor's election.
   };
 
 #define KV_RAFT_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
@@ -209,11 +207,11 @@ class Replica {
 
   raft::Core core_ ABSL_GUARDED_BY(*loop_);
   ActivityListener listener_ ABSL_GUARDED_BY(*loop_);
-  // The deadline of the last proposal to raise the cluster version.
+  // The deadline of the last proposal to raise the cluster version, and the last term in which this
+  // member checked whether to raise it.
   absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);
-  Term raise_term_ ABSL_GUARDED_BY(*loop_) =
-      0;  // The last term in which this member considered one.
-  Index reported_ ABSL_GUARDED_BY(*loop_) = 0;  // The last entry that on_committed has got.
+  Term raise_term_ ABSL_GUARDED_BY(*loop_) = 0;
+  Index reported_ ABSL_GUARDED_BY(*loop_) = 0;  // The last index passed to on_committed.
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
   std::set<MemberId> quarantined_ ABSL_GUARDED_BY(*loop_) = options_.quarantined;
 
@@ -230,7 +228,8 @@ class Replica {
   std::unique_ptr<LogWriter> log_;
   std::unique_ptr<Applier> applier_;
 
-  // Components on the raft loop. Stop destroys peers_ through changes_, which fails their requests.
+  // Components on the raft loop. Stop destroys those from peers_ to changes_, failing their
+  // requests.
   std::unique_ptr<Flusher> flusher_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<Snapshots> snapshots_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<PeerDirectory> peers_ ABSL_PT_GUARDED_BY(*loop_);

@@ -25,21 +25,21 @@ struct ReplicaOptions {
   absl::Duration tick = absl::Milliseconds(100);  // The value of --heartbeat-interval.
   raft::Options raft;
   uint32_t leader_priority = kDefaultLeaderPriority;
-  size_t inflight_bytes_max = size_t{64} << 20;  // The size limit for all unanswered proposals.
+  size_t inflight_bytes_max = size_t{64} << 20;  // The limit for all pending proposals.
   // The state machine is flushed at the latest after this many bytes of applied log entries.
   size_t flush_log_bytes = size_t{16} << 20;
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
-  // A machine version that all members are known to support, even if they are not connected.
+  // A cluster version that all members are known to support, even if they are not connected.
   uint32_t founding_version = 1;
   std::set<MemberId> quarantined{};  // The initial value for Replica::Quarantine.
-  // Returns the command that raises the cluster's machine version to `version`, or nothing if the
-  // cluster has that version already. The leader calls it before the first command of its term, and
-  // at each tick. `version` is the lowest one in the members' handshakes while all are connected,
-  // and otherwise `founding_version`. Runs on the raft loop and must be cheap. May be empty.
+  // Returns the command that raises the cluster version to `version`, or nullopt if none is needed.
+  // The leader calls it before the first command of its term and at each tick. `version` is the
+  // highest one that every member supports if all are connected, and otherwise `founding_version`.
+  // Runs on the raft loop and must be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
   // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
   std::function<std::string()> command_suffix;
-  // May refuse or extend a command before it is appended or forwarded. `now` is the uptime. Runs on
+  // Can reject or extend a command before it is appended or forwarded. `now` is the uptime. Runs on
   // the raft loop. May be empty.
   std::function<absl::Status(std::string& command, absl::Duration now)> admit_command;
 };
@@ -48,7 +48,7 @@ struct ReplicaOptions {
 struct ReplicaMetrics {
   std::function<void(absl::Duration took, size_t entries, size_t bytes)> log_synced;
   std::function<void(absl::Duration took, size_t entries)> applied;
-  std::function<void()> proposal_failed;  // A proposal was answered with an error.
+  std::function<void()> proposal_failed;
   std::function<void()> read_failed;
   std::function<void(MemberId leader)> leader_changed;  // `leader` is 0 if none is known.
   std::function<void(bool delivered, absl::Duration took, uint64_t bytes)> snapshot_sent;
@@ -61,7 +61,7 @@ struct ReplicaParts {
   Network* network = nullptr;
   StateMachine* machine = nullptr;
   rocksdb::Env* env = nullptr;          // The file system of ReplicaOptions::data_dir.
-  std::unique_ptr<LogStore> log_store;  // The LogWriter takes over `log_store` and `floor`.
+  std::unique_ptr<LogStore> log_store;  // The LogWriter takes this and the watermark.
   std::unique_ptr<Floor> floor;
   // Called after a disk failure, and must exit the process. If it returns, the replica acknowledges
   // nothing more. By default it logs the message and aborts.
@@ -73,12 +73,11 @@ struct ReplicaParts {
   // because an old copy was restored. The member must stop (Network::Handlers). May be empty.
   std::function<void(std::string evidence)> found_stale;
   std::function<void(LocalIdentity caller)> foreign_call;  // See Network::Handlers. May be empty.
-  // Called when the leader that this member knows changes, with 0 if none is known. Runs on the
-  // raft loop, once per change and in their order. term(), leader() and Status() already return the
-  // new values. May be empty.
+  // Called on the raft loop for every leader change, in order, with 0 if no leader is known.
+  // term(), leader() and Status() already return the new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;
-  // While this member leads, called once for each committed entry that it has not applied, in the
-  // order of the log. Runs on the raft loop. May be empty.
+  // On the leader, called once for each committed entry that is not applied yet, in log order. Runs
+  // on the raft loop. May be empty.
   std::function<void(const Entry&)> on_committed;
   std::function<ProcessorLoad()> processor_load;  // Runs on the raft loop. May be empty.
   std::function<absl::Time()> wall_clock;         // If empty, this member has no cluster time.

@@ -17,7 +17,7 @@ enum class ReplicaError : uint8_t {
   kNone = 0,
   kNoLeader = 1,     // No leader was found before the timeout.
   kOverloaded = 2,   // Too many requests are in flight, or the log is full.
-  kNotAccepted = 3,  // The leader refused the request, or another leader overwrote its entry.
+  kNotAccepted = 3,  // The leader rejected the request, or its entry was overwritten.
   kStopped = 4,      // The replica is shutting down.
   kUnknown = 5,      // The request timed out or lost its connection, and may have taken effect.
 };
@@ -25,20 +25,20 @@ std::string_view Describe(ReplicaError error);
 
 struct ProposalResult {
   ReplicaError error = ReplicaError::kNone;
-  Reply reply{};        // The machine's reply, if error is kNone.
+  Reply reply{};        // The state machine's reply, if `error` is kNone.
   Position position{};  // The position of the command's entry.
   Phases phases{};
 };
 
 struct ReadResult {
   ReplicaError error = ReplicaError::kNone;  // kUnknown means that the read timed out.
-  Index index = 0;  // The machine of this member has applied at least this index.
+  Index index = 0;                           // This member has applied at least this index.
   Phases phases{};
 };
 
 struct MembersResult {
   ReplicaError error = ReplicaError::kNone;
-  // Why the leader refused, if `error` is kNotAccepted. It is kNone if the change was overwritten.
+  // Why the leader rejected the change, if `error` is kNotAccepted. kNone if it was overwritten.
   raft::ChangeRefusal refusal = raft::ChangeRefusal::kNone;
   raft::Members members{};  // The configuration after a successful change.
 };

@@ -1,4 +1,4 @@
-// Serves the calls of other members on a loop.
+// Adapts an RPC handler to run on an event loop.
 #pragma once
 
 #include <memory>

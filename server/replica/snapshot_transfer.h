@@ -1,6 +1,6 @@
-// Receives a snapshot: writes the pieces that a SnapshotReader (storage/snapshot/snapshot_reader.h)
-// of another member has read, and verifies the result. Blocks on the disk. Not thread-safe, but may
-// be used from different threads one after the other.
+// Receives a snapshot: writes the chunks that another member's SnapshotReader produced, and
+// verifies the result. Blocks on disk I/O. Calls may come from different threads, but not
+// concurrently.
 #pragma once
 
 #include <cstddef>
@@ -19,7 +19,7 @@ namespace kv {
 
 class SnapshotReceiver {
  public:
-  // Begin refuses a snapshot unless this much disk space stays free for the member's other writes.
+  // Begin rejects a snapshot unless this much disk space stays free for the member's other writes.
   static constexpr uint64_t kReservedBytes = uint64_t{64} << 20;
 
   // Creates the directory `path` in Begin. The destructor deletes it unless Finish succeeded.
@@ -29,7 +29,7 @@ class SnapshotReceiver {
   // `manifest` comes from EncodeManifest.
   absl::Status Begin(std::string_view manifest);
   absl::Status Append(std::string_view piece);
-  // Verifies the files against the manifest, syncs the directory, and passes it to the caller.
+  // Verifies the files against the manifest and syncs the directory, which the caller then owns.
   absl::StatusOr<Snapshot> Finish();
 
  private:

@@ -144,7 +144,8 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
     core_.SnapshotAdopted(offer.at, *std::move(members));
     std::move(then)();
   });
-  // A repair keeps the log, so skip BeginAdopting. Its record could hide lost entries from Recover.
+  // A repair keeps the log, so don't record the intent: at the next startup, the record could hide
+  // lost log entries from LoadStoredState.
   if (core_.log().Holds(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
   log.BeginAdopting(offer.at,
                     [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {

@@ -1,8 +1,8 @@
 // Sends snapshots to the followers that need them, and installs those that this member receives.
 //
-// A follower gets one snapshot at a time, and the core is told when each transfer ends. The entries
-// that the log drops meanwhile stay in the Backlog. Owns the directories outgoing/ and incoming/,
-// and empties them at the start. Runs on the raft loop; all work on files runs on loops of its own.
+// A follower gets one snapshot at a time, and the entries that the log drops meanwhile are kept in
+// the Backlog. Owns the directories outgoing/ and incoming/, and empties them at startup. Runs on
+// the raft loop, but does its file I/O on background loops.
 #pragma once
 
 #include <atomic>
@@ -29,9 +29,9 @@ class Snapshots {
   void UpdateBacklog(raft::Output& output);  // Handles `release`, `keep` and `fetches`.
   uint64_t backlog_bytes() const { return backlog_bytes_; }  // Thread-safe.
 
-  // Offers the snapshot to the core, which then asks for Adopt or Discard.
+  // Offers the snapshot to the core, which responds by asking for Install or Discard.
   void OnReceived(raft::Envelope envelope, Snapshot snapshot);
-  // Calls `adopted` on the raft loop when the machine and the core have the new state.
+  // Calls `installed` on the raft loop once the state machine and the core have the new state.
   void Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
              Loop::Task adopted);
   void Discard(Position at);
@@ -52,7 +52,7 @@ class Snapshots {
   Backlog backlog_ ABSL_GUARDED_BY(*backlog_loop_);
   std::atomic<uint64_t> backlog_bytes_ = 0;
   const std::unique_ptr<Loop> backlog_loop_;
-  const std::unique_ptr<Loop> copy_loop_;  // Makes snapshots, which takes long for a large state.
+  const std::unique_ptr<Loop> copy_loop_;  // Creates snapshots, which can take a long time.
   const std::unique_ptr<Loop> remove_loop_;
 };
 

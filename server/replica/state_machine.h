@@ -21,19 +21,19 @@
 
 namespace kv {
 
-// The machine's reply to one command: an error, or the bytes of the response message. After an
-// error the command certainly had no effect, unless AppliedWithoutResponse made the error.
+// The state machine's reply to one command: an error or a serialized response. After an error the
+// command certainly had no effect, unless the error came from AppliedWithoutResponse.
 struct Reply {
   Reply() = default;
-  // The conversion is implicit, so that RETURN_IF_ERROR can refuse a command.
+  // Implicit, so that RETURN_IF_ERROR can reject a command.
   Reply(absl::Status error) : status(std::move(error)) {}  // NOLINT(google-explicit-constructor)
   explicit Reply(std::string response) : body(std::move(response)) {}
 
   absl::Status status;
   std::string body;
 };
-// Makes a reply from an etcd response. The header gets the revision; server/api/services adds the
-// rest.
+// Builds a reply from an etcd response. Sets only the revision in its header; server/api/services
+// fills in the rest.
 template <typename Response>
 Reply RepliedAt(int64_t revision, Response response) {
   response.mutable_header()->set_revision(revision);
@@ -46,14 +46,14 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
   return absl::UnknownError("the request was applied, but " + std::string(why));
 }
 
-// The error for a request that a damaged member cannot serve. Clients may try another member.
+// The error for a request that a corrupt member cannot serve. Clients may try another member.
 inline absl::Status DamagedMemberError() {
   return kTryAnotherMemberTag.AddTo(ToStatus(api::Error::kDamagedMember));
 }
 
-// From this machine version on, a member applies entries without waiting for its own disk. 0.3.0
-// started every cluster at version 1, where it takes a state that is ahead of its log for damage,
-// so applying ahead any earlier would break a rollback.
+// From this cluster version on, a member applies entries without waiting for its own disk. 0.3.0
+// started every cluster at version 1, where it treats a state machine that is ahead of the log as
+// corrupt, so applying ahead any earlier would break a rollback.
 inline constexpr uint32_t kQuorumVersion = 2;
 
 struct Committed {
@@ -65,37 +65,36 @@ class StateMachine {
  public:
   virtual ~StateMachine() = default;
 
-  // Applies the first entries of `run` in order, as one atomic batch with the new applied position.
-  // Returns a Reply for each applied entry, at least one. Unwanted replies are empty. The machine
-  // stops early if the batch would take too much memory. All members refuse a malformed command
-  // alike. Exits if a write fails, or if the cluster needs a newer build. Returns no Reply only if
-  // the machine is stalled.
+  // Applies a prefix of `run` in order, atomically with the new applied position, and returns one
+  // Reply per applied entry (empty unless wanted). The prefix is limited by memory use, and is
+  // empty only if the state machine is stalled. All members reject a malformed command identically.
+  // Exits the process if a write fails or the cluster needs a newer build.
   virtual std::vector<Reply> Apply(std::span<const Committed> run) = 0;
 
-  // Returns how damaged the machine is. Adopt makes it sound again. Thread-safe.
+  // Whether the state is corrupt or stalled. InstallSnapshot makes it healthy again. Thread-safe.
   virtual raft::Health health() const = 0;
-  // Returns an error if applying `command` now would hit damaged data. Changes nothing.
+  // Returns an error if applying `command` now would read corrupt data. Changes nothing.
   virtual absl::Status DryRun(std::string_view command) = 0;
 
-  // Returns an error if no member should append this command. The leader asks before it appends a
-  // command that another member forwarded, because that member may have a defect or run another
-  // release. Checks the format only, not the state. Thread-safe.
+  // Validates the format of a command, without reading the state. The leader calls it before
+  // appending a forwarded command, because the sender may be faulty or run another release.
+  // Thread-safe.
   virtual absl::Status CheckCommand(std::string_view command) const = 0;
 
   virtual Position applied() const = 0;  // Thread-safe.
   // The index of the entry that Apply is executing, or 0. Thread-safe.
   virtual Index applying() const { return 0; }
-  // The cluster's machine version at applied(). Only a command raises it. Thread-safe.
+  // The cluster version at applied(). Only a command can raise it. Thread-safe.
   virtual uint32_t cluster_version() const = 0;
   // The position up to which the state survives a power loss. The log may drop entries through it.
   // Thread-safe.
   virtual absl::StatusOr<Position> Durable() const = 0;
   virtual uint64_t data_bytes() const = 0;    // Thread-safe. Never waits for the disk.
   virtual raft::Members members() const = 0;  // The configuration at applied(). Thread-safe.
-  virtual absl::Status Flush() = 0;  // Advances Durable(). Returns DataLoss on damage. Thread-safe.
+  virtual absl::Status Flush() = 0;  // Advances Durable(). DataLoss if corrupt. Thread-safe.
   // Writes a snapshot at applied() or a later position to the new directory `path`. Thread-safe.
   virtual absl::StatusOr<Snapshot> Take(const std::string& path) = 0;
-  // Replaces the state by the verified snapshot, durably. Takes over its directory.
+  // Durably replaces the state with the verified snapshot, and takes ownership of its directory.
   virtual absl::Status Adopt(const Snapshot& snapshot) = 0;
 };
 

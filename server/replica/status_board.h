@@ -22,14 +22,14 @@ struct ReplicaStatus {
   Position last;
   Index stable_index = 0;  // The log is durable through this index.
   uint64_t log_entries = 0;
-  uint64_t log_bytes = 0;                            // The size of the log in memory.
-  uint64_t log_buffer_bytes = 0;                     // The write buffers of the log's database.
-  uint64_t inflight_bytes = 0;                       // The size of the unanswered proposals.
-  uint64_t proposals_pending = 0;                    // The number of unanswered proposals.
+  uint64_t log_bytes = 0;         // The size of the log in memory.
+  uint64_t log_buffer_bytes = 0;  // The write buffers of the log's database.
+  uint64_t inflight_bytes = 0;    // The size of the pending proposals.
+  uint64_t proposals_pending = 0;
   absl::Duration leaderless = absl::ZeroDuration();  // Time without a leader; 0 if there is one.
   std::vector<raft::FollowerStatus> followers;       // The leader's view, at most one tick old.
   Index followers_commit = 0;                        // The commit index when `followers` was taken.
-  // The pointers keep a copy of the status cheap. Each is null until there is a first value.
+  // Pointers, so that copying the status is cheap. Each is null until its first value is published.
   std::shared_ptr<const ClusterVitals> vitals;
   std::shared_ptr<const LeaderTransfer> last_transfer;
 };

@@ -1,4 +1,4 @@
-// Measures how long the log takes to sync, also while a sync hangs. Thread-safe, without a lock.
+// Measures the log's sync latency, including that of a hung sync. Thread-safe and lock-free.
 #pragma once
 
 #include <algorithm>
@@ -14,7 +14,7 @@ class SyncMeter {
  public:
   explicit SyncMeter(Runtime& runtime) : runtime_(runtime) {}
 
-  // A write waits for the disk. Starts the clock unless it runs. A call of End must follow.
+  // Call it when a write starts waiting for the disk. Starts the timer if needed; End must follow.
   void Begin() {
     if (int64_t idle = kNever; begun_ == kNever) begun_.compare_exchange_strong(idle, Now());
   }
@@ -25,7 +25,7 @@ class SyncMeter {
     ended_ = Now();
     total_ += (ended_ - begun) * kCountLimit + 1;
   }
-  // Takes the time of another sync off the clock, so that two syncs do not count as one.
+  // Subtracts an unrelated sync from the running timer, so that two syncs don't count as one.
   void Exclude(absl::Duration time) {
     if (begun_ != kNever) begun_ = std::min(Now(), begun_ + absl::ToInt64Microseconds(time));
   }

@@ -10,9 +10,9 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kSlowProcessor = absl::Milliseconds(50);
-constexpr absl::Duration kSlowLink = absl::Milliseconds(250);  // A distant site takes less.
+constexpr absl::Duration kSlowLink = absl::Milliseconds(250);  // Above cross-region latency.
 constexpr absl::Duration kSlowApplyLoop = absl::Milliseconds(250);
-// The period of a CPU limit. A timer can fall in step with it, and then is never late.
+// The period of a cgroup CPU limit. Timers can align with it and so hide the throttling delay.
 constexpr absl::Duration kThrottlePeriod = absl::Milliseconds(100);
 
 }  // namespace
@@ -42,8 +42,8 @@ size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members
 }
 
 Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members) {
-  // The processor comes first, because a starved member also measures long syncs and round trips.
-  // The apply loop comes last, because it shows lost progress, whatever the cause is.
+  // Check the CPU first, because a starved member also measures long syncs and round trips. Check
+  // the apply loop last, because any of the other causes can delay it.
   Slowness severe;
   for (const auto& [cause, limit] :
        {std::pair(SlowCause::kProcessor, kSlowProcessor), std::pair(SlowCause::kDisk, kSlowDisk),

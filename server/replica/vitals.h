@@ -1,6 +1,6 @@
-// The vitals of a member: how fast its disk, processor, links and apply loop are. Also the pure
-// verdict whether a member is slow, and why. VitalsExchange measures the values. An empty value is
-// unknown.
+// A member's health statistics: the latencies of its disk, CPU, network links and apply loop, and
+// pure functions that decide from them whether the member is slow. HealthStatsExchange measures the
+// values. An empty optional means unknown.
 #pragma once
 
 #include <cstdint>
@@ -17,69 +17,69 @@ namespace kv {
 
 inline constexpr uint32_t kDefaultLeaderPriority = 1;
 inline constexpr uint32_t kLeaderPriorityMax = 1000;
-inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);  // No shorter sync is slow.
-// From this delay on, a member is slow even if no other member is better.
+inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);  // The slow sync threshold.
+// At this delay, a member counts as slow even if no other member is faster.
 inline constexpr absl::Duration kSevereDelay = absl::Milliseconds(500);
-inline constexpr int kMuchWorse = 4;  // The factor between a slow member and a better one.
+inline constexpr int kMuchWorse = 4;  // An outlier is this many times slower than another voter.
 
-// Members send these numbers.
+// The numeric values are part of the wire format.
 enum class SlowCause : uint8_t { kNone, kDisk, kProcessor, kLink, kApply };
 
 struct Slowness {
   SlowCause cause = SlowCause::kNone;
   absl::Duration delay{};  // The result of DelayOf.
-  bool outlier = false;    // Another voter is much better.
+  bool outlier = false;    // Another voter is much faster.
   explicit operator bool() const { return cause != SlowCause::kNone; }
 };
 
 struct ProcessorLoad {
   std::optional<double> use{};  // The cores that the process used in the last second.
-  // The share of the time, 0 to 1, for which a CPU limit stopped it. Empty without a limit.
+  // The fraction of time (0 to 1) that a CPU limit throttled the process. Empty without a limit.
   std::optional<double> throttled{};
 };
 
 struct Vitals {
-  // The time of a sync of the log: the median of the last five seconds that had one. A sync that
-  // hangs counts once it exceeds the median. An idle member keeps its last value.
+  // Log sync latency: the median over the last five seconds in which a sync happened. A hung sync
+  // counts once it exceeds the median. An idle member keeps its last value.
   std::optional<absl::Duration> sync_time{};
   absl::Duration sync_age = absl::InfiniteDuration();  // The time since the last sync ended.
-  absl::Duration sync_pending{};                       // The time of the running sync so far.
+  absl::Duration sync_pending{};  // How long the current sync has taken so far.
   // How late the timers of the raft loop fire: the median of the last five seconds.
   std::optional<absl::Duration> processor_delay{};
   ProcessorLoad processor{};
-  // For each member that answers, the shortest of the last five round trips.
+  // For each reachable member, the shortest of the last five round trips.
   std::map<MemberId, absl::Duration> round_trips{};
-  // The longest time for which a committed entry has waited for the state machine: the median of
-  // the last five seconds, and the value of the last second.
+  // Each second's longest time from commit to apply: the median over the last five seconds, and the
+  // latest value.
   std::optional<absl::Duration> apply_delay{};
   absl::Duration last_apply_delay{};
   std::optional<DiskSpace> disk{};
   uint32_t priority = kDefaultLeaderPriority;
-  // The member is not stopping, damaged, behind with applying, or a standby at its quota.
+  // False if the member is stopping, corrupt, behind on applying, or a standby at its quota.
   bool available = true;
 
   // The member's own LeaderPolicy sets the remaining fields.
-  Slowness slow{};  // The verdict: FindSlowness has found a cause that lasts and is not routine.
-  bool settled = true;  // The member's back-off has ended.
-  // Why the member last handed over under load, and the rest of the cooldown that began then.
+  Slowness slow{};  // The result of FindSlowness, if it persists and is not a routine stall.
+  bool settled = true;
+  // Why the member last transferred leadership under load, and the remaining cooldown.
   Slowness overload{};
   absl::Duration cooldown{};
 };
 
-// A member is missing if it does not answer.
+// Unreachable members are omitted.
 using VitalsByMember = std::map<MemberId, Vitals>;
 
-// The vitals that one member knows, and its conclusions. They are renewed once a second.
+// One member's view of the cluster's health, refreshed once a second.
 struct ClusterVitals {
   VitalsByMember members;  // Includes this member.
-  // Why clients should prefer other members. Empty unless those are a healthy quorum.
+  // Why clients should prefer other members. Empty unless the others form a healthy quorum.
   std::string falls_behind;
   std::string yields_leadership;  // Why this member would not stay the leader, or empty.
-  EntryPtr long_entry{};  // The entry that this member has been applying for a second, or null.
+  EntryPtr long_entry{};          // An entry that has been applying for over a second, or null.
   std::optional<absl::Duration> clock_skew{};  // See ClusterClock::skew.
 };
 
-// A transfer of the leadership that this member began. If it succeeded, `to` leads in `term` + 1.
+// A leadership transfer that this member started. If it succeeded, `to` leads in `term` + 1.
 struct LeaderTransfer {
   Term term = 0;
   MemberId to = 0;
@@ -90,11 +90,13 @@ struct LeaderTransfer {
 // round trip to the nearest quorum.
 std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const VitalsByMember& all,
                                       const raft::Members& members);
-// Counts the voters that answer member `id`, and that member itself if it votes.
+// Counts the voters that member `id` can reach, including itself if it is a voter.
 size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members& members);
-// Judges member `id` at this moment. To report a member, use Vitals::slow, which has lasted.
+// Returns whether and why member `id` is slow right now. For reporting, use HealthStats::slow,
+// which filters out brief stalls.
 Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members);
-// Describes `vitals.slow`, to follow "m1 has": "a slow disk (a sync takes 300 ms)".
+// Describes the `slow` field as a phrase that follows "m1 has": "a slow disk (a sync takes 300
+// ms)".
 std::string DescribeSlowness(const Vitals& vitals);
 
 }  // namespace kv

@@ -148,7 +148,7 @@ void VitalsExchange::Measure() {
     share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
   }
   own.last_apply_delay = parts_.applier.TakeLongestWait();
-  // The log keeps each entry until a flush. So a flush that hangs stops a leader too.
+  // A hung flush also stops a leader, because the log can't drop entries until the flush ends.
   const absl::Duration flush = facts_.now - parts_.pacer.flush_began();
   if (parts_.pacer.flushing() && flush >= kLongFlush) {
     own.last_apply_delay = std::max(own.last_apply_delay, flush);
@@ -181,13 +181,13 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
   ++ticks_;
   const absl::Duration now = parts_.loop.Now();
   if (now >= next_round_) {
-    // Keep the pace if ticks are late, but do not make up for a long pause.
+    // Keep to the schedule if ticks are late, but don't catch up after a long pause.
     next_round_ = (now - next_round_ < kVitalsRound / 2 ? next_round_ : now) + kVitalsRound;
     Measure();
     policy_.Observe(facts_);
     if (ReadOwnClock()) UpdateClusterTime();
     Publish();
-    // Without writes, only probes show whether a slow disk has recovered, and how the others
+    // Without writes, only probes show whether a slow disk has recovered and how the others
     // compare.
     const bool suspect =
         !syncs_.empty() && std::max(syncs_.back(), *Refresh().sync_time) >= kSlowDisk;
@@ -230,7 +230,7 @@ void VitalsExchange::OnAnswer(MemberId id, absl::Duration asked,
   }
   facts_.vitals[id] = DecodeVitals(*response, facts_.members);
   AddSample(peer.trips, facts_.now - asked);
-  own.round_trips[id] = std::ranges::min(peer.trips);  // Longer ones have waited for a processor.
+  own.round_trips[id] = std::ranges::min(peer.trips);  // The minimum excludes CPU delays.
   ReadClocks(id, asked, *response);
   TransferIfDue(id);
 }
@@ -276,7 +276,7 @@ void VitalsExchange::TransferIfDue(MemberId just_answered) {
   if (status.role != raft::Role::kLeader || status.successor != 0) return;
   Refresh();
   const std::optional<LeaderPolicy::Transfer> transfer = policy_.Decide(facts_);
-  // A voluntary transfer waits for the successor's next answer, when its vitals are freshest.
+  // Start a voluntary transfer only just after the successor has responded, when its data is fresh.
   if (!transfer || (!transfer->forced() && transfer->to != just_answered)) return;
   if (parts_.core.TransferLeadership(transfer->to) != raft::TransferRefusal::kNone) return;
   if (!transfer->forced()) MARK("leadership.hand_over");

@@ -1,6 +1,6 @@
-// VitalsExchange measures this member's vitals, collects those of the other members once a second,
-// and publishes them on the StatusBoard. It also gives the LeaderPolicy its facts and starts the
-// transfers that the policy decides on. The same calls carry the readings for the ClusterClock.
+// HealthStatsExchange measures this member's health statistics, polls the other members for theirs
+// once a second, and publishes the result on the StatusBoard. It also feeds the LeaderPolicy and
+// starts the transfers that the policy decides on. The same RPCs carry the ClusterClock readings.
 // Runs on the raft loop.
 #pragma once
 
@@ -40,10 +40,10 @@ class VitalsExchange {
 
   void OnTick(absl::Duration lateness);
   void OnStatusChange(const raft::CoreStatus& status);
-  // A leader that has lost its quorum to a restart of other members has not failed.
+  // Losing the quorum because other members restarted doesn't count as this leader's failure.
   void OnPeerRestart() { led_ = led_ && parts_.core.status().leader != 0; }
-  void SetStopping() { stopping_ = true; }  // Keeps the leadership from moving to this member.
-  // If this member leads, these two start a transfer before they return, where one is possible.
+  void SetStopping() { stopping_ = true; }  // Prevents leadership transfers to this member.
+  // On the leader, these two start a leadership transfer before returning, if one is possible.
   void OnShutdown();
   void OnRemovalDue(std::set<MemberId> remaining);
   std::string Serve(bool probe_disk);  // Returns a serialized VitalsResponse.
@@ -58,7 +58,7 @@ class VitalsExchange {
 
   void Measure();
   void Publish();
-  Vitals& Refresh();  // Updates the facts that need no sample. Returns this member's vitals.
+  Vitals& Refresh();  // Updates the values that need no sampling, and returns this member's.
   void ProbeDisk();
   void Ask(MemberId id, bool probe_disk);
   void OnAnswer(MemberId id, absl::Duration asked, const absl::StatusOr<std::string>& answer);
@@ -75,14 +75,14 @@ class VitalsExchange {
   std::map<MemberId, Peer> peers_;
   Window syncs_, delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
-  absl::Duration lateness_;  // The sum for the `ticks_` of this round.
+  absl::Duration lateness_;  // Timer lateness, summed over this round's `ticks_`.
   int ticks_ = 0;
   Index earlier_commit_ = 0;  // The commit index half a round before the next one.
   Index applying_ = 0;        // StateMachine::applying in the last round.
   bool behind_ = false, stopping_ = false;
   bool had_leader_ = false;  // This process has known a leader.
-  bool led_ = false;         // This member is the last leader that it knows of.
-  bool orderly_ = false;     // It was handing over, and not because its disk hung.
+  bool led_ = false;         // The most recent known leader was this member.
+  bool orderly_ = false;     // It was transferring leadership, and not for a hung disk.
   MemberId successor_ = 0;   // The target of the transfer in progress.
   std::string reason_;       // The policy's reason for the transfer that has just begun.
 };

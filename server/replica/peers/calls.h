@@ -1,7 +1,7 @@
 // RPCs between members. All calls to one address share a connection; responses come in any order.
 //
-// The caller sends nothing before the callee has accepted the connection. So a call that fails
-// earlier certainly had no effect, and its error is UNAVAILABLE.
+// The caller sends nothing until the callee has accepted the connection, so a call that fails
+// before then certainly had no effect and returns UNAVAILABLE.
 #pragma once
 
 #include <map>
@@ -24,9 +24,9 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
 
   void Call(const std::string& method, std::string request, absl::Duration timeout,
             Network::CallDone done);
-  // Fails the calls whose deadline has passed. Returns whether any calls are still open.
+  // Fails the calls whose deadline has passed. Returns whether any calls are still pending.
   bool Sweep(absl::Duration now);
-  void Close();     // Fails all calls, also later ones.
+  void Close();     // Fails all pending and future calls.
   bool outdated();  // See Connection::outdated.
 
  private:
@@ -37,7 +37,7 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
     Network::CallDone done;
     bool sent = false;
   };
-  using Calls = std::map<uint64_t, Pending>;  // The key is the number of the call.
+  using Calls = std::map<uint64_t, Pending>;  // Keyed by call ID.
 
   // Queues `call` and returns an empty string, or returns why it cannot. Sets `dial` if a
   // connection must be opened.
@@ -54,16 +54,16 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
 
   Mutex mutex_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  bool dialing_ ABSL_GUARDED_BY(mutex_) = false;  // It stays true while connected.
+  bool dialing_ ABSL_GUARDED_BY(mutex_) = false;  // Stays true while connected.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;
   uint64_t next_number_ ABSL_GUARDED_BY(mutex_) = 1;
   Calls calls_ ABSL_GUARDED_BY(mutex_);
-  uint64_t last_sent_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls are sent in the order of their numbers.
+  uint64_t last_sent_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls are sent in ID order.
   size_t unsent_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-// The callee's side: the functions that other processes may call. Thread-safe.
+// The callee's side: the registry of RPC handlers. Thread-safe.
 class CallTable : public std::enable_shared_from_this<CallTable> {
  public:
   explicit CallTable(size_t message_bytes_max) : message_bytes_max_(message_bytes_max) {}

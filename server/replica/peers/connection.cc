@@ -9,14 +9,14 @@ namespace kv {
 namespace {
 
 constexpr size_t kReadBytes = 64 << 10;
-constexpr int kReadsMax = 16;  // After this many reads, the loop does other work first.
+constexpr int kReadsMax = 16;  // After this many reads, yield to the loop's other tasks.
 constexpr size_t kOutputBytes = 64 << 10;
 
 constexpr absl::Duration kPingAfter = absl::Seconds(2);      // A caller pings after this silence.
-constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller then disconnects.
+constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller disconnects after this.
 constexpr absl::Duration kCallerSilence = absl::Seconds(10);
-constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // The time for the request headers.
-constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // The time for each kReadBytes.
+constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // For the request headers.
+constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // For each kReadBytes of a message.
 constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // See outdated().
 
 }  // namespace
@@ -54,7 +54,7 @@ bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
       if (const auto connection = self.lock()) connection->Cut();
     };
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
-    memory_->SetClient(origin_.number);  // The handshake has authenticated it, if anything can.
+    memory_->SetClient(origin_.number);  // Already authenticated by TLS, if that is enabled.
   }
   // Lock before Watch, because the new loop may call OnReady before `reader_` is updated.
   MutexLock lock(mutex_);

@@ -1,8 +1,8 @@
 // One streaming RPC between two members: a Pipe, the GrpcStream on it, and a Handler for its input.
-// The exporter of spans also uses it, to call a collector.
+// The trace exporter also uses it to call a collector.
 //
-// One loop reads the connection and runs the handler. Any thread may send: the bytes go to the
-// socket on that thread, so that a message needs no thread switch at its sender.
+// One loop reads the connection and runs the handler. Any thread may send, and writes to the socket
+// itself to avoid a context switch.
 #pragma once
 
 #include <cstddef>
@@ -33,8 +33,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
     virtual void OnAccepted() {}  // Tells the caller that the callee has accepted the call.
     virtual void OnMessage(std::string message) = 0;
     virtual void OnRoom() {}  // has_room() has become true.
-    // The last callback. OK means that the other end has closed its side, and for a caller that the
-    // call has succeeded. Otherwise the connection is lost, or the callee has refused.
+    // The last callback. OK means that the other end closed its side and, for a caller, that the
+    // call succeeded. An error means that the connection was lost or the callee rejected the call.
     virtual void OnEnd(const absl::Status& why) = 0;
   };
   // Returns the callee's handler for a method, or null if there is no such method.
@@ -43,8 +43,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
 
   struct Limits {
     size_t message_bytes = 0;
-    // has_room() is true while fewer bytes than this wait for the socket. Send bulk data only then,
-    // so that heartbeats can overtake it.
+    // has_room() is true while fewer bytes than this are queued for the socket. Send bulk data only
+    // then, so that heartbeats don't queue behind it.
     size_t ahead_bytes = size_t{128} << 10;
   };
 
@@ -57,24 +57,24 @@ class Connection final : public std::enable_shared_from_this<Connection> {
              std::shared_ptr<api::MemoryBudget> budget);
   ~Connection();
 
-  // Begins to read on `loop`, which keeps the connection alive until its end. The handler may call
-  // it again to continue on another loop. Returns false and does nothing if the loop has ended.
+  // Starts reading on `loop`, which keeps the connection alive until it ends. The handler may call
+  // this again to move to another loop. Returns false and does nothing if the loop has stopped.
   bool ReadOn(std::shared_ptr<LoopHandle> loop);
 
   // The remaining public functions are thread-safe.
   void Send(std::string message);          // Drops the message if the connection is lost.
-  void Close(const absl::Status& status);  // Ends the output. A callee also sends `status`.
-  void Cut();                              // Ends the connection at once. OnEnd follows.
+  void Close(const absl::Status& status);  // Half-closes. A callee also sends `status`.
+  void Cut();                              // Closes immediately. OnEnd follows.
   bool has_room() const;
   // Pause stops the delivery of messages until Resume. Flow control then blocks the sender.
   void Pause();
   void Resume();
-  // Checks whether the other end still answers. Call it about once a second.
+  // Sends keepalive pings and enforces timeouts. Call it about once a second.
   void Tick();
   // Whether to reconnect: the connection uses an old peer key, and is at least kTryNewKey old.
   bool outdated() const;
 
-  bool calls() const { return answerer_ == nullptr; }  // This is the caller's end.
+  bool calls() const { return answerer_ == nullptr; }
   const RemoteAddress& origin() const { return origin_; }
 
  private:
@@ -86,7 +86,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   };
 
   void OnReady(uint64_t reader);
-  void Continue(uint64_t reader);  // Calls OnReady again, after the other tasks of the loop.
+  void Continue(uint64_t reader);  // Yields to the loop's other tasks, then calls OnReady.
   bool Receive(uint64_t reader);
   std::optional<Event> Next(uint64_t reader);
   void Handle(Event event);
@@ -105,12 +105,12 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   const RemoteAddress origin_;
   GrpcStream stream_ ABSL_GUARDED_BY(mutex_);
   std::string output_ ABSL_GUARDED_BY(mutex_);
-  size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // The bytes of `output_` that the pipe has taken.
+  size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // Bytes of `output_` written to the pipe.
   std::optional<absl::Status> lost_ ABSL_GUARDED_BY(mutex_);
   bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
   bool paused_ ABSL_GUARDED_BY(mutex_) = false;
   std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
-  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Incremented by ReadOn, to void old callbacks.
+  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // ReadOn increments it to ignore old callbacks.
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
   // For kMessageTimeout: when its timer last restarted, and the bytes received until then.

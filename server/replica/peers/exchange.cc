@@ -14,8 +14,8 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// The delay before redialing a lost peer. It is short, because a refused dial can start an
-// election. It is long enough for a dying process to close its port.
+// The delay before redialing a lost peer: short, because a refused connection triggers a fast
+// failover, but long enough for a dying process to close its port.
 constexpr absl::Duration kRedialLost = absl::Milliseconds(20);
 constexpr absl::Duration kRedial = absl::Milliseconds(100);
 constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
@@ -359,7 +359,7 @@ class PeerSessions::Session final : public Connection::Handler {
 
   const std::shared_ptr<PeerSessions> sessions_;
   Connection& connection_;  // The connection owns this handler.
-  MemberId peer_ = 0;       // It is 0 until a handshake is accepted.
+  MemberId peer_ = 0;       // 0 until a handshake is accepted.
 };
 
 std::shared_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {

@@ -1,5 +1,5 @@
-// Transports Raft messages. PeerLink is this member's outgoing connection to a peer; PeerSessions
-// holds the incoming ones. The replica's loop reads both.
+// Transports Raft messages. PeerLink is this member's outgoing connection to a peer, and
+// PeerSessions holds the incoming connections. The raft loop reads both kinds.
 #pragma once
 
 #include <deque>
@@ -47,9 +47,9 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
 
   void Open();
   void Close();  // A closed link cannot be opened again.
-  // Sets the peer's new URLs. An open connection stays, because the peer may not have moved yet.
+  // Sets the peer's new URLs, but keeps an open connection, because the peer may not have moved.
   void Move(const PeerAddress& peer);
-  // Returns false if there is no connection. Then the envelopes are unchanged.
+  // Returns false and leaves `envelopes` unchanged if there is no connection.
   bool Send(std::vector<raft::Envelope>& envelopes);
   bool connected() const;
   const std::string& node_uuid() const { return node_uuid_; }
@@ -64,7 +64,7 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   void OnHandshake(uint64_t attempt, const kvd::internal::HandshakeAnswer& answer);
   void OnEnd(uint64_t attempt, const absl::Status& why);
   void OnRefused() ABSL_LOCKS_EXCLUDED(mutex_);
-  // Ends a failed attempt and tries the next URL. Logs `why` if the peer has long been unreachable.
+  // Ends a failed attempt and tries the next URL. Logs `why` if the outage has lasted a while.
   void GiveUp(const absl::Status& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   // Tries the next URL after `delay`.
   void TryAnother(absl::Duration delay) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
@@ -100,7 +100,7 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   bool overflowed_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-// The incoming connections from peers. Only the newest of each peer is kept. Thread-safe.
+// The incoming connections from peers. Only each peer's newest connection is kept. Thread-safe.
 class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
  public:
   explicit PeerSessions(std::shared_ptr<PeerPort> port) : port_(std::move(port)) {}

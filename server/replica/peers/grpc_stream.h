@@ -1,5 +1,5 @@
-// One end of a gRPC call that has an HTTP/2 connection of its own: an Http2Endpoint with a single
-// stream, and a queue of messages in each direction.
+// One end of a gRPC call on a dedicated HTTP/2 connection: an Http2Endpoint with a single stream,
+// and a message queue in each direction.
 //
 // Both ends may send messages until they close the call, and the connection ends with the call.
 // Like the endpoint, it uses no socket, thread or clock.
@@ -25,7 +25,7 @@ inline constexpr StatusTag kNotHttp2Tag{"kvd/not-http2"};
 
 class GrpcStream final : private api::Http2Endpoint::Owner {
  public:
-  // `method` is /package.Service/Method for the caller's end, or kAnswers for the callee's end.
+  // `method` is /package.Service/Method for the caller's end, or kCallee for the callee's end.
   static constexpr std::string_view kAnswers = "";
   // A caller sends `authority` as the callee's name. Members ignore it, but a proxy routes by it.
   static constexpr std::string_view kAnyMember = "member";
@@ -46,7 +46,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   // Returns the next output, about `room` bytes at most; empty if there is none.
   std::string Output(size_t room);
 
-  // Whether the callee has accepted the call. Before that, it has received no message.
+  // Whether the callee has accepted the call. It receives no message before then.
   bool accepted() const { return accepted_; }
   // The method that the callee must serve. Empty until the call is accepted.
   std::string method() const { return accepted_ ? path_ : ""; }

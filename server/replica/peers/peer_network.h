@@ -1,22 +1,19 @@
-// The Network implementation for production: gRPC over HTTP/2 between members, without the gRPC
-// library.
+// The production implementation of Network: gRPC over HTTP/2, without the gRPC library.
 //
 //   PeerNetwork     implements Network; owns everything below
-//   PeerPort        this process's identity, the known peers, and the checks of handshakes
-//   PeerLink        the connection that this member opens to a peer, and what waits for it
-//   PeerSessions    the connections that peers open to this member
-//   CallLink        calls by name to one address, on a connection of their own
-//   CallTable       the functions that other processes may call
-//   snapshots.h     snapshots, each on a connection of its own
-//   Connection      one call on one pipe: any thread sends, one loop reads
-//   GrpcStream      its messages and bytes, on the Http2Endpoint that clients use, too
+//   PeerPort        this process's identity, the known peers, and handshake validation
+//   PeerLink        the outgoing Raft connection to one peer, and its send queue
+//   PeerSessions    the incoming Raft connections
+//   CallLink        the outgoing RPCs to one address, on a separate connection
+//   CallTable       the handlers for incoming RPCs
+//   snapshots.h     snapshot transfers, each on a separate connection
+//   Connection      one gRPC stream on one Pipe: any thread sends, one loop reads
+//   GrpcStream      gRPC framing, on the same Http2Endpoint as the client port
 //   Pipe, Transport sockets with or without TLS, or their simulation
 //
-// Each member opens a connection to every other one and sends its envelopes on it in batches,
-// appends last. The loop of the Raft core reads them. A handshake (version 1) binds each
-// connection to one process of one member of one cluster, or refuses it with a reason. If a peer
-// reads too slowly, messages to it are dropped after a limit. While there is no connection to a
-// peer, the next attempt begins within 0.3 s after the last one.
+// Each member dials every other member and sends its Raft messages on that connection, dropping
+// them if the peer falls too far behind. After a failed attempt, it redials within 0.3 s. README.md
+// describes the protocol.
 //
 // Thread-safe.
 #pragma once
@@ -49,15 +46,15 @@ class SnapshotReceivers;
 
 struct PeerNetworkOptions {
   std::vector<std::string> listen_urls;  // Peer URLs, or "host:port".
-  std::string data_dir;                  // Snapshots are received in its directory incoming/.
+  std::string data_dir;                  // Snapshots are received into its incoming/.
   rocksdb::Env* env = nullptr;
-  size_t outbox_bytes_max = size_t{32} << 20;  // The limit for one peer. One message always fits.
+  size_t outbox_bytes_max = size_t{32} << 20;  // Per peer. One message always fits.
   // The size limit of a message. It must exceed any entry, and raft::Options::max_append_bytes.
   size_t message_bytes_max = size_t{64} << 20;
-  // Bytes that may wait for the socket of a peer. A heartbeat cannot overtake them.
+  // How many bytes may be queued for a peer's socket. A heartbeat cannot overtake them.
   size_t ahead_bytes = size_t{128} << 10;
-  // The memory limit for all incoming peer connections. Beyond it, the largest connection of the
-  // address that uses the most memory is closed.
+  // The memory limit for all incoming peer connections. When it is exceeded, the remote address
+  // that uses the most memory loses its largest connection.
   size_t memory_bytes_max = size_t{256} << 20;
   std::string version;  // The version of this build, for the peers' logs.
   // Optional callbacks for the metrics. They run on any thread.
@@ -74,11 +71,11 @@ class PeerNetwork final : public Network {
   PeerNetwork(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options);
   ~PeerNetwork() override { Stop(); }
 
-  // Opens the peer port. An error contains the address.
+  // Opens the peer port. Error messages include the address.
   absl::Status Listen();
   // The bound port of the first listen URL, useful if the URL has port 0. Call Listen first.
   int port() const { return listening_port_; }
-  // Closes all connections and answers all calls. No callback begins after it returns.
+  // Closes all connections and fails all pending calls. No callback starts after it returns.
   void Stop();
 
   void Start(const LocalIdentity& self, Handlers handlers) override;

@@ -140,7 +140,7 @@ std::vector<std::shared_ptr<Connection>> PeerPort::OpenConnections() {
   return open;
 }
 
-// Cuts one connection if too many are open: the oldest one of the machine that has opened the most.
+// At the connection limit, closes the oldest connection of the host that has the most.
 void PeerPort::MakeRoom() {
   std::vector<std::shared_ptr<Connection>> accepted = OpenConnections();
   std::erase_if(accepted, [](const auto& connection) { return connection->calls(); });

@@ -1,6 +1,6 @@
-// The shared state of a PeerNetwork's connections: this process's identity, the known peers, the
-// checks of handshakes, and the loops. Thread-safe. Connections may outlive the network, so they
-// share it.
+// The state that a PeerNetwork's connections share: this process's identity, the known peers,
+// handshake validation, and the threads. It is reference-counted, because connections may outlive
+// the network. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -36,39 +36,38 @@ class PeerPort {
   void Stop();
   bool stopping() const { return stopping_; }
 
-  // Accepts calls at the URL. Returns the port.
+  // Accepts calls at `url`. Returns the bound port.
   absl::StatusOr<int> Listen(const std::string& url, const Connection::Answerer& answerer);
-  // Calls `method` of the process at `target`, with a connection of its own. `begun` gets the
-  // connection, or the error why there is none, on loop(). Nothing has been sent by then, and
-  // nothing is read before ReadOn.
+  // Opens a new connection to `target` for the RPC `method`, and passes it or an error to the
+  // callback on loop(). Nothing has been sent by then, and nothing is read before ReadOn.
   using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
   void Begin(const std::string& target, std::string_view method,
              std::shared_ptr<Connection::Handler> handler, Begun begun);
   // Starts reading `connection` on the replica's loop, or on loop() if the replica has none.
   void ReadForReplica(Connection& connection);
 
-  // Logs a warning, but the same one at most every ten seconds.
+  // Logs a warning, suppressing duplicates for ten seconds.
   void Warn(std::string_view message);
 
-  // Fills in this process's handshake for the peer `asked`, which is null if it is not known yet.
+  // Fills in this process's handshake for the dialed peer, which is null on the callee's side.
   void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
-  // Checks a calling peer's handshake. Returns the reason to refuse it, or "" to accept it.
+  // Validates an incoming handshake. Returns the reason to reject it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
-  // Adds the peer's acknowledged log index and newest boot epoch, so it can detect a stale disk.
-  // Adds nothing while another process of that member is connected, because the caller is then a
-  // copy, and would advise the operator to remove a healthy member.
+  // Adds the peer's acknowledged log index and newest boot epoch, so that it can detect a stale
+  // disk. Adds nothing while another process of that member is connected: the caller then runs on a
+  // copy of the disk, and would wrongly advise the operator to remove a healthy member.
   void FillKnowledge(const kvd::internal::Handshake& theirs,
                      kvd::internal::HandshakeAnswer* answer) const;
-  // Checks a peer's handshake response. Returns the reason to refuse it, or "" to accept; then call
-  // LinkLost when the connection ends. If `url` is a trusted address of `asked`, also records the
-  // peer's boot epoch, and calls `found_stale` if the response proves the local disk stale.
+  // Validates a handshake response. Returns the reason to reject it, or "" to accept it, in which
+  // case LinkLost must be called when the connection ends. If the peer is trusted at `url`, also
+  // records its boot epoch, and calls `on_stale_disk` if the response proves the local disk stale.
   std::string CheckAnswer(const PeerAddress& asked, const std::string& url,
                           const kvd::internal::HandshakeAnswer& answer);
 
   // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
   void Deliver(MemberId peer, const kvd::internal::EnvelopeBatch& batch);
   void PeerMet(const kvd::internal::Handshake& theirs);
-  // Calls `foreign_call` if the refused caller `theirs` belongs to another cluster.
+  // Calls `on_foreign_cluster` if the rejected caller belongs to another cluster.
   void ReportIfForeign(const kvd::internal::Handshake& theirs);
   void PeerLost(MemberId peer);
   void LinkLost(MemberId peer);  // The stream that CheckAnswer accepted has ended.

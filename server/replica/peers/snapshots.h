@@ -1,5 +1,6 @@
-// Sends and receives snapshots. Each has its own connection, so it delays no other message, and is
-// sent no faster than the receiver writes it. An incomplete snapshot is deleted. Thread-safe.
+// Sends and receives snapshots. Each uses its own connection, so it doesn't delay other messages,
+// and flow control limits it to the receiver's disk speed. Partial snapshots are deleted.
+// Thread-safe.
 #pragma once
 
 #include <memory>

@@ -104,9 +104,9 @@ class TcpPipe final : public Pipe {
   std::shared_ptr<void> watch_;                // It must be destroyed before the socket.
 };
 
-// Opens one TCP connection: looks the host up, and tries one address after the other. The addresses
-// share the timeout. The lookup does not count, because slow DNS would then fail every attempt. Its
-// timers keep it alive. All of it runs on one loop.
+// Opens one TCP connection: resolves the host and tries its addresses in turn. The addresses share
+// the timeout, which excludes the lookup, because slow DNS would otherwise fail every attempt. Runs
+// on one loop, and is kept alive by its own timers.
 class Attempt final : public std::enable_shared_from_this<Attempt> {
  public:
   using Connected = absl::AnyInvocable<void(absl::StatusOr<Descriptor>) &&>;
@@ -272,10 +272,10 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   EventLoop* const loop_;
   const Url url_;
   const absl::Duration timeout_;
-  Connected dialed_;  // Null once it was called.
+  Connected dialed_;  // Null once called.
 
   ares_channel channel_ = nullptr;  // Null except during the lookup.
-  int lookups_ = 0;                 // How many lookups are awaited.
+  int lookups_ = 0;                 // The number of lookups in flight.
   std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
 
   std::vector<std::string> addresses_;  // Each has the bytes of a sockaddr.

@@ -1,9 +1,8 @@
-// Connections over TCP, for production. The loops that are passed to it must come from a
-// ThreadRuntime.
+// The production Transport, over TCP. The loops passed to it must come from a ThreadRuntime.
 //
-// A connection uses TLS if its URL begins with https://, or if this member has a peer secret. A
-// caller tries one key of the secret after the other. Until the member requires TLS
-// (server/app/tls_enforcer.h), http:// URLs also work without TLS.
+// A connection uses TLS if its URL begins with https:// or this member has a peer secret, whose
+// keys the caller tries in turn. An http:// URL falls back to plaintext until the member requires
+// TLS (server/app/tls_enforcer.h).
 #pragma once
 
 #include <memory>

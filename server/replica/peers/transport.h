@@ -1,5 +1,4 @@
-// Connections as streams of bytes: the interface between the link of two members and the sockets
-// below it. The simulation has its own implementation.
+// The byte-stream interface below PeerNetwork, implemented by TcpTransport and by the simulation.
 #pragma once
 
 #include <cstddef>
@@ -24,15 +23,15 @@ class Pipe {
  public:
   virtual ~Pipe() = default;
 
-  // Calls `ready` on `loop` soon, and again whenever bytes have arrived, whenever the pipe takes
-  // bytes again after Write took fewer than offered, and when the connection has ended. Replaces an
-  // earlier call, which may have named another loop. Returns false and does nothing if the loop has
-  // ended.
+  // Calls `ready` on `loop` once initially, and then whenever the pipe becomes readable, becomes
+  // writable after a short Write, or is closed. Replaces any earlier watch, even on another loop.
+  // Returns false and does nothing if the loop has stopped.
   virtual bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) = 0;
   virtual void Unwatch() = 0;
 
-  // Read and Write never block. They return the number of bytes moved, possibly 0, or nullopt if
-  // the connection has ended. The next Write must begin with the bytes that were not taken.
+  // Read and Write never block. They return the number of bytes transferred, possibly 0, or nullopt
+  // if the connection is closed. After a short Write, the next one must start with the unwritten
+  // bytes.
   virtual std::optional<size_t> Read(char* to, size_t room) = 0;
   virtual std::optional<size_t> Write(std::string_view bytes) = 0;
 

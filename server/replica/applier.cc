@@ -14,7 +14,7 @@ namespace kv {
 namespace {
 
 // Limits the batch size, and with it how long the first entry of a batch waits for its reply.
-constexpr size_t kRunEntriesMax = 1024;
+constexpr size_t kBatchEntriesMax = 1024;
 constexpr absl::Duration kSlowApply = absl::Seconds(1);
 
 }  // namespace
@@ -27,7 +27,7 @@ Applier::Applier(const ReplicaParts& parts, Applied applied)
 void Applier::Submit(std::vector<Work> work) {
   {
     const MutexLock lock(mutex_);
-    waiting_.emplace_back(work.back().entry->index, work.back().committed_at);
+    pending_.push_back({work.back().entry->index, work.back().committed_at});
   }
   loop_->Post([this, work = std::move(work)]() mutable {
     loop_->AssertCurrent();
@@ -35,16 +35,18 @@ void Applier::Submit(std::vector<Work> work) {
   });
 }
 
-void Applier::EndWaits(Index through, absl::Duration now) {
+void Applier::RecordApplyDelay(Index through, absl::Duration now) {
   const MutexLock lock(mutex_);
-  longest_wait_ = std::max(longest_wait_, now - waiting_.front().second);
-  while (!waiting_.empty() && waiting_.front().first <= through) waiting_.pop_front();
+  longest_wait_ = std::max(longest_wait_, now - pending_.front().committed_at);
+  while (!pending_.empty() && pending_.front().last_index <= through) pending_.pop_front();
 }
 
 absl::Duration Applier::TakeLongestWait() {
   const absl::Duration now = parts_.runtime->Uptime();
   const MutexLock lock(mutex_);
-  if (!waiting_.empty()) longest_wait_ = std::max(longest_wait_, now - waiting_.front().second);
+  if (!pending_.empty()) {
+    longest_wait_ = std::max(longest_wait_, now - pending_.front().committed_at);
+  }
   return std::exchange(longest_wait_, {});
 }
 
@@ -53,11 +55,12 @@ void Applier::ApplyQueued() {
   std::vector<Work> work = std::exchange(queued_, {});
   std::span<Work> rest = work;
   while (!rest.empty() && !failed_) {
-    rest = rest.subspan(ApplySome(rest.first(std::min(rest.size(), kRunEntriesMax))));
+    const size_t applied = ApplyBatch(rest.first(std::min(rest.size(), kBatchEntriesMax)));
+    rest = rest.subspan(applied);
   }
 }
 
-size_t Applier::ApplySome(std::span<Work> run) {
+size_t Applier::ApplyBatch(std::span<Work> run) {
   std::vector<Committed> committed;
   committed.reserve(run.size());
   for (const Work& work : run) {
@@ -68,7 +71,7 @@ size_t Applier::ApplySome(std::span<Work> run) {
   KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
   if (!replies.empty()) run = run.first(replies.size());
   const absl::Duration now = parts_.runtime->Uptime();
-  EndWaits(run.back().entry->index, now);
+  RecordApplyDelay(run.back().entry->index, now);
   // No replies means that corruption has stalled the state machine. Skip the entries, because the
   // repair snapshot will contain them. Their requests fail with kUnknown.
   if (replies.empty()) return run.size();
@@ -96,8 +99,8 @@ void Applier::DryRun(std::string command, absl::AnyInvocable<void(absl::Status) 
   });
 }
 
-void Applier::Adopt(Snapshot snapshot, Loop::Task adopted) {
-  loop_->Post([this, snapshot = std::move(snapshot), adopted = std::move(adopted)]() mutable {
+void Applier::Adopt(Snapshot snapshot, Loop::Task installed) {
+  loop_->Post([this, snapshot = std::move(snapshot), installed = std::move(installed)]() mutable {
     loop_->AssertCurrent();
     ApplyQueued();
     if (failed_) return;
@@ -108,7 +111,7 @@ void Applier::Adopt(Snapshot snapshot, Loop::Task adopted) {
                             Describe(status)));
       return;
     }
-    std::move(adopted)();
+    std::move(installed)();
   });
 }
 

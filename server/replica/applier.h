@@ -39,7 +39,7 @@ class Applier {
   // Calls `done` on the apply loop with the result of StateMachine::DryRun.
   void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
   // Applies all submitted entries, then installs the verified snapshot and calls `installed`.
-  void Adopt(Snapshot snapshot, Loop::Task adopted);
+  void Adopt(Snapshot snapshot, Loop::Task installed);
   // Calls `closed` after applying all submitted entries.
   void Close(Loop::Task closed);
   // Returns the longest time from commit to apply since the last call, including the time that
@@ -47,14 +47,18 @@ class Applier {
   absl::Duration TakeLongestWait();
 
  private:
+  struct PendingBatch {  // The entries of one Submit call, until all of them are applied.
+    Index last_index = 0;
+    absl::Duration committed_at;
+  };
+
   void ApplyQueued();
   // Applies a prefix of `run` and returns its length.
-  size_t ApplySome(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
-  void EndWaits(Index through, absl::Duration now);
+  size_t ApplyBatch(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void RecordApplyDelay(Index through, absl::Duration now);
 
   Mutex mutex_;
-  // The last index and the commit time of each submitted batch that is not fully applied.
-  std::deque<std::pair<Index, absl::Duration>> waiting_ ABSL_GUARDED_BY(mutex_);
+  std::deque<PendingBatch> pending_ ABSL_GUARDED_BY(mutex_);
   absl::Duration longest_wait_ ABSL_GUARDED_BY(mutex_);
 
   std::vector<Work> queued_ ABSL_GUARDED_BY(*loop_);

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kMarkEvery = uint64_t{64} << 10;
+constexpr uint64_t kSeekPointSpacing = uint64_t{64} << 10;
 
 void PutEntry(std::string& bytes, const Entry& entry) {
   PutU64(bytes, entry.term);
@@ -37,8 +37,8 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
   std::string bytes;
   for (const EntryPtr& entry : kept.entries) {
     const uint64_t offset = bytes_ + bytes.size();
-    if (marks_.empty() || offset >= marks_.back().offset + kMarkEvery) {
-      marks_.push_back({.before = last_, .offset = offset});
+    if (seek_points_.empty() || offset >= seek_points_.back().offset + kSeekPointSpacing) {
+      seek_points_.push_back({.before = last_, .offset = offset});
     }
     PutEntry(bytes, *entry);
     last_ = entry->position();
@@ -48,17 +48,18 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
 }
 
 absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) const {
-  const auto from =
-      std::upper_bound(marks_.begin(), marks_.end(), after,
-                       [](Index index, const Mark& mark) { return index < mark.before.index; });
-  if (from == marks_.begin() || after > last_.index) {
+  const auto from = std::upper_bound(
+      seek_points_.begin(), seek_points_.end(), after,
+      [](Index index, const SeekPoint& point) { return index < point.before.index; });
+  if (from == seek_points_.begin() || after > last_.index) {
     return NotFound("{} does not contain entry {}", path_, after);
   }
-  const Mark& begin = *std::prev(from);
+  const SeekPoint& begin = *std::prev(from);
   // Read up to a seek point, so that the last entry is complete.
-  const auto until = std::ranges::lower_bound(
-      from, marks_.end(), begin.offset + kMarkEvery + bytes_max, {}, &Mark::offset);
-  const uint64_t size = (until == marks_.end() ? bytes_ : until->offset) - begin.offset;
+  const auto until = std::ranges::lower_bound(from, seek_points_.end(),
+                                              begin.offset + kSeekPointSpacing + bytes_max, {},
+                                              &SeekPoint::offset);
+  const uint64_t size = (until == seek_points_.end() ? bytes_ : until->offset) - begin.offset;
 
   const std::string what = fmt::format("cannot read {}", path_);
   std::unique_ptr<rocksdb::RandomAccessFile> file;
@@ -96,7 +97,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
 void Backlog::Clear() {
   if (!file_) return;
   file_.reset();
-  marks_.clear();
+  seek_points_.clear();
   bytes_ = 0;
   // If this fails, the next start deletes the file.
   env_->DeleteFile(path_).PermitUncheckedError();

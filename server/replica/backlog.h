@@ -42,7 +42,7 @@ class Backlog {
 
  private:
   // An element of the file's sparse index: the offset at which a log entry starts.
-  struct Mark {
+  struct SeekPoint {
     Position before;  // The position before that entry.
     uint64_t offset = 0;
   };
@@ -50,7 +50,7 @@ class Backlog {
   rocksdb::Env* const env_;
   const std::string path_;
   std::optional<OutputFile> file_;  // Unset while the backlog is empty.
-  std::vector<Mark> marks_;
+  std::vector<SeekPoint> seek_points_;
   Position last_;
   uint64_t bytes_ = 0;
 };

@@ -31,10 +31,10 @@ Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftL
       flush_loop_(parts.runtime->NewSequence("kvd-flush")) {}
 
 uint64_t Flusher::BytesPerFlush() const {
-  const uint64_t most = options_.flush_log_bytes;
-  if (idle_since_ == absl::InfiniteDuration()) return most / 8;
+  const uint64_t limit = options_.flush_log_bytes;
+  if (last_append_at_ == absl::InfiniteDuration()) return limit / 8;
   // Flush a small store earlier to save memory: each unflushed entry is held three times.
-  const uint64_t bytes = std::clamp(data_bytes_ / 4, most / 2, most);
+  const uint64_t bytes = std::clamp(data_bytes_ / 4, limit / 2, limit);
   // Subtract up to 25% at random, so that the members do not all flush at the same moment.
   return bytes - bytes / 4 * jitter_ / kJitterSteps;
 }
@@ -43,12 +43,12 @@ void Flusher::FlushIfDue(bool log_full) {
   const Index flushed = std::max(flushed_, core_.log().base().index);
   if (pacer_.flushing() || core_.applied() <= flushed) return;
   if (parts_.machine->health() == raft::Health::kStalled) return;
-  const uint64_t due = core_.log().BytesIn(flushed, core_.applied());
-  flush_by_ = std::min(flush_by_, loop_.Now() + kUnflushedMax);
-  if (due < BytesPerFlush() && !log_full && loop_.Now() < flush_by_) return;
-  flush_by_ = absl::InfiniteDuration();
+  const uint64_t unflushed_bytes = core_.log().BytesIn(flushed, core_.applied());
+  flush_deadline_ = std::min(flush_deadline_, loop_.Now() + kUnflushedMax);
+  if (unflushed_bytes < BytesPerFlush() && !log_full && loop_.Now() < flush_deadline_) return;
+  flush_deadline_ = absl::InfiniteDuration();
   jitter_ = parts_.runtime->Random() % kJitterSteps;
-  pacer_.FlushBegins(due, loop_.Now());
+  pacer_.FlushBegins(unflushed_bytes, loop_.Now());
   auto done = loop_.Bind([this](Position durable) {
     pacer_.FlushEnds(loop_.Now());
     if (durable.index <= flushed_) return;
@@ -81,11 +81,11 @@ void Flusher::UpdateFlow() {
 
 // After kIdle without new entries, flushes the log's and the state's memtables to free memory.
 void Flusher::OnTick() {
-  if (core_.log().last_index() != idle_at_) {
-    idle_at_ = core_.log().last_index();
-    idle_since_ = loop_.Now();
-  } else if (loop_.Now() - idle_since_ >= kIdle) {
-    idle_since_ = absl::InfiniteDuration();
+  if (core_.log().last_index() != last_index_) {
+    last_index_ = core_.log().last_index();
+    last_append_at_ = loop_.Now();
+  } else if (loop_.Now() - last_append_at_ >= kIdle) {
+    last_append_at_ = absl::InfiniteDuration();
     if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.Rest();
   }
   data_bytes_ = parts_.machine->data_bytes();

@@ -41,9 +41,9 @@ class Flusher {
   uint64_t data_bytes_ = 0;  // The state machine's size at the last tick.
   uint64_t jitter_ = 0;      // Random; makes the next flush up to 25% earlier.
   // The log's last index and when it last changed. The time is infinite while the member is idle.
-  Index idle_at_ = 0;
-  absl::Duration idle_since_ = absl::InfiniteDuration();
-  absl::Duration flush_by_ = absl::InfiniteDuration();  // The deadline for the next flush.
+  Index last_index_ = 0;
+  absl::Duration last_append_at_ = absl::InfiniteDuration();
+  absl::Duration flush_deadline_ = absl::InfiniteDuration();
   absl::Duration next_slow_report_;
   const std::unique_ptr<Loop> flush_loop_;
 };

@@ -37,8 +37,8 @@ uint64_t EncodeTimeout(absl::Duration left) {
 }
 
 absl::Duration DecodeTimeout(uint64_t milliseconds) {
-  const auto most = static_cast<uint64_t>(absl::ToInt64Milliseconds(kForwardTimeoutMax));
-  return absl::Milliseconds(static_cast<int64_t>(std::min(milliseconds, most)));
+  const auto limit_ms = static_cast<uint64_t>(absl::ToInt64Milliseconds(kForwardTimeoutMax));
+  return absl::Milliseconds(static_cast<int64_t>(std::min(milliseconds, limit_ms)));
 }
 
 std::string Encode(std::vector<ProposalResult> results) {

@@ -34,7 +34,7 @@ bool SyncIsOverdue(const Vitals& vitals) {
 }
 
 // Returns the delay for kDisk or kApply. Unlike DelayOf, it also shows a single long sync.
-absl::Duration StallOf(SlowCause cause, const Vitals& vitals) {
+absl::Duration CurrentDelay(SlowCause cause, const Vitals& vitals) {
   if (cause == SlowCause::kApply) return vitals.apply_delay.value_or(absl::ZeroDuration());
   return std::max(vitals.sync_time.value_or(absl::ZeroDuration()), vitals.sync_pending);
 }
@@ -61,8 +61,8 @@ bool IsConnected(const raft::FollowerStatus& follower) {
   return follower.active && follower.state == raft::Progress::State::kReplicate;
 }
 
-bool MayBeForcedOn(const raft::FollowerStatus& follower, LeaderPolicy::Cause cause,
-                   const LeaderPolicy::Facts& facts) {
+bool IsEligibleSuccessor(const raft::FollowerStatus& follower, LeaderPolicy::Cause cause,
+                         const LeaderPolicy::Facts& facts) {
   if (!follower.active || !std::ranges::binary_search(facts.members.voters, follower.id)) {
     return false;
   }
@@ -82,20 +82,24 @@ std::string NameInCluster(const raft::Members& members, MemberId id) {
 }
 
 LeaderPolicy::LeaderPolicy(MemberId self, absl::Duration election_timeout, absl::Duration now)
-    : self_(self), election_timeout_(election_timeout), settled_at_(now + BackOffAfter(0)) {}
+    : self_(self), election_timeout_(election_timeout), backoff_until_(now + BackOffAfter(0)) {}
 
 void LeaderPolicy::Observe(Facts& facts) {
   const absl::Duration now = facts.now;
   ObserveSlowness(facts);
   ObserveCooldown(facts);
   Vitals& own = facts.vitals.at(self_);
-  if (own.slow) settled_at_ = now + BackOffAfter(failures_);
-  own.settled = now >= settled_at_;
-  if (!own.settled || now >= forget_failure_at_) {
-    if (own.settled && failures_ > 0) --failures_;
+  if (own.slow) backoff_until_ = now + BackOffAfter(failures_);
+  own.settled = now >= backoff_until_;
+  // Forget one failure for every kFailureLifetime spent outside backoff.
+  if (!own.settled) {
+    forget_failure_at_ = now + kFailureLifetime;
+  } else if (now >= forget_failure_at_) {
+    if (failures_ > 0) --failures_;
     forget_failure_at_ = now + kFailureLifetime;
   }
-  const bool has_candidate = facts.stable_leader && BestImprovement(facts, /*ready_only=*/false);
+  const bool has_candidate =
+      facts.stable_leader && BestVoluntaryTransfer(facts, /*ready_only=*/false);
   candidate_rounds_ = has_candidate ? candidate_rounds_ + 1 : 0;
   if (!has_candidate && now >= retry_at_ + kFailureLifetime) attempts_ = 0;
 }
@@ -107,7 +111,7 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
     if (id == self_ || !facts.members.IsVoter(id)) continue;
     for (const SlowCause cause : {SlowCause::kDisk, SlowCause::kApply}) {
       absl::Duration& peak = peaks_[{id, cause}];
-      peak = std::max(peak, StallOf(cause, vitals));
+      peak = std::max(peak, CurrentDelay(cause, vitals));
     }
   }
   const Slowness found = FindSlowness(self_, facts.vitals, facts.members);
@@ -116,7 +120,8 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
   slow_rounds_ = found ? slow_rounds_ + 1 : 0;
   outlier_rounds_ = found.outlier ? outlier_rounds_ + 1 : 0;
   hung_rounds_ = facts.disk_hangs ? hung_rounds_ + 1 : 0;
-  slowness_ = !reported && IsRoutineStall(found, outlier_rounds_, facts) ? Slowness() : found;
+  const bool routine = !reported && IsRoutineStall(found, outlier_rounds_, facts);
+  slowness_ = routine ? Slowness() : found;
   facts.vitals.at(self_).slow = slow_rounds_ >= kSlowRounds ? slowness_ : Slowness();
 }
 
@@ -128,7 +133,7 @@ bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts
   return std::ranges::any_of(facts.vitals, [&](const auto& member) {
     const auto peak = peaks_.find({member.first, stall.cause});
     return peak != peaks_.end() && peak->second * kMuchWorse > stall.delay &&
-           StallOf(stall.cause, member.second) * kMuchWorse <= stall.delay;
+           CurrentDelay(stall.cause, member.second) * kMuchWorse <= stall.delay;
   });
 }
 
@@ -183,7 +188,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& 
   };
   const raft::FollowerStatus* best = nullptr;
   for (const raft::FollowerStatus& follower : facts.followers) {
-    if (!MayBeForcedOn(follower, transfer->cause, facts)) continue;
+    if (!IsEligibleSuccessor(follower, transfer->cause, facts)) continue;
     if (best == nullptr || key(follower) > key(*best)) best = &follower;
   }
   if (best == nullptr) return std::nullopt;
@@ -195,19 +200,24 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransfer(const Fact
   if (!facts.stable_leader || candidate_rounds_ < kSlowRounds || facts.now < retry_at_) {
     return std::nullopt;
   }
-  const std::optional<Transfer> transfer = BestImprovement(facts, /*ready_only=*/true);
+  std::optional<Transfer> transfer = BestVoluntaryTransfer(facts, /*ready_only=*/true);
   if (!transfer) return std::nullopt;
-  if (transfer->cause == Cause::kSlow) return slow_rounds_ >= kSlowRounds ? transfer : std::nullopt;
+  if (transfer->cause == Cause::kSlow) {
+    if (slow_rounds_ < kSlowRounds) return std::nullopt;
+    return transfer;
+  }
   // Wait longer if a voter with a higher priority may be ready soon, to avoid a second transfer.
-  const bool second_best = std::ranges::any_of(facts.members.voters, [&](MemberId id) {
+  const bool better_voter_exists = std::ranges::any_of(facts.members.voters, [&](MemberId id) {
     return IsHealthy(id, facts) &&
            facts.vitals.at(id).priority > facts.vitals.at(transfer->to).priority;
   });
-  return candidate_rounds_ >= (second_best ? 2 : 1) * kPriorityRounds ? transfer : std::nullopt;
+  const int required_rounds = better_voter_exists ? 2 * kPriorityRounds : kPriorityRounds;
+  if (candidate_rounds_ < required_rounds) return std::nullopt;
+  return transfer;
 }
 
-std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestImprovement(const Facts& facts,
-                                                                    bool ready_only) const {
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestVoluntaryTransfer(const Facts& facts,
+                                                                          bool ready_only) const {
   // Avoid a member in backoff, unless the alternative has priority 0 and would soon step down.
   const auto key = [&](MemberId id) {
     const Vitals& vitals = facts.vitals.at(id);
@@ -216,16 +226,17 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestImprovement(const Facts&
   std::optional<Transfer> best;
   for (const MemberId id : facts.members.voters) {
     if (id == self_ || !IsHealthy(id, facts) || !ReachesQuorum(id, facts)) continue;
-    std::optional<Transfer> transfer = ImprovementBy(id, facts);
+    std::optional<Transfer> transfer = VoluntaryTransferTo(id, facts);
     if (!transfer) continue;
-    if (ready_only && (LoadForbids(*transfer, facts) || !CanTakeOver(*transfer, facts))) continue;
+    if (ready_only && (IsBlockedByLoad(*transfer, facts) || !CanTakeOver(*transfer, facts)))
+      continue;
     if (!best || key(id) > key(best->to)) best = std::move(transfer);
   }
   return best;
 }
 
-std::optional<LeaderPolicy::Transfer> LeaderPolicy::ImprovementBy(MemberId to,
-                                                                  const Facts& facts) const {
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransferTo(MemberId to,
+                                                                        const Facts& facts) const {
   const auto name = [&](MemberId id) { return NameInCluster(facts.members, id); };
   Vitals own = facts.vitals.at(self_);
   if (slowness_.outlier) {
@@ -246,15 +257,15 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ImprovementBy(MemberId to,
                               priority, name(self_), own.priority)};
 }
 
-Slowness LeaderPolicy::SlownessBehind(const Transfer& transfer) const {
+Slowness LeaderPolicy::SlownessThatCaused(const Transfer& transfer) const {
   return transfer.cause == Cause::kSlow ? slowness_ : Slowness();
 }
 
 // Load moves with the leadership, so after one transfer under load, only a real fault (a much worse
 // delay, or a newly slow disk) justifies another.
-bool LeaderPolicy::LoadForbids(const Transfer& transfer, const Facts& facts) const {
+bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts) const {
   if (facts.now >= loaded_until_ || facts.vitals.at(self_).priority == 0) return false;
-  const Slowness slow = SlownessBehind(transfer);
+  const Slowness slow = SlownessThatCaused(transfer);
   // A member with priority 0 would soon transfer the leadership back.
   if (facts.vitals.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
@@ -266,8 +277,9 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
   // The successor's election waits for the disks of a quorum, even if their stall is routine.
   const bool own_disk_is_slow =
       FindSlowness(self_, facts.vitals, facts.members).cause == SlowCause::kDisk;
-  const auto votes_at_once = [&](MemberId id) {
-    if (id == self_ ? own_disk_is_slow : !facts.up_to_date.contains(id)) return false;
+  const auto can_vote_promptly = [&](MemberId id) {
+    if (id == self_ && own_disk_is_slow) return false;
+    if (id != self_ && !facts.up_to_date.contains(id)) return false;
     return !facts.vitals.contains(id) || !SyncIsOverdue(facts.vitals.at(id));
   };
   const Vitals& next = facts.vitals.at(transfer.to);
@@ -277,7 +289,7 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
   // transfers.
   const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
   if (!next.settled && !(transfer.cause == Cause::kSlow && waited)) return false;
-  return votes_at_once(transfer.to) && raft::IsQuorum(facts.members, votes_at_once);
+  return can_vote_promptly(transfer.to) && raft::IsQuorum(facts.members, can_vote_promptly);
 }
 
 void LeaderPolicy::OnTransferBegun(const Transfer& transfer, absl::Duration now) {
@@ -285,15 +297,17 @@ void LeaderPolicy::OnTransferBegun(const Transfer& transfer, absl::Duration now)
     forced_cause_ = transfer.cause;
     forced_retry_at_ = now + kForcedRetryElections * election_timeout_;
   } else {
-    attempted_ = SlownessBehind(transfer);
-    retry_at_ = now + BackOffAfter(attempts_++);
+    attempted_ = SlownessThatCaused(transfer);
+    retry_at_ = now + BackOffAfter(attempts_);
+    ++attempts_;
   }
 }
 
 void LeaderPolicy::OnDeposed(bool failed, absl::Duration now) {
   const bool was_slow = attempted_ && now < retry_at_;
-  if (failed || was_slow) failures_ = std::min(failures_ + 1, kFailuresMax);
-  settled_at_ = std::max(settled_at_, now + BackOffAfter(failed || was_slow ? failures_ : 0));
+  const bool is_failure = failed || was_slow;
+  if (is_failure) failures_ = std::min(failures_ + 1, kFailuresMax);
+  backoff_until_ = std::max(backoff_until_, now + BackOffAfter(is_failure ? failures_ : 0));
   if (was_slow && now < loaded_until_) {
     overload_ = attempted_;
     cooldown_until_ = now + kCooldown;
@@ -313,13 +327,13 @@ MemberId LeaderPolicy::PreferredSuccessor(const Facts& facts) const {
 
 ClusterVitals LeaderPolicy::Conclude(const Facts& facts) const {
   const Vitals& own = facts.vitals.at(self_);
-  const bool spare =
+  const bool quorum_is_healthy =
       raft::IsQuorum(facts.members, [&](MemberId id) { return IsHealthy(id, facts); });
-  const std::optional<Transfer> better = BestImprovement(facts, /*ready_only=*/false);
-  return {
-      .members = facts.vitals,
-      .falls_behind = own.slow.outlier && spare ? "the member has " + DescribeSlowness(own) : "",
-      .yields_leadership = better ? better->reason : ""};
+  const std::optional<Transfer> better = BestVoluntaryTransfer(facts, /*ready_only=*/false);
+  const bool falls_behind = own.slow.outlier && quorum_is_healthy;
+  return {.members = facts.vitals,
+          .falls_behind = falls_behind ? "the member has " + DescribeSlowness(own) : "",
+          .yields_leadership = better ? better->reason : ""};
 }
 
 }  // namespace kv

@@ -78,11 +78,11 @@ class LeaderPolicy {
   std::optional<Transfer> VoluntaryTransfer(const Facts& facts) const;
   // Returns the best voluntary transfer, as if this member were the leader. With `ready_only`, the
   // successor must be able to take over right now.
-  std::optional<Transfer> BestImprovement(const Facts& facts, bool ready_only) const;
-  std::optional<Transfer> ImprovementBy(MemberId to, const Facts& facts) const;
-  Slowness SlownessBehind(const Transfer& transfer) const;
+  std::optional<Transfer> BestVoluntaryTransfer(const Facts& facts, bool ready_only) const;
+  std::optional<Transfer> VoluntaryTransferTo(MemberId to, const Facts& facts) const;
+  Slowness SlownessThatCaused(const Transfer& transfer) const;
   bool CanTakeOver(const Transfer& transfer, const Facts& facts) const;
-  bool LoadForbids(const Transfer& transfer, const Facts& facts) const;
+  bool IsBlockedByLoad(const Transfer& transfer, const Facts& facts) const;
 
   const MemberId self_;
   const absl::Duration election_timeout_;
@@ -98,7 +98,7 @@ class LeaderPolicy {
 
   // Backoff: a member that failed as the leader must stay healthy for a while to lead again.
   int failures_ = 0;
-  absl::Duration settled_at_, forget_failure_at_;
+  absl::Duration backoff_until_, forget_failure_at_;
 
   // Retries: every attempt blocks writes until it succeeds or times out.
   int attempts_ = 0;    // The number of voluntary transfers that this leader has started.

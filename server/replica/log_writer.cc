@@ -108,7 +108,8 @@ void LogWriter::ProbeDisk() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     meter_.Begin();
-    meter_.End(!failed_ && Succeeded(floor_->Rewrite(), "writing the log's floor"));
+    const bool synced = !failed_ && Succeeded(floor_->Rewrite(), "writing the log's floor");
+    meter_.End(synced);
   });
 }
 

@@ -41,11 +41,13 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
       }
       break;
     case raft::MemberGuard::kCaughtUp:
-      const Index enough = core.log().last_index() - core.log().last_index() / 10;
+      // A learner counts as caught up once it has 90% of the log.
+      const Index required_index = core.log().last_index() - core.log().last_index() / 10;
       for (const raft::MemberTarget& target : change.targets) {
         const auto follower = std::ranges::find(followers, target.id, &raft::FollowerStatus::id);
         if (target.role != raft::TargetRole::kVoter || follower == followers.end()) continue;
-        if (!follower->active || follower->match < enough) return raft::ChangeRefusal::kNotCaughtUp;
+        if (!follower->active || follower->match < required_index)
+          return raft::ChangeRefusal::kNotCaughtUp;
       }
   }
   return raft::ChangeRefusal::kNone;
@@ -54,13 +56,13 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
 }  // namespace
 
 void MembershipChanges::Add(Request request) {
-  const auto same_kind = [&request](const Open& other) {
+  const auto same_kind = [&request](const Pending& other) {
     return other.completion && other.transfer_to.has_value() == request.transfer_to.has_value();
   };
-  if (std::ranges::count_if(open_, same_kind) >= kChangesMax) {
+  if (std::ranges::count_if(pending_, same_kind) >= kChangesMax) {
     return request.completion.Answer({.error = ReplicaError::kOverloaded});
   }
-  open_.push_back({std::move(request)});
+  pending_.push_back({std::move(request)});
 }
 
 void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCompletion caller) {
@@ -83,32 +85,37 @@ void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCompl
 
 void MembershipChanges::Advance() {
   const raft::CoreStatus& status = core_.status();
-  for (Open& request : open_) {
-    if (!request.completion || request.stage == Stage::kAtLeader) continue;
-    if (request.stage == Stage::kBegun) {
+  for (Pending& request : pending_) {
+    if (!request.completion || request.stage == Stage::kForwarded) continue;
+    if (request.stage == Stage::kStarted) {
       AnswerIfFinished(request);
     } else if (status.leader != 0 && request.transfer_to == status.leader) {
       request.completion.Answer({});
     } else if (status.role == raft::Role::kLeader) {
-      request.transfer_to ? BeginTransfer(request) : BeginChange(request);
+      if (request.transfer_to) {
+        BeginTransfer(request);
+      } else {
+        BeginChange(request);
+      }
     } else if (request.forwarded) {
       request.completion.Answer({.error = ReplicaError::kNoLeader});
     } else if (status.leader != 0 && !paused_) {
       Forward(request);
     }
   }
-  open_.remove_if(
-      [](const Open& open) { return !open.completion && open.stage != Stage::kAtLeader; });
+  pending_.remove_if([](const Pending& pending) {
+    return !pending.completion && pending.stage != Stage::kForwarded;
+  });
 }
 
-void MembershipChanges::BeginChange(Open& change) {
-  change.last_try.refusal = CheckGuard(change.change, core_);
-  if (change.last_try.refusal == raft::ChangeRefusal::kNone) {
-    change.last_try = core_.ChangeMembers(change.change);
+void MembershipChanges::BeginChange(Pending& change) {
+  change.last_attempt.refusal = CheckGuard(change.change, core_);
+  if (change.last_attempt.refusal == raft::ChangeRefusal::kNone) {
+    change.last_attempt = core_.ChangeMembers(change.change);
   }
-  switch (const raft::ChangeRefusal refusal = change.last_try.refusal) {
+  switch (const raft::ChangeRefusal refusal = change.last_attempt.refusal) {
     case raft::ChangeRefusal::kNone:
-      change.stage = Stage::kBegun;
+      change.stage = Stage::kStarted;
       return change.completion.Otherwise({.error = ReplicaError::kUnknown});
     case raft::ChangeRefusal::kNotLeader:
     case raft::ChangeRefusal::kUnderWay:
@@ -122,7 +129,7 @@ void MembershipChanges::BeginChange(Open& change) {
   }
 }
 
-void MembershipChanges::BeginTransfer(Open& transfer) {
+void MembershipChanges::BeginTransfer(Pending& transfer) {
   // A target that is less healthy than the leader would only transfer the leadership back.
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     if (follower.id == *transfer.transfer_to && follower.health > core_.health()) {
@@ -131,52 +138,56 @@ void MembershipChanges::BeginTransfer(Open& transfer) {
   }
   // Every error except kNotVoter is transient, so Advance retries.
   const raft::TransferRefusal refusal = core_.TransferLeadership(*transfer.transfer_to);
-  if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kBegun;
+  if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kStarted;
   if (refusal == raft::TransferRefusal::kNotVoter) {
     transfer.completion.Answer({.error = ReplicaError::kNotAccepted});
   }
 }
 
-void MembershipChanges::AnswerIfFinished(Open& request) {
+void MembershipChanges::AnswerIfFinished(Pending& request) {
   if (request.transfer_to) {
     const raft::CoreStatus& status = core_.status();
     if (status.successor != 0 || status.leader == 0) return;
-    const bool as_asked = request.transfer_to == status.leader;
+    const bool succeeded = request.transfer_to == status.leader;
     request.completion.Answer(
-        {.error = as_asked ? ReplicaError::kNone : ReplicaError::kNotAccepted});
-  } else if (core_.applied() >= request.last_try.position.index) {
+        {.error = succeeded ? ReplicaError::kNone : ReplicaError::kNotAccepted});
+  } else if (core_.applied() >= request.last_attempt.position.index) {
     raft::Members members = machine_.members();
     if (!members.IsJoint()) return request.completion.Answer({.members = std::move(members)});
     MARK("replica.change_waits_for_leaving_joint");
   }
 }
 
-void MembershipChanges::Forward(Open& request) {
+void MembershipChanges::Forward(Pending& request) {
   const absl::Duration left = loop_.TimeLeft(request.deadline);
   auto call = NewForward<pb::ChangeMembersRequest>(peers_.self(), core_.status().leader);
   Encode(request.change, &call);
   if (request.transfer_to) call.set_transfer_to(*request.transfer_to);
   call.set_deadline_ms(EncodeTimeout(left));
-  request.stage = Stage::kAtLeader;
+  request.stage = Stage::kForwarded;
   request.completion.Otherwise({.error = ReplicaError::kUnknown});
   peers_.CallLeader(
       kChangeMembersCall, call.SerializeAsString(), left,
       loop_.Bind([this, &request](const auto& answer) { OnForwardAnswered(request, answer); }));
 }
 
-void MembershipChanges::OnForwardAnswered(Open& request,
+void MembershipChanges::OnForwardAnswered(Pending& request,
                                           const absl::StatusOr<std::string>& answer) {
   request.stage = Stage::kWaiting;
   if (!request.completion) return;
   const auto response = ParseAnswer<pb::ChangeMembersResponse>(answer);
   std::optional<MembersResult> result = response ? DecodeResult(*response) : std::nullopt;
   // A transfer is idempotent, so it is retried even after an unknown outcome.
-  const bool repeatable = result ? ShouldRetry(result->error)
-                                 : request.transfer_to || absl::IsUnavailable(answer.status());
-  if (repeatable && draining_) {
+  const bool safe_without_result = request.transfer_to || absl::IsUnavailable(answer.status());
+  const bool retriable = result ? ShouldRetry(result->error) : safe_without_result;
+  if (retriable && draining_) {
     request.completion.Answer({.error = ReplicaError::kStopped});
-  } else if (repeatable) {
-    request.transfer_to ? MARK("replica.transfer_sent_again") : MARK("replica.change_sent_again");
+  } else if (retriable) {
+    if (request.transfer_to) {
+      MARK("replica.transfer_sent_again");
+    } else {
+      MARK("replica.change_sent_again");
+    }
     request.completion.Otherwise({.error = ReplicaError::kStopped});
     paused_ = true;
   } else if (!result) {
@@ -191,26 +202,26 @@ void MembershipChanges::OnForwardAnswered(Open& request,
 
 // Fails each change whose log entry was overwritten by a committed entry of another term.
 void MembershipChanges::OnCommitted(std::span<const EntryPtr> entries) {
-  for (Open& change : open_) {
-    const Position own = change.last_try.position;
-    if (own.index < entries.front()->index || own.index > entries.back()->index) continue;
-    if (entries[own.index - entries.front()->index]->term == own.term) continue;
+  for (Pending& change : pending_) {
+    const Position position = change.last_attempt.position;
+    if (position.index < entries.front()->index || position.index > entries.back()->index) continue;
+    if (entries[position.index - entries.front()->index]->term == position.term) continue;
     change.completion.Answer({.error = ReplicaError::kNotAccepted});
   }
 }
 
 void MembershipChanges::OnSnapshot(Index through) {
-  for (Open& change : open_) {
-    const Index index = change.last_try.position.index;
+  for (Pending& change : pending_) {
+    const Index index = change.last_attempt.position.index;
     if (index > 0 && index <= through) change.completion.Answer({.error = ReplicaError::kUnknown});
   }
 }
 
 void MembershipChanges::OnTick() {
-  for (Open& request : open_) {
+  for (Pending& request : pending_) {
     if (request.deadline > loop_.Now()) continue;
-    const raft::ChangeRefusal refusal = request.last_try.refusal;
-    if (request.stage == Stage::kBegun && request.transfer_to) {
+    const raft::ChangeRefusal refusal = request.last_attempt.refusal;
+    if (request.stage == Stage::kStarted && request.transfer_to) {
       request.completion.Answer({.error = ReplicaError::kNotAccepted});
     } else if (request.stage != Stage::kWaiting) {
       request.completion.Answer({.error = ReplicaError::kUnknown});

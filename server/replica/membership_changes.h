@@ -41,30 +41,30 @@ class MembershipChanges {
   void OnTick();                   // Fails the requests whose deadline has passed.
   void Resume() { paused_ = false; }
   void Drain() { draining_ = true; }  // Stops retrying forwarded requests, for shutdown.
-  bool AwaitsApply() const { return !open_.empty(); }
+  bool AwaitsApply() const { return !pending_.empty(); }
 
  private:
   enum class Stage : uint8_t {
     kWaiting,
-    kAtLeader,  // Forwarded to the leader. The request stays in open_ until OnForwardAnswered.
-    kBegun,     // Accepted by the local Raft core.
+    kForwarded,  // The request stays in pending_ until OnForwardAnswered.
+    kStarted,    // Accepted by the local Raft core.
   };
-  struct Open : Request {
+  struct Pending : Request {
     Stage stage = Stage::kWaiting;
-    raft::ChangeResult last_try{};  // The entry's position, or why the core rejected it.
+    raft::ChangeResult last_attempt{};  // The entry's position, or why the core rejected it.
   };
 
-  void BeginChange(Open& change);
-  void BeginTransfer(Open& transfer);
-  void AnswerIfFinished(Open& request);
-  void Forward(Open& request);
-  void OnForwardAnswered(Open& request, const absl::StatusOr<std::string>& answer);
+  void BeginChange(Pending& change);
+  void BeginTransfer(Pending& transfer);
+  void AnswerIfFinished(Pending& request);
+  void Forward(Pending& request);
+  void OnForwardAnswered(Pending& request, const absl::StatusOr<std::string>& answer);
 
   const StateMachine& machine_;
   RaftLoop& loop_;
   raft::Core& core_;
   PeerDirectory& peers_;
-  std::list<Open> open_;
+  std::list<Pending> pending_;
   bool draining_ = false;
   bool paused_ = false;  // Forwarding failed, and the retry waits for Resume.
 };

@@ -7,7 +7,7 @@ namespace {
 
 // Unused credit accumulates for at most this long.
 constexpr double kCreditSeconds = 0.02;
-constexpr double kLeastSeconds = 0.001;
+constexpr double kMinSeconds = 0.001;
 // Until a flush is measured, the pacer assumes that flushing a whole log takes this long. On a fast
 // disk the first flush is short, so the wrong guess costs little.
 constexpr double kFirstGuessSeconds = 8;
@@ -21,26 +21,28 @@ Pacer::Pacer(uint64_t log_bytes_max)
 void Pacer::FlushBegins(uint64_t bytes, absl::Duration now) {
   flushing_ = true;
   flush_bytes_ = bytes;
-  flush_began_ = at_ = now;
+  flush_began_ = credit_updated_at_ = now;
   credit_ = 0;
 }
 
 void Pacer::FlushEnds(absl::Duration now) {
   flushing_ = false;
   if (flush_bytes_ < log_bytes_max_ / 8) return;  // A small flush does not show the disk's speed.
-  const double seconds = std::max(absl::ToDoubleSeconds(now - flush_began_), kLeastSeconds);
+  const double seconds = std::max(absl::ToDoubleSeconds(now - flush_began_), kMinSeconds);
   flush_rate_ = static_cast<double>(flush_bytes_) / seconds;
 }
 
 bool Pacer::Admits(uint64_t log_bytes, absl::Duration now) {
   if (!flushing_ || log_bytes >= log_bytes_max_) return true;
-  const double whole = static_cast<double>(flush_bytes_) / flush_rate_;
-  // Estimate the flush's remaining seconds. The lower bound whole / 4 covers an overdue flush.
-  const double left =
-      std::max({whole - absl::ToDoubleSeconds(now - flush_began_), whole / 4, kLeastSeconds});
-  const double rate = static_cast<double>(log_bytes_max_ - log_bytes) / left;
-  credit_ = std::min(credit_ + rate * absl::ToDoubleSeconds(now - at_), rate * kCreditSeconds);
-  at_ = now;
+  const double expected_seconds = static_cast<double>(flush_bytes_) / flush_rate_;
+  // Estimate the flush's remaining seconds. The lower bound covers an overdue flush.
+  const double seconds_left =
+      std::max({expected_seconds - absl::ToDoubleSeconds(now - flush_began_), expected_seconds / 4,
+                kMinSeconds});
+  const double rate = static_cast<double>(log_bytes_max_ - log_bytes) / seconds_left;
+  credit_ = std::min(credit_ + rate * absl::ToDoubleSeconds(now - credit_updated_at_),
+                     rate * kCreditSeconds);
+  credit_updated_at_ = now;
   return credit_ >= 0;
 }
 

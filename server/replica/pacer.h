@@ -45,8 +45,8 @@ class Pacer {
   uint64_t flush_bytes_ = 0;
   absl::Duration flush_began_ = absl::ZeroDuration();
 
-  double credit_ = 0;                         // Bytes that may be appended. Can be negative.
-  absl::Duration at_ = absl::ZeroDuration();  // When credit_ was computed.
+  double credit_ = 0;  // Bytes that may be appended. Can be negative.
+  absl::Duration credit_updated_at_ = absl::ZeroDuration();  // When credit_ was computed.
 };
 
 }  // namespace kv

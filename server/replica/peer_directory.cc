@@ -17,7 +17,7 @@ namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
 constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After an unconfirmed raft::Removed.
-constexpr size_t kStrangersMax = 8;  // Limits tracked peers outside the configuration.
+constexpr size_t kNonMembersMax = 8;  // Limits tracked peers outside the configuration.
 
 }  // namespace
 
@@ -35,20 +35,20 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
       peer.node_uuid = std::move(record->node_uuid);
     }
   }
-  std::erase_if(found_, [&peers](const auto& found) {
-    const auto peer = peers.find(found.first);
-    return peer == peers.end() || std::ranges::count(peer->second.urls, found.second.front()) > 0;
+  std::erase_if(added_urls_, [&peers](const auto& added) {
+    const auto peer = peers.find(added.first);
+    return peer == peers.end() || std::ranges::count(peer->second.urls, added.second.front()) > 0;
   });
-  for (const auto& [member, found] : found_) {
-    std::vector<std::string>& known = peers[member].urls;
-    known.insert(known.begin(), found.begin(), found.end());
+  for (const auto& [member, added] : added_urls_) {
+    std::vector<std::string>& trusted_urls = peers[member].urls;
+    trusted_urls.insert(trusted_urls.begin(), added.begin(), added.end());
   }
-  for (const auto& [member, met] : met_) {
+  for (const auto& [member, identity] : identities_) {
     if (members.IsRemoved(member)) continue;
     PeerAddress& peer = peers[member];
-    if (peer.id == 0) peer = {.id = member, .node_uuid = met.node_uuid, .urls = {}};
-    if (!peer.node_uuid.empty() && peer.node_uuid != met.node_uuid) continue;
-    std::ranges::copy_if(met.peer_urls, std::back_inserter(peer.named_urls),
+    if (peer.id == 0) peer = {.id = member, .node_uuid = identity.node_uuid, .urls = {}};
+    if (!peer.node_uuid.empty() && peer.node_uuid != identity.node_uuid) continue;
+    std::ranges::copy_if(identity.peer_urls, std::back_inserter(peer.named_urls),
                          [&peer](const std::string& url) {
                            return std::ranges::find(peer.urls, url) == peer.urls.end();
                          });
@@ -70,17 +70,19 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
 void PeerDirectory::OnHandshake(LocalIdentity peer) {
   const MemberId id = peer.member_id;
   const raft::Members& members = core_.members();
-  std::erase_if(met_, [&](const auto& met) { return members.IsRemoved(met.first); });
-  const auto strangers = std::ranges::count_if(
-      met_, [&](const auto& met) { return !members.IsMember(met.first) && met.first != id; });
-  if (!members.IsMember(id) && static_cast<size_t>(strangers) >= kStrangersMax) return;
-  met_.insert_or_assign(id, std::move(peer));
+  std::erase_if(identities_,
+                [&](const auto& identity) { return members.IsRemoved(identity.first); });
+  const auto non_members = std::ranges::count_if(identities_, [&](const auto& identity) {
+    return !members.IsMember(identity.first) && identity.first != id;
+  });
+  if (!members.IsMember(id) && static_cast<size_t>(non_members) >= kNonMembersMax) return;
+  identities_.insert_or_assign(id, std::move(peer));
 }
 
 const LocalIdentity* PeerDirectory::IdentityOf(MemberId member) const {
   if (member == self_.member_id) return &self_;
-  const auto met = met_.find(member);
-  return met == met_.end() ? nullptr : &met->second;
+  const auto identity = identities_.find(member);
+  return identity == identities_.end() ? nullptr : &identity->second;
 }
 
 PeerAddress PeerDirectory::AddressOf(MemberId member) const {
@@ -100,7 +102,8 @@ void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion)
 // Asks the sender to confirm the removal, at its configured URLs if it has any. A forged message
 // would be fatal, because a removed member can never restart from its data directory.
 void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
-  if (std::exchange(verifying_removal_, true)) return;
+  if (verifying_removal_) return;
+  verifying_removal_ = true;
   const PeerAddress sender = AddressOf(envelope.from);
   Verify(envelope.from, sender.urls.empty() ? sender.named_urls : sender.urls,
          [this, envelope](const pb::VerifyResponse& response) {
@@ -137,13 +140,13 @@ void PeerDirectory::CallLeader(const char* method, std::string request, absl::Du
   if (urls.empty()) {
     return std::move(done)(Unavailable("the address of member {:x} is not known", leader));
   }
-  size_t used = unreached_->load(std::memory_order_relaxed);
+  size_t used = leader_failures_->load(std::memory_order_relaxed);
   network_.Call(urls[used % urls.size()], method, std::move(request), timeout,
-                [unreached = unreached_, used,
+                [failures = leader_failures_, used,
                  done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
                   // Advance by only one URL, even if several calls have failed together.
                   if (absl::IsUnavailable(answer.status())) {
-                    unreached->compare_exchange_strong(used, used + 1);
+                    failures->compare_exchange_strong(used, used + 1);
                   }
                   std::move(done)(std::move(answer));
                 });

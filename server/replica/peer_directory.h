@@ -27,7 +27,7 @@ class PeerDirectory {
   void OnHandshake(LocalIdentity peer);  // Call SetMembers afterwards.
   // See Replica::AddAddress. Call SetMembers afterwards.
   void AddAddress(MemberId member, std::vector<std::string> urls) {
-    found_[member] = std::move(urls);
+    added_urls_[member] = std::move(urls);
   }
   // The identity from a member's last handshake, or null if there was none.
   const LocalIdentity* IdentityOf(MemberId member) const;
@@ -62,12 +62,13 @@ class PeerDirectory {
   RaftLoop& loop_;
   raft::Core& core_;
   std::map<MemberId, PeerAddress> addresses_;
-  std::map<MemberId, LocalIdentity> met_;  // The identity in each peer's last handshake.
+  std::map<MemberId, LocalIdentity> identities_;  // The identity in each peer's last handshake.
   // The URLs from AddAddress, until the configuration has them.
-  std::map<MemberId, std::vector<std::string>> found_;
+  std::map<MemberId, std::vector<std::string>> added_urls_;
   std::list<LeaderCall> leader_calls_;  // The AskLeader calls that are in flight.
   // Counts failures to reach the leader, on network threads. CallLeader picks urls[count % size].
-  const std::shared_ptr<std::atomic<size_t>> unreached_ = std::make_shared<std::atomic<size_t>>(0);
+  const std::shared_ptr<std::atomic<size_t>> leader_failures_ =
+      std::make_shared<std::atomic<size_t>>(0);
   bool verifying_removal_ = false;
 };
 

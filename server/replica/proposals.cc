@@ -26,13 +26,13 @@ constexpr size_t kForwardRepliesBytesMax = size_t{52} << 20;
 constexpr size_t kSmallReplyBytes = 512;
 
 // Collects the results of the proposals in one forwarded RPC, and responds after the last one.
-class AnswerTogether {
+class BatchResponder {
  public:
-  AnswerTogether(size_t count, PeerCompletion caller)
-      : results_(count), open_(count), caller_(std::move(caller)) {}
+  BatchResponder(size_t count, PeerCompletion caller)
+      : results_(count), pending_(count), caller_(std::move(caller)) {}
 
   // Called once for each slot, from any thread.
-  void Answer(size_t slot, ProposalResult result) {
+  void Answer(size_t offset, ProposalResult result) {
     if (const size_t bytes = result.reply.body.size(); bytes > kSmallReplyBytes) {
       if (reply_bytes_ + bytes <= kForwardRepliesBytesMax) {
         reply_bytes_ += bytes;
@@ -43,14 +43,14 @@ class AnswerTogether {
             "requests at a time");
       }
     }
-    results_[slot] = std::move(result);
-    if (open_.fetch_sub(1, std::memory_order_acq_rel) > 1) return;
+    results_[offset] = std::move(result);
+    if (pending_.fetch_sub(1, std::memory_order_acq_rel) > 1) return;
     caller_.Answer(Encode(std::move(results_)));
   }
 
  private:
   std::vector<ProposalResult> results_;
-  std::atomic<size_t> open_;
+  std::atomic<size_t> pending_;
   size_t reply_bytes_ = 0;  // Only the apply loop has replies with a body, so no lock is needed.
   PeerCompletion caller_;
 };
@@ -97,11 +97,11 @@ void Proposals::Add(Proposal proposal) {
     absl::Status admitted = options_.admit_command(proposal.command, loop_.Now());
     if (!admitted.ok()) return loop_.Answer(proposal.completion, {.reply = std::move(admitted)});
   }
-  gathered_.push_back(std::move(proposal));
+  queued_.push_back(std::move(proposal));
 }
 
 void Proposals::AddFirst(Proposal proposal) {
-  gathered_.insert(gathered_.begin(), std::move(proposal));
+  queued_.insert(queued_.begin(), std::move(proposal));
 }
 
 void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflight& inflight) {
@@ -111,9 +111,9 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
   for (const pb::Proposal& forwarded : request.proposals()) total += forwarded.command().size();
   if (request.proposals_size() > 1 && total > kForwardBytesMax) return;
   caller.Otherwise(OutcomeUnknown());
-  auto together = std::make_shared<AnswerTogether>(static_cast<size_t>(request.proposals_size()),
-                                                   std::move(caller));
-  size_t slot = 0;
+  auto responder = std::make_shared<BatchResponder>(static_cast<size_t>(request.proposals_size()),
+                                                    std::move(caller));
+  size_t offset = 0;
   for (pb::Proposal& forwarded : *request.mutable_proposals()) {
     Proposal proposal{.command = std::move(*forwarded.mutable_command()),
                       .deadline = loop_.Now() + DecodeTimeout(forwarded.deadline_ms()),
@@ -121,12 +121,14 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
                       .term = request.term(),
                       .origin = request.term() == 0 ? 0 : request.header().from_member_id()};
     proposal.completion = Completion<ProposalResult>(
-        [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
+        [responder, offset](ProposalResult result) {
+          responder->Answer(offset, std::move(result));
+        },
         {.error = ReplicaError::kStopped});
-    ++slot;
-    absl::Status sound = parts_.machine->CheckCommand(proposal.command);
-    if (!sound.ok()) {
-      proposal.completion.Answer({.reply = std::move(sound)});
+    ++offset;
+    absl::Status valid = parts_.machine->CheckCommand(proposal.command);
+    if (!valid.ok()) {
+      proposal.completion.Answer({.reply = std::move(valid)});
     } else if (Admit(proposal, inflight, options_, parts_.metrics)) {
       Add(std::move(proposal));
     }
@@ -140,12 +142,12 @@ void Proposals::Fail(Completion<ProposalResult>& completion, ReplicaError error,
 }
 
 void Proposals::Submit() {
-  if (gathered_.empty()) return;
+  if (queued_.empty()) return;
   const raft::CoreStatus& status = core_.status();
   if (status.role != raft::Role::kLeader) {
-    RefuseMisdirected();
+    RejectMisdirected();
     if (status.leader != 0 && pause_ == Pause::kNone && !WaitsForMore()) {
-      ForwardGathered(status.leader);
+      ForwardQueued(status.leader);
     }
     return;
   }
@@ -159,12 +161,13 @@ void Proposals::Submit() {
   }
   if (WaitsForMore()) return;
   may_wait_for_disk_ = true;
-  RefuseMisdirected();
-  AppendGathered();
+  RejectMisdirected();
+  AppendQueued();
   if (pause_ == Pause::kLogFull) {
     MARK("replica.log_full");
     flusher_.FlushIfDue(/*log_full=*/true);
-  } else if (pause_ == Pause::kPaced && !std::exchange(pace_timer_set_, true)) {
+  } else if (pause_ == Pause::kPaced && !pace_timer_set_) {
+    pace_timer_set_ = true;
     loop_.PostAfter(Pacer::kInterval, [this] {
       pace_timer_set_ = false;
       if (pause_ == Pause::kPaced) Resume();
@@ -173,36 +176,36 @@ void Proposals::Submit() {
 }
 
 // Fails the proposals that were meant for the leader of another term. A follower then retries them.
-void Proposals::RefuseMisdirected() {
+void Proposals::RejectMisdirected() {
   const bool leads = core_.status().role == raft::Role::kLeader;
   const auto misdirected = [leads, term = core_.term()](const Proposal& proposal) {
     return proposal.leader_only && (!leads || (proposal.term != 0 && proposal.term != term));
   };
-  for (Proposal& proposal : gathered_) {
+  for (Proposal& proposal : queued_) {
     if (!misdirected(proposal)) continue;
     MARK("replica.refuse_forwarded");
     Fail(proposal.completion, ReplicaError::kNoLeader);
   }
-  std::erase_if(gathered_, misdirected);
+  std::erase_if(queued_, misdirected);
 }
 
 bool Proposals::WaitsForMore() {
-  if (draining_ || gathered_.empty()) return false;
+  if (draining_ || queued_.empty()) return false;
   size_t sent = appended_.size();
-  for (const auto& [first, forward] : forwards_) sent += forward.open;
-  const std::optional<absl::Duration> until = linger_.Until(gathered_.size(), sent, loop_.Now());
+  for (const auto& [first, batch] : forwards_) sent += batch.pending;
+  const std::optional<absl::Duration> until = linger_.Until(queued_.size(), sent, loop_.Now());
   if (until) loop_.WakeUpAt(*until);
   return until.has_value();
 }
 
 // Appends as many proposals as the log and the Pacer allow, and pauses if any remain.
-void Proposals::AppendGathered() {
+void Proposals::AppendQueued() {
   const absl::Duration now = loop_.Now();
   const std::string suffix = options_.command_suffix ? options_.command_suffix() : "";
   std::vector<std::string> commands;
   uint64_t bytes = core_.log().bytes();
   bool forwarded = false;
-  for (Proposal& proposal : gathered_) {
+  for (Proposal& proposal : queued_) {
     const bool full = bytes >= options_.raft.max_log_bytes;
     if (full || (!draining_ && !flusher_.pacer().Admits(bytes, now))) {
       pause_ = full ? Pause::kLogFull : Pause::kPaced;
@@ -221,7 +224,7 @@ void Proposals::AppendGathered() {
     commands.push_back(std::move(proposal.command));
   }
   if (commands.empty()) return;
-  const std::span taken(gathered_.data(), commands.size());
+  const std::span taken(queued_.data(), commands.size());
   const raft::ProposeResult result = core_.Propose(std::move(commands), forwarded);
   Index index = result.first.index;
   for (Proposal& proposal : taken) {
@@ -230,30 +233,30 @@ void Proposals::AppendGathered() {
       continue;
     }
     proposal.completion.Otherwise({.error = ReplicaError::kUnknown});
-    const bool may_repeat = !proposal.leader_only;
+    const bool may_retry = !proposal.leader_only;
     appended_.emplace_hint(
         appended_.end(), std::pair(result.first.term, index),
-        Appended{may_repeat ? core_.log().At(index) : nullptr, suffix.size(), proposal.origin,
+        Appended{may_retry ? core_.log().At(index) : nullptr, suffix.size(), proposal.origin,
                  proposal.awaits_apply, proposal.deadline, std::move(proposal.completion), now});
     ++index;
   }
-  gathered_.erase(gathered_.begin(), gathered_.begin() + std::ssize(taken));
+  queued_.erase(queued_.begin(), queued_.begin() + std::ssize(taken));
 }
 
-void Proposals::ForwardGathered(MemberId leader) {
-  auto next = gathered_.begin();
+void Proposals::ForwardQueued(MemberId leader) {
+  auto next = queued_.begin();
   // Do not count calls to an earlier leader: they may never be answered.
-  auto under_way = std::ranges::count_if(forwards_, [this](const auto& sent) {
+  auto in_flight = std::ranges::count_if(forwards_, [this](const auto& sent) {
     return sent.second.term == core_.term() && !sent.second.answered;
   });
-  for (; next != gathered_.end() && under_way < kForwardsMax; ++under_way) {
+  for (; next != queued_.end() && in_flight < kForwardsMax; ++in_flight) {
     const uint64_t first = next_number_;
-    Forward& forward = forwards_[first];
-    forward = {.term = core_.term(), .sent_at = loop_.Now()};
+    ForwardedBatch& batch = forwards_[first];
+    batch = {.term = core_.term(), .sent_at = loop_.Now()};
     auto request = NewForward<pb::ProposeRequest>(peers_.self(), leader);
-    request.set_term(forward.term);
+    request.set_term(batch.term);
     absl::Duration longest = absl::ZeroDuration();
-    for (size_t bytes = 0; next != gathered_.end(); ++next, ++next_number_) {
+    for (size_t bytes = 0; next != queued_.end(); ++next, ++next_number_) {
       if (bytes > 0 && bytes + next->command.size() > kForwardBytesMax) break;
       const absl::Duration left = loop_.TimeLeft(next->deadline);
       longest = std::max(longest, left);
@@ -263,61 +266,62 @@ void Proposals::ForwardGathered(MemberId leader) {
       copy->set_command(ids_.WithId(next_number_, next->command));
       copy->set_deadline_ms(EncodeTimeout(left));
       next->completion.Otherwise({.error = ReplicaError::kUnknown});
-      forward.proposals.push_back(std::move(*next));
+      batch.proposals.push_back(std::move(*next));
     }
-    forward.open = forward.proposals.size();
+    batch.pending = batch.proposals.size();
     auto answered = loop_.Bind([this, first](std::optional<std::vector<ProposalResult>> results) {
       OnForwardAnswered(first, std::move(results));
     });
     // Decode the response on the network thread, because it may be many megabytes.
     peers_.CallLeader(kProposeInTermCall, request.SerializeAsString(), longest,
-                      [answered, count = forward.open](const auto& answer) mutable {
+                      [answered, count = batch.pending](const auto& answer) mutable {
                         answered(ResultsOf(answer, count));
                       });
   }
-  gathered_.erase(gathered_.begin(), next);
+  queued_.erase(queued_.begin(), next);
 }
 
 void Proposals::OnForwardAnswered(uint64_t first,
                                   std::optional<std::vector<ProposalResult>> results) {
   const auto found = forwards_.find(first);
   if (found == forwards_.end()) return;
-  Forward& forward = found->second;
-  forward.answered = true;
-  if (!results || results->size() != forward.proposals.size()) {
+  ForwardedBatch& batch = found->second;
+  batch.answered = true;
+  if (!results || results->size() != batch.proposals.size()) {
     MARK("replica.forward_outcome_unknown");
-    results.emplace(forward.proposals.size(), ProposalResult{.error = ReplicaError::kUnknown});
+    results.emplace(batch.proposals.size(), ProposalResult{.error = ReplicaError::kUnknown});
   }
-  const std::ptrdiff_t newer = std::ssize(gathered_);
+  const std::ptrdiff_t already_queued = std::ssize(queued_);
   for (size_t i = 0; i < results->size(); ++i) {
-    Proposal& waiting = forward.proposals[i];
+    Proposal& waiting = batch.proposals[i];
     if (!waiting.completion) continue;
     ProposalResult& result = (*results)[i];
     const Index index = result.position.index;
     if (result.error == ReplicaError::kUnknown) {
       waiting.committed = index;
-      if (forward.settled || (index != 0 && index <= forward.hidden)) GiveUp(forward, waiting);
+      const bool in_snapshot = index != 0 && index <= batch.snapshot_index;
+      if (batch.superseded || in_snapshot) FailAsUnknown(batch, waiting);
       continue;
     }
-    Proposal proposal = forward.Take(waiting);
+    Proposal proposal = batch.Take(waiting);
     if (result.error == ReplicaError::kNone) {
       loop_.AnswerWhenApplied(index, proposal.deadline, proposal.completion, std::move(result));
     } else if (ShouldRetry(result.error) || result.error == ReplicaError::kNotAccepted) {
       MARK("replica.forward_to_one_that_does_not_lead");
       // If the term hasn't changed, the same member would get the retry, so wait for a tick.
-      if (core_.term() == forward.term) pause_ = Pause::kRefused;
+      if (core_.term() == batch.term) pause_ = Pause::kRejected;
       Retry(std::move(proposal));
     } else {
       Fail(proposal.completion, result.error, result.phases);
     }
   }
   // The retries go first, because they have waited longest.
-  std::rotate(gathered_.begin(), gathered_.begin() + newer, gathered_.end());
-  if (forward.open == 0) forwards_.erase(found);
+  std::rotate(queued_.begin(), queued_.begin() + already_queued, queued_.end());
+  if (batch.pending == 0) forwards_.erase(found);
 }
 
-Proposals::Proposal Proposals::Forward::Take(Proposal& proposal) {
-  --open;
+Proposals::Proposal Proposals::ForwardedBatch::Take(Proposal& proposal) {
+  --pending;
   return std::move(proposal);
 }
 
@@ -326,14 +330,14 @@ void Proposals::Retry(Proposal proposal) {
   // If the process was suspended, the deadline may have passed without a tick noticing it.
   if (proposal.deadline <= loop_.Now()) return Fail(proposal.completion, ReplicaError::kNoLeader);
   proposal.completion.Otherwise({.error = ReplicaError::kStopped});
-  gathered_.push_back(std::move(proposal));
+  queued_.push_back(std::move(proposal));
 }
 
-void Proposals::GiveUp(Forward& forward, Proposal& proposal) {
+void Proposals::FailAsUnknown(ForwardedBatch& batch, Proposal& proposal) {
   if (!proposal.completion) return;
-  Proposal taken = forward.Take(proposal);
+  Proposal taken = batch.Take(proposal);
   Fail(taken.completion, ReplicaError::kUnknown,
-       {.followers_ms = Millis(loop_.Now() - forward.sent_at)});
+       {.followers_ms = Millis(loop_.Now() - batch.sent_at)});
 }
 
 Phases Proposals::Appended::PhasesUntil(absl::Duration now) const {
@@ -343,9 +347,9 @@ Phases Proposals::Appended::PhasesUntil(absl::Duration now) const {
 
 void Proposals::OnSynced(Index after) {
   const absl::Duration now = loop_.Now();
-  for (auto own = appended_.upper_bound({core_.term(), after});
-       own != appended_.end() && own->first.second <= core_.log().stable(); ++own) {
-    own->second.synced_at = now;
+  for (auto appended = appended_.upper_bound({core_.term(), after});
+       appended != appended_.end() && appended->first.second <= core_.log().stable(); ++appended) {
+    appended->second.synced_at = now;
   }
 }
 
@@ -353,12 +357,12 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
   const absl::Duration now = loop_.Now();
   std::vector<Applier::Work> work;
   work.reserve(entries.size());
-  const std::pair before(gathered_.size(), forwards_.size());
-  std::optional<std::vector<raft::FollowerStatus>> keep_up;
-  const auto applies_itself = [&](MemberId origin) {
+  const std::pair before(queued_.size(), forwards_.size());
+  std::optional<std::vector<raft::FollowerStatus>> current_followers;
+  const auto origin_will_apply = [&](MemberId origin) {
     if (origin == 0) return false;
-    if (!keep_up) keep_up = FollowersThatKeepUp(core_);
-    return std::ranges::count(*keep_up, origin, &raft::FollowerStatus::id) > 0;
+    if (!current_followers) current_followers = FollowersThatKeepUp(core_);
+    return std::ranges::count(*current_followers, origin, &raft::FollowerStatus::id) > 0;
   };
   for (EntryPtr& entry : entries) {
     const Position at = entry->position();
@@ -366,26 +370,26 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
     next.entry = std::move(entry);
     next.committed_at = now;
     while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
-      auto& [key, own] = *appended_.begin();
+      auto& [key, appended] = *appended_.begin();
       if (key.second != at.index || key.first != at.term) {
-        OnOverwritten(own);
-      } else if (!own.awaits_apply) {
-        loop_.Answer(own.completion, {.position = at});
-      } else if (applies_itself(own.origin)) {
+        OnOverwritten(appended);
+      } else if (!appended.awaits_apply) {
+        loop_.Answer(appended.completion, {.position = at});
+      } else if (origin_will_apply(appended.origin)) {
         // Respond now, without a reply, or RPCs would pile up while the apply loop is blocked.
-        loop_.Answer(own.completion, {.error = ReplicaError::kUnknown, .position = at});
+        loop_.Answer(appended.completion, {.error = ReplicaError::kUnknown, .position = at});
       } else {
-        next.completion = std::move(own.completion);
-        next.phases = own.PhasesUntil(now);
+        next.completion = std::move(appended.completion);
+        next.phases = appended.PhasesUntil(now);
       }
       appended_.erase(appended_.begin());
     }
     if (!forwards_.empty()) MatchForwarded(next, now);
   }
-  if (!work.empty()) SettleForwards(work.back().entry->term);
+  if (!work.empty()) RetryLostForwards(work.back().entry->term);
   // Submit has already run in this batch, so run it again if there are new retries or fewer batches
   // in flight.
-  if (!gathered_.empty() && before != std::pair(gathered_.size(), forwards_.size())) loop_.WakeUp();
+  if (!queued_.empty() && before != std::pair(queued_.size(), forwards_.size())) loop_.WakeUp();
   return work;
 }
 
@@ -393,61 +397,64 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
 void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
   const std::optional<uint64_t> number = ids_.NumberOf(work.entry->data);
   if (!number || *number < forwards_.begin()->first) return;
-  auto& [first, forward] = *std::prev(forwards_.upper_bound(*number));
-  const uint64_t slot = *number - first;
-  if (slot >= forward.proposals.size() || !forward.proposals[slot].completion) return;
-  work.completion = forward.Take(forward.proposals[slot]).completion;
-  work.phases = {.followers_ms = Millis(now - forward.sent_at)};
+  auto& [first, batch] = *std::prev(forwards_.upper_bound(*number));
+  const uint64_t offset = *number - first;
+  if (offset >= batch.proposals.size() || !batch.proposals[offset].completion) return;
+  work.completion = batch.Take(batch.proposals[offset]).completion;
+  work.phases = {.followers_ms = Millis(now - batch.sent_at)};
 }
 
 // Called when an entry of term `committed` has committed. Terms in a log never decrease, so the
 // pending commands of earlier terms can no longer commit, and are retried.
-void Proposals::SettleForwards(Term committed) {
-  for (auto& [first, forward] : forwards_) {
-    if (forward.term >= committed) break;
-    if (std::exchange(forward.settled, true)) continue;
-    for (Proposal& proposal : forward.proposals) {
-      if (proposal.completion && forward.hidden == 0) {
+void Proposals::RetryLostForwards(Term committed) {
+  for (auto& [first, batch] : forwards_) {
+    if (batch.term >= committed) break;
+    if (batch.superseded) continue;
+    batch.superseded = true;
+    for (Proposal& proposal : batch.proposals) {
+      if (proposal.completion && batch.snapshot_index == 0) {
         MARK("replica.lost_forward_is_repeated");
-        Retry(forward.Take(proposal));
-      } else if (forward.answered) {  // Otherwise the RPC may still report the outcome.
-        GiveUp(forward, proposal);
+        Retry(batch.Take(proposal));
+      } else if (batch.answered) {  // Otherwise the RPC may still report the outcome.
+        FailAsUnknown(batch, proposal);
       }
     }
   }
-  std::erase_if(forwards_, [](const auto& sent) { return sent.second.open == 0; });
+  std::erase_if(forwards_, [](const auto& sent) { return sent.second.pending == 0; });
 }
 
-void Proposals::OnOverwritten(Appended& own) {
+void Proposals::OnOverwritten(Appended& appended) {
   MARK("replica.proposal_overwritten");
-  if (own.entry == nullptr) {
-    return Fail(own.completion, ReplicaError::kNotAccepted, own.PhasesUntil(loop_.Now()));
+  if (appended.entry == nullptr) {
+    return Fail(appended.completion, ReplicaError::kNotAccepted, appended.PhasesUntil(loop_.Now()));
   }
-  Retry({.command = own.entry->data.substr(0, own.entry->data.size() - own.suffix_bytes),
-         .deadline = own.deadline,
-         .completion = std::move(own.completion)});
+  const std::string& data = appended.entry->data;
+  Retry({.command = data.substr(0, data.size() - appended.suffix_bytes),
+         .deadline = appended.deadline,
+         .completion = std::move(appended.completion)});
 }
 
 // A snapshot has no replies and doesn't say which commands it covers, so their outcome is unknown.
 void Proposals::OnSnapshot(Position at) {
   while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
-    if (auto& [key, own] = *appended_.begin(); key.second > at.index) {
-      OnOverwritten(own);
+    auto& [key, appended] = *appended_.begin();
+    if (key.second > at.index) {
+      OnOverwritten(appended);
     } else {
       MARK("replica.snapshot_passes_waiter");
-      Fail(own.completion, ReplicaError::kUnknown);
+      Fail(appended.completion, ReplicaError::kUnknown);
     }
     appended_.erase(appended_.begin());
   }
-  for (auto& [first, forward] : forwards_) {
-    if (forward.term > at.term) break;
-    forward.hidden = at.index;
+  for (auto& [first, batch] : forwards_) {
+    if (batch.term > at.term) break;
+    batch.snapshot_index = at.index;
     // The other proposals keep waiting, because their entries may follow the snapshot.
-    for (Proposal& proposal : forward.proposals) {
-      if (proposal.committed != 0 && proposal.committed <= at.index) GiveUp(forward, proposal);
+    for (Proposal& proposal : batch.proposals) {
+      if (proposal.committed != 0 && proposal.committed <= at.index) FailAsUnknown(batch, proposal);
     }
   }
-  SettleForwards(at.term);
+  RetryLostForwards(at.term);
   loop_.WakeUp();
 }
 
@@ -461,24 +468,24 @@ void Proposals::OnStatusChange() {
 void Proposals::OnTick() {
   const absl::Duration now = loop_.Now();
   const bool overloaded = pause_ == Pause::kLogFull || pause_ == Pause::kPaced;
-  for (Proposal& proposal : gathered_) {
+  for (Proposal& proposal : queued_) {
     if (proposal.deadline > now) continue;
     MARK("replica.no_leader_in_time");
     Fail(proposal.completion, overloaded ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
-  std::erase_if(gathered_, [now](const Proposal& proposal) { return proposal.deadline <= now; });
-  for (auto& [key, own] : appended_) {
-    if (own.deadline > now) continue;
+  std::erase_if(queued_, [now](const Proposal& proposal) { return proposal.deadline <= now; });
+  for (auto& [key, appended] : appended_) {
+    if (appended.deadline > now) continue;
     MARK("replica.proposal_outlives_its_deadline");
-    Fail(own.completion, ReplicaError::kUnknown, own.PhasesUntil(now));
+    Fail(appended.completion, ReplicaError::kUnknown, appended.PhasesUntil(now));
   }
-  std::erase_if(appended_, [now](const auto& own) { return own.second.deadline <= now; });
-  for (auto& [first, forward] : forwards_) {
-    for (Proposal& proposal : forward.proposals) {
-      if (proposal.deadline <= now) GiveUp(forward, proposal);
+  std::erase_if(appended_, [now](const auto& appended) { return appended.second.deadline <= now; });
+  for (auto& [first, batch] : forwards_) {
+    for (Proposal& proposal : batch.proposals) {
+      if (proposal.deadline <= now) FailAsUnknown(batch, proposal);
     }
   }
-  std::erase_if(forwards_, [](const auto& sent) { return sent.second.open == 0; });
+  std::erase_if(forwards_, [](const auto& sent) { return sent.second.pending == 0; });
   may_wait_for_disk_ = false;
   linger_.OnTick();
   Resume();
@@ -489,8 +496,8 @@ void Proposals::Drain() {
   may_wait_for_disk_ = false;
   Resume();
   Submit();
-  for (Proposal& proposal : gathered_) Fail(proposal.completion, ReplicaError::kStopped);
-  gathered_.clear();
+  for (Proposal& proposal : queued_) Fail(proposal.completion, ReplicaError::kStopped);
+  queued_.clear();
 }
 
 }  // namespace kv

@@ -69,7 +69,7 @@ class Proposals {
   // Submits one last time, and fails all remaining and future proposals with kStopped.
   void Drain();
 
-  bool AwaitsDisk() const { return !gathered_.empty(); }
+  bool AwaitsDisk() const { return !queued_.empty(); }
   bool log_full() const { return pause_ == Pause::kLogFull; }
   bool drained() const { return appended_.empty() && forwards_.empty(); }
 
@@ -77,9 +77,9 @@ class Proposals {
   // Why Submit is paused. Any pause ends at a tick, a change of CoreStatus, or a log compaction.
   enum class Pause : uint8_t {
     kNone,
-    kLogFull,  // The leader waits for a state machine flush.
-    kPaced,    // The leader's Pacer allows no more. Also ends after Pacer::kInterval.
-    kRefused,  // The leader rejected the proposals that this follower forwarded.
+    kLogFull,   // The leader waits for a state machine flush.
+    kPaced,     // The leader's Pacer allows no more. Also ends after Pacer::kInterval.
+    kRejected,  // The leader rejected the proposals that this follower forwarded.
   };
   struct Appended {  // A proposal that was appended and waits for its commit.
     EntryPtr entry;  // Holds the command for a retry. Null if the proposal is leader_only.
@@ -93,28 +93,28 @@ class Proposals {
 
     Phases PhasesUntil(absl::Duration now) const;
   };
-  struct Forward {  // A batch with pending proposals, sent to the leader of `term`.
+  struct ForwardedBatch {  // A batch with pending proposals, sent to the leader of `term`.
     Term term = 0;
     absl::Duration sent_at;
-    bool settled = false;   // An entry of a later term has committed.
-    bool answered = false;  // The RPC has finished.
-    Index hidden = 0;       // If not 0, a snapshot at this index may cover the batch.
-    size_t open = 0;        // The number of proposals that are still pending.
+    bool superseded = false;   // An entry of a later term has committed.
+    bool answered = false;     // The RPC has finished.
+    Index snapshot_index = 0;  // If not 0, a snapshot at this index may cover the batch.
+    size_t pending = 0;        // The proposals that haven't completed yet.
     std::vector<Proposal> proposals{};
 
     Proposal Take(Proposal& proposal);  // Moves a pending proposal out of the batch.
   };
 
   bool WaitsForMore();
-  void RefuseMisdirected();
-  void AppendGathered();
-  void ForwardGathered(MemberId leader);
+  void RejectMisdirected();
+  void AppendQueued();
+  void ForwardQueued(MemberId leader);
   void OnForwardAnswered(uint64_t first, std::optional<std::vector<ProposalResult>> results);
   void MatchForwarded(Applier::Work& work, absl::Duration now);
-  void SettleForwards(Term committed);
-  void OnOverwritten(Appended& own);
+  void RetryLostForwards(Term committed);
+  void OnOverwritten(Appended& appended);
   void Retry(Proposal proposal);
-  void GiveUp(Forward& forward, Proposal& proposal);
+  void FailAsUnknown(ForwardedBatch& batch, Proposal& proposal);
   void Fail(Completion<ProposalResult>& completion, ReplicaError error, const Phases& phases = {});
 
   const ReplicaOptions& options_;
@@ -125,10 +125,10 @@ class Proposals {
   Flusher& flusher_;
   const ProposalIds ids_;
   uint64_t next_number_ = 0;  // Each attempt to forward a proposal gets a new number.
-  std::vector<Proposal> gathered_;
+  std::vector<Proposal> queued_;
   // The key includes the term, because a re-elected leader may use an index twice.
   std::map<std::pair<Term, Index>, Appended> appended_;
-  std::map<uint64_t, Forward> forwards_;  // The key is the number of the first proposal.
+  std::map<uint64_t, ForwardedBatch> forwards_;  // The key is the number of the first proposal.
   Linger linger_;
   Pause pause_ = Pause::kNone;
   bool pace_timer_set_ = false;

@@ -66,7 +66,8 @@ void RaftLoop::RunSomeAnswers() {
   do {
     std::move(answers_.front())();
     answers_.pop_front();
-  } while (!answers_.empty() && ++answered < kAnswersMax && Now() < until);
+    ++answered;
+  } while (!answers_.empty() && answered < kAnswersMax && Now() < until);
   answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
   if (!answers_.empty()) WakeUp();
 }

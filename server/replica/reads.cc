@@ -15,9 +15,9 @@ Phases Reads::Round::PhasesUntil(absl::Duration now) const {
 }
 
 void Reads::StartRound() {
-  if (gathered_.reads.empty() || paused_) return;
-  gathered_.started_at = loop_.Now();
-  confirming_.emplace(next_id_, std::exchange(gathered_, {}));
+  if (next_round_.reads.empty() || paused_) return;
+  next_round_.started_at = loop_.Now();
+  confirming_.emplace(next_id_, std::exchange(next_round_, {}));
   core_.Read(next_id_++);
 }
 
@@ -42,7 +42,7 @@ void Reads::OnDropped(raft::ReadId id) {
   auto round = confirming_.extract(id);
   if (!round) return;
   MARK("replica.read_round_dropped");
-  std::ranges::move(round.mapped().reads, std::back_inserter(gathered_.reads));
+  std::ranges::move(round.mapped().reads, std::back_inserter(next_round_.reads));
   paused_ = true;
 }
 
@@ -69,7 +69,7 @@ void Reads::OnTick() {
     }
     std::erase_if(round.reads, [](const Read& read) { return !read.completion; });
   };
-  expire(gathered_);
+  expire(next_round_);
   for (auto& [id, round] : confirming_) expire(round);
   for (auto& [index, round] : granted_) expire(round);
   std::erase_if(granted_, [](const auto& round) { return round.second.reads.empty(); });

@@ -24,7 +24,7 @@ class Reads {
   Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)
       : metrics_(metrics), loop_(loop), core_(core) {}
 
-  void Add(Read read) { gathered_.reads.push_back(std::move(read)); }
+  void Add(Read read) { next_round_.reads.push_back(std::move(read)); }
   void StartRound();  // Starts one round for all reads that were added since the last round.
   void OnGranted(const raft::ReadGrant& grant);
   void OnDropped(raft::ReadId id);  // Pauses the rounds until Resume or OnTick.
@@ -46,7 +46,7 @@ class Reads {
   const ReplicaMetrics& metrics_;
   RaftLoop& loop_;
   raft::Core& core_;
-  Round gathered_;
+  Round next_round_;
   std::map<raft::ReadId, Round> confirming_;
   std::multimap<Index, Round> granted_;  // The key is the index that must be applied first.
   raft::ReadId next_id_ = 1;

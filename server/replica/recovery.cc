@@ -40,10 +40,13 @@ absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents cont
                              .applied = applied.index,
                              .commit = floor.mark().commit};
   }
-  const bool adopted = contents.adopting == applied;
-  if (adopted || WasAppliedAhead(self, contents.last(), machine)) {
-    if (adopted) MARK("replica.finish_adoption_at_start");
-    if (!adopted) MARK("replica.state_ahead_of_log");
+  const bool was_installing = contents.adopting == applied;
+  if (was_installing || WasAppliedAhead(self, contents.last(), machine)) {
+    if (was_installing) {
+      MARK("replica.finish_adoption_at_start");
+    } else {
+      MARK("replica.state_ahead_of_log");
+    }
     std::vector<LogUpdate> updates(1);
     updates[0].reset = applied;
     RETURN_IF_ERROR(floor.LowerFor(updates));

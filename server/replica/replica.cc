@@ -21,14 +21,15 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr size_t kReadsMax = 100'000;  // The limit on pending reads.
-constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
+constexpr absl::Duration kRaiseVersionTimeout = absl::Seconds(10);
 // How long a restarted member listens for a leader before it campaigns (raft::Options).
 constexpr absl::Duration kStartupWait = absl::Milliseconds(600);
 // The highest cluster version of 0.3.0. With --lease-reads, a 0.3.0 leader serves reads for 300 ms
 // after a quorum has acknowledged a heartbeat, relying on those voters' promise not to elect anyone
-// else. Later releases never make that promise, but the 0.3.0 process that just ran on this disk
-// may have. So until the cluster version is higher, a restarted member withholds its vote for
-// kStartupWait, which is twice the lease to allow for clock drift.
+// else. It stops taking leases once a voter runs a later release, whose handshake lacks that
+// promise, but the process that just ran on this disk may have made it. So until the cluster
+// version is higher, a restarted member withholds its vote for kStartupWait: twice the lease, for
+// clock drift.
 constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader waits to piggyback a new commit index on the next append. A sequential client
 // sends its next command within 1 ms, so followers wake once per command, not twice.
@@ -50,7 +51,7 @@ ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machi
   return options;
 }
 
-void EndProcess(const absl::Status& error) {
+void AbortOnDiskError(const absl::Status& error) {
   spdlog::critical("{}", Message(error));
   FailCheck(__FILE__, __LINE__, "the disk works", Message(error));
 }
@@ -85,7 +86,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
         loop_->AssertCurrent();
         AfterBatch();
       })) {
-  if (!parts_.fatal) parts_.fatal = EndProcess;
+  if (!parts_.fatal) parts_.fatal = AbortOnDiskError;
   // The log loop sends Write::after_sync itself, which saves a hop through the raft loop.
   log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {
     for (raft::Write& write : writes) Send(std::move(write.after_sync));
@@ -181,9 +182,9 @@ void Replica::ServeCall(const char* method, auto serve) {
   auto on_loop = loop_->Bind([this, serve](Request request, PeerCompletion caller) {
     loop_->AssertCurrent();
     // A removed member may only ask whether it was removed.
-    const bool refused = !std::is_same_v<Request, pb::VerifyRequest> &&
-                         core_.WasRemoved(request.header().from_member_id());
-    if (!refused && !shutdown_) serve(request, std::move(caller));
+    const bool rejected = !std::is_same_v<Request, pb::VerifyRequest> &&
+                          core_.WasRemoved(request.header().from_member_id());
+    if (!rejected && !shutdown_) serve(request, std::move(caller));
   });
   parts_.network->Handle(method, [self = self_, on_loop](std::string bytes, absl::Duration,
                                                          Network::Answer answer) mutable {
@@ -234,13 +235,14 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
   if (parts_.machine->health() == raft::Health::kSound) return add(proposal);
   // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. Once
   // committed, it would block all later commands if no member is healthy.
-  std::string tried = proposal.command;
-  applier_->DryRun(std::move(tried), [add, waiting = std::move(proposal), applies = CheckApplies()](
-                                         const absl::Status& result) mutable {
-    applies.Update(result);
-    if (applies.ok()) return add(waiting);
-    waiting.completion.Answer({.error = ReplicaError::kNone, .reply = std::move(applies)});
-  });
+  std::string command_copy = proposal.command;
+  auto on_result = [add, waiting = std::move(proposal),
+                    verdict = CheckApplies()](const absl::Status& result) mutable {
+    verdict.Update(result);
+    if (verdict.ok()) return add(waiting);
+    waiting.completion.Answer({.error = ReplicaError::kNone, .reply = std::move(verdict)});
+  };
+  applier_->DryRun(std::move(command_copy), std::move(on_result));
 }
 
 void Replica::Commit(std::string command, absl::Duration timeout, ProposalDone done) {
@@ -259,9 +261,10 @@ void Replica::Commit(std::string command, absl::Duration timeout, ProposalDone d
 absl::Status Replica::CheckApplies() const {
   const raft::Health health = parts_.machine->health();
   if (health == raft::Health::kSound) return absl::OkStatus();
-  const bool is_needed =
-      board_->Get().core.repair.value_or(raft::RepairOffer::kNone) == raft::RepairOffer::kNone;
-  return is_needed && health != raft::Health::kStalled ? absl::OkStatus() : DamagedMemberError();
+  const bool repair_offered =
+      board_->Get().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
+  if (repair_offered || health == raft::Health::kStalled) return DamagedMemberError();
+  return absl::OkStatus();
 }
 
 void Replica::Read(absl::Duration timeout, ReadDone done) {
@@ -271,7 +274,8 @@ void Replica::Read(absl::Duration timeout, ReadDone done) {
 void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
   // Wait for the apply loop if the state machine is stalled: it may have lost data, so its state
   // plus the committed entries is no longer the whole truth.
-  BeginRead(timeout, parts_.machine->health() == raft::Health::kStalled, std::move(done));
+  const bool awaits_apply = parts_.machine->health() == raft::Health::kStalled;
+  BeginRead(timeout, awaits_apply, std::move(done));
 }
 
 void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done) {
@@ -401,8 +405,11 @@ void Replica::AfterBatch() {
 // Reads the log directly, because Output::committed may be held back until the local disk syncs.
 void Replica::ReportCommitted() {
   if (!parts_.on_committed || core_.status().role != raft::Role::kLeader) return;
-  reported_ = std::max(reported_, core_.applied());
-  while (reported_ < core_.commit()) parts_.on_committed(*core_.log().At(++reported_));
+  reported_commit_ = std::max(reported_commit_, core_.applied());
+  while (reported_commit_ < core_.commit()) {
+    ++reported_commit_;
+    parts_.on_committed(*core_.log().At(reported_commit_));
+  }
 }
 
 void Replica::ReportHealth() {
@@ -421,17 +428,19 @@ void Replica::RequestWakeUp() {
   const bool awaits_apply = proposals_->log_full() || loop_->has_parked_answers() ||
                             reads_->AwaitsApply() || changes_->AwaitsApply();
   const bool synced = log_progress_.WakeOnAdvance(awaits_disk, core_.persisted());
-  if (apply_progress_.WakeOnAdvance(awaits_apply, core_.applied()) || synced) loop_->WakeUp();
+  const bool applied = apply_progress_.WakeOnAdvance(awaits_apply, core_.applied());
+  if (synced || applied) loop_->WakeUp();
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  // Exit if this disk has lost entries. The handshake can miss that, as its data is a tick old.
+  // Exit if this disk has lost entries. The handshake can miss that with data up to a tick old.
   if (output.lost) {
-    const PeerKnowledge known{.by = output.lost->leader, .acknowledged = output.lost->acknowledged};
+    const PeerKnowledge observed{.by = output.lost->leader,
+                                 .acknowledged = output.lost->acknowledged};
     parts_.fatal(DataLoss(
         "this disk is older than what its member acknowledged: {}; the member must join the "
         "cluster again with an empty data directory",
-        StaleEvidence(known, core_.log().last_index(), self_.boot_epoch)));
+        StaleEvidence(observed, core_.log().last_index(), self_.boot_epoch)));
   }
   // Hand off the write and the committed entries first, so the log and apply loops run in parallel.
   if (output.write) Write(*std::move(output.write));
@@ -520,27 +529,28 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
 
 uint32_t Replica::VersionOfAllMembers() const {
   if (!core_.status().established) return options_.founding_version;
-  uint32_t least = self_.machine_version;
+  uint32_t lowest = self_.machine_version;
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     // Wait until all members are connected. A disconnected one may return with an older release.
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
     if (!connected || identity == nullptr) return options_.founding_version;
-    least = std::min(least, identity->machine_version);
+    lowest = std::min(lowest, identity->machine_version);
   }
-  return least;
+  return lowest;
 }
 
 void Replica::RaiseClusterVersion() {
   const bool leads = core_.status().role == raft::Role::kLeader;
   if (!options_.raise_cluster_version || !leads || shutdown_) return;
-  const bool is_new_term = std::exchange(raise_term_, core_.term()) != core_.term();
+  const bool is_new_term = raise_term_ != core_.term();
+  raise_term_ = core_.term();
   if (!is_new_term && loop_->Now() < raise_deadline_) return;
   const uint32_t version = VersionOfAllMembers();
   std::optional<std::string> command = options_.raise_cluster_version(version);
   if (!command) return;
   spdlog::info("all members support machine version {}: raising the cluster to it", version);
-  raise_deadline_ = loop_->Now() + kRaiseTimeout;
+  raise_deadline_ = loop_->Now() + kRaiseVersionTimeout;
   // Don't forward the command, because another leader must make its own decision.
   proposals_->AddFirst(
       {.command = *std::move(command), .deadline = raise_deadline_, .leader_only = true});
@@ -633,9 +643,10 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
 bool Replica::CloseIfDrained() {
   if (!shutdown_) return false;
   // The successor may need this member's vote, and closing the connections could drop it.
-  const bool votes = core_.status().leader == 0 && loop_->Now() < shutdown_->election_deadline;
-  if (votes || core_.status().successor != 0 || !proposals_->drained() ||
-      loop_->has_parked_answers()) {
+  const bool awaits_election =
+      core_.status().leader == 0 && loop_->Now() < shutdown_->election_deadline;
+  const bool transferring = awaits_election || core_.status().successor != 0;
+  if (transferring || !proposals_->drained() || loop_->has_parked_answers()) {
     if (loop_->Now() < shutdown_->deadline) return false;
     MARK("replica.stopped_before_it_was_drained");
   }

@@ -37,12 +37,12 @@ Snapshots::Snapshots(const ReplicaOptions& options, const ReplicaParts& parts, R
 void Snapshots::Send(MemberId to) {
   if (!sending_.insert(to).second) return;
   const std::string path = fmt::format("{}/outgoing/{}", options_.data_dir, next_directory_++);
-  auto taken = loop_.Bind([this, to, path](absl::StatusOr<Snapshot> snapshot) {
+  auto created = loop_.Bind([this, to, path](absl::StatusOr<Snapshot> snapshot) {
     if (snapshot.ok()) return Offer(to, *std::move(snapshot));
     spdlog::error("cannot create a snapshot for member {:x}: {}", to, Describe(snapshot.status()));
     OnSent(to, {}, path, /*delivered=*/false);
   });
-  copy_loop_->Post([this, path, taken]() mutable { taken(parts_.machine->Take(path)); });
+  copy_loop_->Post([this, path, created]() mutable { created(parts_.machine->Take(path)); });
 }
 
 void Snapshots::Offer(MemberId to, Snapshot snapshot) {
@@ -128,12 +128,12 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
 // Installs a snapshot in three steps, so that a crash at any point is recoverable: record the
 // intent in the log store, replace the state, reset the log (in the core's next write).
 void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
-                      Loop::Task adopted) {
+                      Loop::Task installed) {
   auto received = received_.extract(offer.at);
   KV_CHECK(!received.empty(), "the core adopts only received snapshots");
   Snapshot& snapshot = received.mapped();
   auto done = loop_.Bind([this, offer, bytes = snapshot.manifest.TotalBytes(), begun = loop_.Now(),
-                          then = std::move(adopted)]() mutable {
+                          then = std::move(installed)]() mutable {
     const absl::Duration took = loop_.Now() - begun;
     if (parts_.metrics.snapshot_adopted) parts_.metrics.snapshot_adopted(took, bytes);
     MARK("replica.snapshot_adopted");

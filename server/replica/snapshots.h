@@ -33,7 +33,7 @@ class Snapshots {
   void OnReceived(raft::Envelope envelope, Snapshot snapshot);
   // Calls `installed` on the raft loop once the state machine and the core have the new state.
   void Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
-             Loop::Task adopted);
+             Loop::Task installed);
   void Discard(Position at);
 
  private:

@@ -16,7 +16,8 @@ class SyncMeter {
 
   // Call it when a write starts waiting for the disk. Starts the timer if needed; End must follow.
   void Begin() {
-    if (int64_t idle = kNever; begun_ == kNever) begun_.compare_exchange_strong(idle, Now());
+    int64_t expected = kNever;
+    if (begun_ == kNever) begun_.compare_exchange_strong(expected, Now());
   }
   // Only the log loop calls End and Exclude.
   void End(bool synced) {

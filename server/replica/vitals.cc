@@ -26,13 +26,14 @@ std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const Vitals
     if (!vitals.processor.throttled || !vitals.processor_delay) return vitals.processor_delay;
     return std::max(*vitals.processor_delay, *vitals.processor.throttled * kThrottlePeriod);
   }
-  std::vector<absl::Duration> trips(members.IsVoter(id) ? 1 : 0);
+  std::vector<absl::Duration> trips;
+  if (members.IsVoter(id)) trips.push_back(absl::ZeroDuration());  // The trip to itself.
   for (const auto& [peer, trip] : vitals.round_trips) {
     if (members.IsVoter(peer)) trips.push_back(trip);
   }
   std::ranges::sort(trips);
-  const size_t last = members.voters.size() / 2;
-  return last < trips.size() ? std::optional(trips[last]) : std::nullopt;
+  const size_t quorum_rank = members.voters.size() / 2;
+  return quorum_rank < trips.size() ? std::optional(trips[quorum_rank]) : std::nullopt;
 }
 
 size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members& members) {
@@ -54,7 +55,8 @@ Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Member
     if (cause == SlowCause::kApply && all.at(id).last_apply_delay < limit) continue;
     bool outlier = false;
     for (const MemberId voter : members.voters) {
-      const auto other = all.contains(voter) ? DelayOf(cause, voter, all, members) : std::nullopt;
+      if (!all.contains(voter)) continue;
+      const std::optional<absl::Duration> other = DelayOf(cause, voter, all, members);
       if (other && *other * kMuchWorse <= *delay) outlier = true;
     }
     if (outlier) return {cause, *delay, outlier};

@@ -28,13 +28,13 @@ absl::Duration AddSample(std::deque<absl::Duration>& window, absl::Duration samp
   return sorted[std::min(sorted.size() - 1, kSamplesKept / 2)];
 }
 
-uint32_t WireTime(absl::Duration time) {
+uint32_t ToWireMicros(absl::Duration time) {
   return static_cast<uint32_t>(std::clamp<int64_t>(absl::ToInt64Microseconds(time), 0, UINT32_MAX));
 }
 
 void EncodeSlowness(const Slowness& slowness, pb::VitalsResponse::Slowness* out) {
   out->set_cause(static_cast<uint32_t>(slowness.cause));
-  out->set_delay(WireTime(slowness.delay));
+  out->set_delay(ToWireMicros(slowness.delay));
   out->set_outlier(slowness.outlier);
 }
 
@@ -79,19 +79,20 @@ VitalsExchange::VitalsExchange(const ReplicaOptions& options, Parts parts)
 std::string VitalsExchange::Serve(bool probe_disk) {
   const Vitals& own = Refresh();
   pb::VitalsResponse out;
-  if (own.sync_time) out.set_sync_time(WireTime(*own.sync_time));
-  out.set_sync_age(WireTime(own.sync_age));
-  out.set_sync_pending(WireTime(own.sync_pending));
-  if (own.processor_delay) out.set_processor_delay(WireTime(*own.processor_delay));
-  if (own.processor.use) out.set_processor_use(WireTime(absl::Seconds(*own.processor.use)));
-  if (own.processor.throttled) out.set_throttled(WireTime(absl::Seconds(*own.processor.throttled)));
+  if (own.sync_time) out.set_sync_time(ToWireMicros(*own.sync_time));
+  out.set_sync_age(ToWireMicros(own.sync_age));
+  out.set_sync_pending(ToWireMicros(own.sync_pending));
+  if (own.processor_delay) out.set_processor_delay(ToWireMicros(*own.processor_delay));
+  if (own.processor.use) out.set_processor_use(ToWireMicros(absl::Seconds(*own.processor.use)));
+  if (own.processor.throttled)
+    out.set_throttled(ToWireMicros(absl::Seconds(*own.processor.throttled)));
   for (const auto& [id, time] : own.round_trips) {
     auto* trip = out.add_round_trips();
     trip->set_to(id);
-    trip->set_time(WireTime(time));
+    trip->set_time(ToWireMicros(time));
   }
-  if (own.apply_delay) out.set_apply_delay(WireTime(*own.apply_delay));
-  out.set_last_apply_delay(WireTime(own.last_apply_delay));
+  if (own.apply_delay) out.set_apply_delay(ToWireMicros(*own.apply_delay));
+  out.set_last_apply_delay(ToWireMicros(own.last_apply_delay));
   if (own.disk) {
     out.set_disk_used(own.disk->used);
     out.set_disk_free(own.disk->free);
@@ -101,7 +102,7 @@ std::string VitalsExchange::Serve(bool probe_disk) {
   EncodeSlowness(own.slow, out.mutable_slow());
   out.set_settled(own.settled);
   EncodeSlowness(own.overload, out.mutable_overload());
-  out.set_cooldown(WireTime(own.cooldown));
+  out.set_cooldown(ToWireMicros(own.cooldown));
   if (parts_.replica.wall_clock)
     out.set_wall_clock(absl::ToUnixMicros(parts_.replica.wall_clock()));
   if (const auto time = parts_.board.ClusterTime(parts_.loop.Now())) {
@@ -142,7 +143,9 @@ void VitalsExchange::Measure() {
   // The time of a running sync is only a lower bound, so it must not lower the median.
   if (finished || own.sync_pending >= std::max(kSlowDisk, own.sync_time.value_or(kSlowDisk)))
     own.sync_time = AddSample(syncs_, finished.value_or(own.sync_pending));
-  own.processor_delay = AddSample(delays_, std::exchange(lateness_, {}) / std::exchange(ticks_, 0));
+  own.processor_delay = AddSample(delays_, lateness_ / ticks_);
+  lateness_ = absl::ZeroDuration();
+  ticks_ = 0;
   if (parts_.replica.processor_load) own.processor = parts_.replica.processor_load();
   if (std::optional<double>& share = own.processor.throttled; share) {
     share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
@@ -169,7 +172,8 @@ void VitalsExchange::Measure() {
 
 void VitalsExchange::Publish() {
   ClusterVitals vitals = policy_.Conclude(facts_);
-  const Index before = std::exchange(applying_, parts_.replica.machine->applying());
+  const Index before = applying_;
+  applying_ = parts_.replica.machine->applying();
   const raft::Log& log = parts_.core.log();
   if (applying_ == before && applying_ > log.base().index) vitals.long_entry = log.At(applying_);
   vitals.clock_skew = clock_.skew();
@@ -182,18 +186,19 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
   const absl::Duration now = parts_.loop.Now();
   if (now >= next_round_) {
     // Keep to the schedule if ticks are late, but don't catch up after a long pause.
-    next_round_ = (now - next_round_ < kVitalsRound / 2 ? next_round_ : now) + kVitalsRound;
+    if (now - next_round_ >= kVitalsRound / 2) next_round_ = now;
+    next_round_ += kVitalsRound;
     Measure();
     policy_.Observe(facts_);
     if (ReadOwnClock()) UpdateClusterTime();
     Publish();
     // Without writes, only probes show whether a slow disk has recovered and how the others
     // compare.
-    const bool suspect =
+    const bool disk_may_be_slow =
         !syncs_.empty() && std::max(syncs_.back(), *Refresh().sync_time) >= kSlowDisk;
-    if (suspect) ProbeDisk();
+    if (disk_may_be_slow) ProbeDisk();
     for (const MemberId id : facts_.members.All()) {
-      if (id != self_) Ask(id, suspect || policy_.wants_probes());
+      if (id != self_) Poll(id, disk_may_be_slow || policy_.wants_probes());
     }
     parts_.core.SetPreferredSuccessor(policy_.PreferredSuccessor(facts_));
   }
@@ -201,11 +206,12 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
   TransferIfDue();
 }
 
-void VitalsExchange::Ask(MemberId id, bool probe_disk) {
+void VitalsExchange::Poll(MemberId id, bool probe_disk) {
   const std::vector<std::string> urls = parts_.peers.AddressOf(id).AllUrls();
   if (urls.empty()) return;
   Peer& peer = peers_[id];
-  if (std::exchange(peer.asked, true)) return;
+  if (peer.in_flight) return;
+  peer.in_flight = true;
   auto request = NewForward<pb::VitalsRequest>(parts_.peers.self(), id);
   request.set_probe_disk(probe_disk);
   parts_.replica.network->Call(
@@ -215,11 +221,11 @@ void VitalsExchange::Ask(MemberId id, bool probe_disk) {
       }));
 }
 
-void VitalsExchange::OnAnswer(MemberId id, absl::Duration asked,
+void VitalsExchange::OnAnswer(MemberId id, absl::Duration sent_at,
                               const absl::StatusOr<std::string>& answer) {
   Vitals& own = Refresh();
   Peer& peer = peers_[id];
-  peer.asked = false;
+  peer.in_flight = false;
   const auto response = ParseAnswer<pb::VitalsResponse>(answer);
   if (!response) {
     ++peer.failures;
@@ -229,9 +235,9 @@ void VitalsExchange::OnAnswer(MemberId id, absl::Duration asked,
     return;
   }
   facts_.vitals[id] = DecodeVitals(*response, facts_.members);
-  AddSample(peer.trips, facts_.now - asked);
+  AddSample(peer.trips, facts_.now - sent_at);
   own.round_trips[id] = std::ranges::min(peer.trips);  // The minimum excludes CPU delays.
-  ReadClocks(id, asked, *response);
+  ReadClocks(id, sent_at, *response);
   TransferIfDue(id);
 }
 
@@ -243,13 +249,13 @@ bool VitalsExchange::ReadOwnClock() {
   return true;
 }
 
-void VitalsExchange::ReadClocks(MemberId id, absl::Duration asked,
+void VitalsExchange::ReadClocks(MemberId id, absl::Duration sent_at,
                                 const pb::VitalsResponse& response) {
   if (!response.has_wall_clock() || !ReadOwnClock()) return;
   const absl::Duration now = parts_.loop.Now();
-  clock_.OnWallClock(id, {absl::FromUnixMicros(response.wall_clock()), asked, now});
+  clock_.OnWallClock(id, {absl::FromUnixMicros(response.wall_clock()), sent_at, now});
   if (response.has_cluster_time()) {
-    clock_.OnClusterTime({absl::FromUnixMicros(response.cluster_time()), asked, now},
+    clock_.OnClusterTime({absl::FromUnixMicros(response.cluster_time()), sent_at, now},
                          /*from_leader=*/id == parts_.core.status().leader);
   }
   UpdateClusterTime();
@@ -283,30 +289,35 @@ void VitalsExchange::TransferIfDue(MemberId just_answered) {
   if (transfer->cause == LeaderPolicy::Cause::kHungDisk) MARK("leadership.hung_disk");
   if (transfer->cause == LeaderPolicy::Cause::kDamage) MARK("repair.leader_steps_aside");
   policy_.OnTransferBegun(*transfer, facts_.now);
-  reason_ = transfer->reason;
+  transfer_reason_ = transfer->reason;
 }
 
 void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
   facts_.members = status.members;
   // Clients arrive as soon as there is a leader, so get the cluster time before the next round.
-  if (status.leader != 0 && !std::exchange(had_leader_, true) && parts_.replica.wall_clock) {
+  const bool is_first_leader = status.leader != 0 && !had_leader_;
+  if (is_first_leader) had_leader_ = true;
+  if (is_first_leader && parts_.replica.wall_clock) {
     for (const MemberId id : facts_.members.All()) {
-      if (id != self_) Ask(id, /*probe_disk=*/false);
+      if (id != self_) Poll(id, /*probe_disk=*/false);
     }
   }
-  std::string reason = std::exchange(reason_, {});
-  if (std::exchange(successor_, status.successor) != status.successor && successor_ != 0) {
-    orderly_ = !parts_.core.DiskHangs();
+  std::string reason = std::exchange(transfer_reason_, {});
+  const bool transfer_started = status.successor != 0 && status.successor != successor_;
+  successor_ = status.successor;
+  if (transfer_started) {
+    stepping_down_ = !parts_.core.DiskHangs();
     if (reason.empty()) reason = "a client asked for it with move-leader";
     spdlog::info("raft: handing the leadership over to {}, because {}",
                  NameInCluster(status.members, successor_), reason);
     parts_.board.PublishTransfer({status.term, successor_, std::move(reason)});
   }
   if (status.leader == self_) {
-    led_ = true;
-    if (successor_ == 0) orderly_ = false;
-  } else if (status.leader != 0 && std::exchange(led_, false)) {
-    policy_.OnDeposed(!orderly_, parts_.loop.Now());
+    was_leader_ = true;
+    if (successor_ == 0) stepping_down_ = false;
+  } else if (status.leader != 0 && was_leader_) {
+    was_leader_ = false;
+    policy_.OnDeposed(!stepping_down_, parts_.loop.Now());
   }
 }
 

@@ -41,7 +41,9 @@ class VitalsExchange {
   void OnTick(absl::Duration lateness);
   void OnStatusChange(const raft::CoreStatus& status);
   // Losing the quorum because other members restarted doesn't count as this leader's failure.
-  void OnPeerRestart() { led_ = led_ && parts_.core.status().leader != 0; }
+  void OnPeerRestart() {
+    if (parts_.core.status().leader == 0) was_leader_ = false;
+  }
   void SetStopping() { stopping_ = true; }  // Prevents leadership transfers to this member.
   // On the leader, these two start a leadership transfer before returning, if one is possible.
   void OnShutdown();
@@ -52,7 +54,7 @@ class VitalsExchange {
   using Window = std::deque<absl::Duration>;  // The last samples, oldest first.
   struct Peer {
     Window trips;
-    bool asked = false;   // A call is in flight.
+    bool in_flight = false;
     size_t failures = 0;  // Selects the URL.
   };
 
@@ -60,10 +62,11 @@ class VitalsExchange {
   void Publish();
   Vitals& Refresh();  // Updates the values that need no sampling, and returns this member's.
   void ProbeDisk();
-  void Ask(MemberId id, bool probe_disk);
-  void OnAnswer(MemberId id, absl::Duration asked, const absl::StatusOr<std::string>& answer);
+  void Poll(MemberId id, bool probe_disk);
+  void OnAnswer(MemberId id, absl::Duration sent_at, const absl::StatusOr<std::string>& answer);
   bool ReadOwnClock();  // Returns false if this member has no wall clock.
-  void ReadClocks(MemberId id, absl::Duration asked, const kvd::internal::VitalsResponse& response);
+  void ReadClocks(MemberId id, absl::Duration sent_at,
+                  const kvd::internal::VitalsResponse& response);
   void UpdateClusterTime();
   void TransferIfDue(MemberId just_answered = 0);
 
@@ -80,11 +83,11 @@ class VitalsExchange {
   Index earlier_commit_ = 0;  // The commit index half a round before the next one.
   Index applying_ = 0;        // StateMachine::applying in the last round.
   bool behind_ = false, stopping_ = false;
-  bool had_leader_ = false;  // This process has known a leader.
-  bool led_ = false;         // The most recent known leader was this member.
-  bool orderly_ = false;     // It was transferring leadership, and not for a hung disk.
-  MemberId successor_ = 0;   // The target of the transfer in progress.
-  std::string reason_;       // The policy's reason for the transfer that has just begun.
+  bool had_leader_ = false;      // This process has known a leader.
+  bool was_leader_ = false;      // The most recent known leader was this member.
+  bool stepping_down_ = false;   // It was transferring leadership, and not for a hung disk.
+  MemberId successor_ = 0;       // The target of the transfer in progress.
+  std::string transfer_reason_;  // The policy's reason for the transfer that has just begun.
 };
 
 }  // namespace kv

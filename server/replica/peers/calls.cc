@@ -18,7 +18,7 @@ constexpr int kOpenCallsMax = 256;        // At this many open calls, a connecti
 constexpr size_t kCallFrameBytes = 1024;  // The maximum size of a response without its body.
 constexpr size_t kUnsentMax = 4096;       // The limit for queued calls to one address.
 
-absl::Status Unsent(const std::string& target, std::string_view why) {
+absl::Status NotSentError(const std::string& target, std::string_view why) {
   return Unavailable("cannot reach {}: {}", target, why);
 }
 
@@ -53,7 +53,7 @@ void CallLink::Call(const std::string& method, std::string request, absl::Durati
                .done = std::move(done)};
   bool dial = false;
   const std::string_view refusal = Queue(call, &dial);
-  if (!refusal.empty()) return std::move(call.done)(Unsent(target_, refusal));
+  if (!refusal.empty()) return std::move(call.done)(NotSentError(target_, refusal));
   if (dial) Dial();
 }
 
@@ -61,9 +61,10 @@ std::string_view CallLink::Queue(Pending& call, bool* dial) {
   MutexLock lock(mutex_);
   if (closed_) return "this process is stopping";
   if (unsent_ >= kUnsentMax) return "too many calls are waiting";
-  calls_.emplace_hint(calls_.end(), next_number_++, std::move(call));
+  calls_.emplace_hint(calls_.end(), next_id_++, std::move(call));
   ++unsent_;
-  *dial = !std::exchange(dialing_, true);
+  *dial = !dialing_;
+  dialing_ = true;
   if (accepted_) SendQueued();
   return {};
 }
@@ -136,7 +137,7 @@ void CallLink::OnEnd(const absl::Status& why) {
   const absl::Status lost =
       UnknownError("lost the connection to {} before it answered: {}", target_, Message(why));
   for (auto& [number, call] : calls) {
-    std::move(call.done)(call.sent ? lost : Unsent(target_, Message(why)));
+    std::move(call.done)(call.sent ? lost : NotSentError(target_, Message(why)));
   }
 }
 
@@ -154,9 +155,11 @@ bool CallLink::Sweep(absl::Duration now) {
     waiting = !calls_.empty();
   }
   for (auto& [number, call] : expired) {
-    std::move(call.done)(call.sent
-                             ? absl::DeadlineExceededError(target_ + " did not answer in time")
-                             : Unsent(target_, "deadline exceeded"));
+    if (call.sent) {
+      std::move(call.done)(absl::DeadlineExceededError(target_ + " did not answer in time"));
+    } else {
+      std::move(call.done)(NotSentError(target_, "deadline exceeded"));
+    }
   }
   return waiting;
 }
@@ -218,13 +221,13 @@ void CallTable::Session::OnMessage(std::string bytes) {
 
 void CallTable::Handle(const std::string& method, Network::Serve serve) {
   MutexLock lock(mutex_);
-  serves_[method] = serve ? std::make_shared<const Network::Serve>(std::move(serve)) : nullptr;
+  handlers_[method] = serve ? std::make_shared<const Network::Serve>(std::move(serve)) : nullptr;
 }
 
 std::shared_ptr<const Network::Serve> CallTable::Find(const std::string& method) {
   MutexLock lock(mutex_);
-  auto it = serves_.find(method);
-  return it == serves_.end() ? nullptr : it->second;
+  auto it = handlers_.find(method);
+  return it == handlers_.end() ? nullptr : it->second;
 }
 
 std::shared_ptr<Connection::Handler> CallTable::Accept(Connection& connection) {

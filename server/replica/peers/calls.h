@@ -57,7 +57,7 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
   bool dialing_ ABSL_GUARDED_BY(mutex_) = false;  // Stays true while connected.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;
-  uint64_t next_number_ ABSL_GUARDED_BY(mutex_) = 1;
+  uint64_t next_id_ ABSL_GUARDED_BY(mutex_) = 1;
   Calls calls_ ABSL_GUARDED_BY(mutex_);
   uint64_t last_sent_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls are sent in ID order.
   size_t unsent_ ABSL_GUARDED_BY(mutex_) = 0;
@@ -78,7 +78,7 @@ class CallTable : public std::enable_shared_from_this<CallTable> {
 
   const size_t message_bytes_max_;
   Mutex mutex_;
-  std::map<std::string, std::shared_ptr<const Network::Serve>> serves_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::string, std::shared_ptr<const Network::Serve>> handlers_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

@@ -56,72 +56,75 @@ bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
     memory_->SetClient(origin_.number);  // Already authenticated by TLS, if that is enabled.
   }
-  // Lock before Watch, because the new loop may call OnReady before `reader_` is updated.
+  // Lock before Watch, because the new loop may call OnReady before `generation_` is updated.
   MutexLock lock(mutex_);
-  const uint64_t reader = reader_ + 1;
-  if (!pipe_->Watch(loop, [self = shared_from_this(), reader] { self->OnReady(reader); })) {
+  const uint64_t generation = generation_ + 1;
+  if (!pipe_->Watch(loop, [self = shared_from_this(), generation] { self->OnReady(generation); })) {
     return false;
   }
-  reader_ = reader;
+  generation_ = generation;
   loop_ = std::move(loop);
   return true;
 }
 
-void Connection::OnReady(uint64_t reader) {
+void Connection::OnReady(uint64_t generation) {
   const std::shared_ptr<Connection> self = shared_from_this();
   bool more = true;
   for (int reads = 0; more && reads < kReadsMax; ++reads) {
-    more = Receive(reader);
-    while (std::optional<Event> event = Next(reader)) Handle(*std::move(event));
-    if (memory_ != nullptr) Recount(reader);
+    more = Receive(generation);
+    while (std::optional<Event> event = NextEvent(generation)) Handle(*std::move(event));
+    if (memory_ != nullptr) UpdateMemoryUsage(generation);
   }
-  if (more) Continue(reader);
+  if (more) Continue(generation);
 }
 
-void Connection::Continue(uint64_t reader) {
+void Connection::Continue(uint64_t generation) {
   std::shared_ptr<LoopHandle> loop;
   {
     MutexLock lock(mutex_);
-    if (reader != reader_) return;
+    if (generation != generation_) return;
     loop = loop_;
   }
-  loop->Post([self = shared_from_this(), reader] { self->OnReady(reader); });
+  loop->Post([self = shared_from_this(), generation] { self->OnReady(generation); });
 }
 
-void Connection::Recount(uint64_t reader) {
+void Connection::UpdateMemoryUsage(uint64_t generation) {
   int64_t bytes = 0;
   {
     MutexLock lock(mutex_);
-    if (reader != reader_) return;
+    if (generation != generation_) return;
     bytes = static_cast<int64_t>(stream_.bytes() + output_.size() + pipe_->bytes());
   }
-  memory_->Add(bytes - std::exchange(counted_bytes_, bytes));
+  const int64_t growth = bytes - counted_bytes_;
+  counted_bytes_ = bytes;
+  memory_->Add(growth);
 }
 
 // Reads once from the pipe into `stream_`. Returns whether there may be more to read.
-bool Connection::Receive(uint64_t reader) {
+bool Connection::Receive(uint64_t generation) {
   std::array<char, kReadBytes> buffer;  // NOLINT(cppcoreguidelines-pro-type-member-init)
   MutexLock lock(mutex_);
-  if (reader != reader_ || lost_) return false;
-  const std::optional<size_t> got = pipe_->Read(buffer.data(), buffer.size());
-  if (!got) {
-    Lose(absl::UnavailableError("the connection was closed"));
+  if (generation != generation_ || error_) return false;
+  const std::optional<size_t> received = pipe_->Read(buffer.data(), buffer.size());
+  if (!received) {
+    Fail(absl::UnavailableError("the connection was closed"));
     return false;
   }
-  if (*got > 0) {
+  if (*received > 0) {
     last_input_ = runtime_->Uptime();
     pinged_ = false;
-    absl::Status valid = stream_.Receive({buffer.data(), *got}, last_input_);
-    if (!valid.ok()) Lose(std::move(valid));
+    absl::Status valid = stream_.Receive({buffer.data(), *received}, last_input_);
+    if (!valid.ok()) Fail(std::move(valid));
   }
   Flush();
-  return *got > 0;  // Read again even after a short read, because EOF may follow.
+  return *received > 0;  // Read again even after a short read, because EOF may follow.
 }
 
-std::optional<Connection::Event> Connection::Next(uint64_t reader) {
+std::optional<Connection::Event> Connection::NextEvent(uint64_t generation) {
   MutexLock lock(mutex_);
-  if (reader != reader_) return std::nullopt;
-  if (!ended_ && stream_.accepted() && !std::exchange(accepted_, true)) {
+  if (generation != generation_) return std::nullopt;
+  if (!ended_ && stream_.accepted() && !accepted_) {
+    accepted_ = true;
     if (calls()) return Event{.kind = Event::Kind::kAccepted};
     return Event{.kind = Event::Kind::kMethod, .message = stream_.method()};
   }
@@ -133,14 +136,14 @@ std::optional<Connection::Event> Connection::Next(uint64_t reader) {
         return Event{.kind = Event::Kind::kMessage, .message = *std::move(message)};
       }
     }
-    if (wants_room_ && Unsent() < ahead_bytes_) {
+    if (wants_room_ && UnsentBytes() < ahead_bytes_) {
       wants_room_ = false;
       return Event{.kind = Event::Kind::kRoom};
     }
     if (stream_.closed()) return Event{.kind = Event::Kind::kEnd, .why = *stream_.closed()};
-    if (lost_) return Event{.kind = Event::Kind::kEnd, .why = *lost_};
+    if (error_) return Event{.kind = Event::Kind::kEnd, .why = *error_};
   }
-  if (lost_) pipe_->Unwatch();
+  if (error_) pipe_->Unwatch();
   return std::nullopt;
 }
 
@@ -171,49 +174,51 @@ void Connection::Handle(Event event) {
 
 void Connection::Send(std::string message) {
   MutexLock lock(mutex_);
-  if (lost_) return;
+  if (error_) return;
   stream_.Send(std::move(message));
   Flush();
 }
 
 void Connection::Close(const absl::Status& status) {
   MutexLock lock(mutex_);
-  if (lost_) return;
+  if (error_) return;
   stream_.Close(status);
   Flush();
 }
 
 void Connection::Cut() {
   MutexLock lock(mutex_);
-  Lose(absl::CancelledError("the call was ended"));
+  Fail(absl::CancelledError("the call was ended"));
 }
 
-void Connection::Lose(absl::Status why) {
-  if (lost_) return;
-  lost_ = std::move(why);
+void Connection::Fail(absl::Status why) {
+  if (error_) return;
+  error_ = std::move(why);
   pipe_->Shut();
 }
 
-size_t Connection::Unsent() const { return stream_.unsent_bytes() + output_.size() - written_; }
+size_t Connection::UnsentBytes() const {
+  return stream_.unsent_bytes() + output_.size() - written_;
+}
 
 bool Connection::has_room() const {
   MutexLock lock(mutex_);
-  return Unsent() < ahead_bytes_;
+  return UnsentBytes() < ahead_bytes_;
 }
 
 void Connection::Flush() {
-  while (!lost_) {
+  while (!error_) {
     if (written_ == output_.size()) {
       written_ = 0;
       output_ = stream_.Output(kOutputBytes);
       if (output_.empty()) break;
     }
     const std::optional<size_t> taken = pipe_->Write(std::string_view(output_).substr(written_));
-    if (!taken) return Lose(absl::UnavailableError("the connection was closed"));
+    if (!taken) return Fail(absl::UnavailableError("the connection was closed"));
     if (*taken == 0) break;
     written_ += *taken;
   }
-  if (Unsent() >= ahead_bytes_) wants_room_ = true;
+  if (UnsentBytes() >= ahead_bytes_) wants_room_ = true;
 }
 
 void Connection::Pause() {
@@ -222,13 +227,13 @@ void Connection::Pause() {
 }
 
 void Connection::Resume() {
-  uint64_t reader = 0;
+  uint64_t generation = 0;
   {
     MutexLock lock(mutex_);
     paused_ = false;
-    reader = reader_;
+    generation = generation_;
   }
-  Continue(reader);
+  Continue(generation);
 }
 
 bool Connection::outdated() const {
@@ -238,25 +243,26 @@ bool Connection::outdated() const {
 
 void Connection::Tick() {
   MutexLock lock(mutex_);
-  if (lost_) return;
+  if (error_) return;
   const absl::Duration now = runtime_->Uptime();
   const absl::Duration silence = now - last_input_;
-  if (calls() || paused_ || !stream_.within_message() ||
-      stream_.received_bytes() - progress_bytes_ >= kReadBytes) {
+  const bool awaits_rest_of_message = !calls() && !paused_ && stream_.within_message();
+  if (!awaits_rest_of_message || stream_.received_bytes() - progress_bytes_ >= kReadBytes) {
     last_progress_ = now;
     progress_bytes_ = stream_.received_bytes();
   }
   if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
-    Lose(std::move(trusted));
+    Fail(std::move(trusted));
   } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
-    Lose(Unavailable("it has not answered for {}",
+    Fail(Unavailable("it has not answered for {}",
                      absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
   } else if (!calls() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
-    Lose(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
+    Fail(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));
   } else if (now - last_progress_ >= kMessageTimeout) {
-    Lose(absl::DeadlineExceededError("it sends a message too slowly"));
-  } else if (calls() && silence >= kPingAfter && !std::exchange(pinged_, true)) {
+    Fail(absl::DeadlineExceededError("it sends a message too slowly"));
+  } else if (calls() && silence >= kPingAfter && !pinged_) {
+    pinged_ = true;
     stream_.Ping();
     Flush();
   }

@@ -85,15 +85,15 @@ class Connection final : public std::enable_shared_from_this<Connection> {
     absl::Status why{};
   };
 
-  void OnReady(uint64_t reader);
-  void Continue(uint64_t reader);  // Yields to the loop's other tasks, then calls OnReady.
-  bool Receive(uint64_t reader);
-  std::optional<Event> Next(uint64_t reader);
+  void OnReady(uint64_t generation);
+  void Continue(uint64_t generation);  // Yields to the loop's other tasks, then calls OnReady.
+  bool Receive(uint64_t generation);
+  std::optional<Event> NextEvent(uint64_t generation);
   void Handle(Event event);
-  void Recount(uint64_t reader);
-  size_t Unsent() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void UpdateMemoryUsage(uint64_t generation);
+  size_t UnsentBytes() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Flush() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void Lose(absl::Status why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Fail(absl::Status why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   Runtime* const runtime_;
   const Answerer answerer_;  // Null at the caller.
@@ -106,11 +106,11 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   GrpcStream stream_ ABSL_GUARDED_BY(mutex_);
   std::string output_ ABSL_GUARDED_BY(mutex_);
   size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // Bytes of `output_` written to the pipe.
-  std::optional<absl::Status> lost_ ABSL_GUARDED_BY(mutex_);
+  std::optional<absl::Status> error_ ABSL_GUARDED_BY(mutex_);
   bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
   bool paused_ ABSL_GUARDED_BY(mutex_) = false;
   std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
-  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // ReadOn increments it to ignore old callbacks.
+  uint64_t generation_ ABSL_GUARDED_BY(mutex_) = 0;  // Invalidates callbacks after ReadOn.
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
   // For kMessageTimeout: when its timer last restarted, and the bytes received until then.

@@ -21,12 +21,12 @@ constexpr absl::Duration kRedial = absl::Milliseconds(100);
 constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
 constexpr absl::Duration kHandshakeTimeout = absl::Seconds(2);
 // An unreachable peer is logged only after this time, because members do not start all at once.
-constexpr absl::Duration kMissedAfter = absl::Seconds(5);
+constexpr absl::Duration kLogUnreachableAfter = absl::Seconds(5);
 
-// Moves envelopes from the front of `queue` to `batch`, until `bytes` has reached `enough`.
-void MoveSome(std::deque<raft::Envelope>& queue, size_t enough, pb::EnvelopeBatch& batch,
-              size_t& bytes) {
-  while (!queue.empty() && bytes < enough) {
+// Moves envelopes from the front of `queue` to `batch`, until `bytes` has reached `target_bytes`.
+void FillBatch(std::deque<raft::Envelope>& queue, size_t target_bytes, pb::EnvelopeBatch& batch,
+               size_t& bytes) {
+  while (!queue.empty() && bytes < target_bytes) {
     bytes += EnvelopeBytes(queue.front());
     EncodeEnvelope(queue.front(), batch.add_envelopes());
     queue.pop_front();
@@ -36,19 +36,20 @@ void MoveSome(std::deque<raft::Envelope>& queue, size_t enough, pb::EnvelopeBatc
 }  // namespace
 
 bool Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options) {
-  bool all = true;
+  bool all_queued = true;
   for (raft::Envelope& envelope : envelopes) {
     const size_t bytes = EnvelopeBytes(envelope);
     if (bytes_ > 0 && bytes_ + bytes > options.outbox_bytes_max) {
       if (options.send_failed) options.send_failed(envelope.to);
-      all = false;
+      all_queued = false;
       continue;
     }
     bytes_ += bytes;
     const bool is_append = std::holds_alternative<raft::Append>(envelope.message);
-    (is_append ? appends_ : high_priority_).push_back(std::move(envelope));
+    std::deque<raft::Envelope>& queue = is_append ? appends_ : high_priority_;
+    queue.push_back(std::move(envelope));
   }
-  return all;
+  return all_queued;
 }
 
 template <typename Message>
@@ -57,8 +58,8 @@ void Outbox::Send(MemberId to, Connection& connection, const PeerNetworkOptions&
     Message message;
     size_t bytes = 0;
     // Limit the batch to about `ahead_bytes`, because the next heartbeat must wait behind it.
-    MoveSome(high_priority_, options.ahead_bytes, *message.mutable_batch(), bytes);
-    MoveSome(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    FillBatch(high_priority_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    FillBatch(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
     bytes_ -= bytes;
     std::string encoded = message.SerializeAsString();
     if (options.sent) options.sent(to, encoded.size());
@@ -97,21 +98,22 @@ PeerLink::PeerLink(std::shared_ptr<PeerPort> port, std::shared_ptr<PeerSessions>
       id_(peer.id),
       node_uuid_(peer.node_uuid),
       peer_(std::move(peer)),
-      missed_since_(port_->runtime()->Uptime()) {}
+      unreachable_since_(port_->runtime()->Uptime()) {}
 
 void PeerLink::Open() {
   uint64_t attempt = 0;
   std::string target;
   {
     MutexLock lock(mutex_);
-    if (closed_ || attempt_ != 0 || Url().empty() || port_->stopping()) return;
-    attempt = attempt_ = ++attempts_;
-    asked_ = peer_;
-    url_ = Url();
+    if (closed_ || attempt_ != 0 || NextUrl().empty() || port_->stopping()) return;
+    attempt = ++attempts_;
+    attempt_ = attempt;
+    dialed_ = peer_;
+    url_ = NextUrl();
     absl::StatusOr<std::string> found = DialTarget(url_);
     if (!found.ok()) {
       Report(std::string(Message(found.status())));
-      return TryAnother(kRedialRefused);
+      return TryNextUrl(kRedialRefused);
     }
     target = *std::move(found);
   }
@@ -123,16 +125,16 @@ void PeerLink::Open() {
 
 void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection) {
   if (connection.status() == ConnectionRefused()) OnRefused();
-  PeerAddress asked;
+  PeerAddress dialed;
   {
     MutexLock lock(mutex_);
     if (attempt_ != attempt) return;
-    if (!connection.ok()) return GiveUp(connection.status());
+    if (!connection.ok()) return FailAttempt(connection.status());
     connection_ = *connection;
-    asked = asked_;
+    dialed = dialed_;
   }
   pb::ToPeer handshake;
-  port_->FillHandshake(&asked, handshake.mutable_handshake());
+  port_->FillHandshake(&dialed, handshake.mutable_handshake());
   (*connection)->Send(handshake.SerializeAsString());
   port_->ReadForReplica(**connection);
   port_->loop().PostAfter(kHandshakeTimeout, [self = weak_from_this(), attempt] {
@@ -140,21 +142,21 @@ void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connect
     if (link == nullptr) return;
     MutexLock lock(link->mutex_);
     if (link->attempt_ == attempt && !link->accepted_) {
-      link->GiveUp(absl::UnavailableError("no answer to the handshake"));
+      link->FailAttempt(absl::UnavailableError("no answer to the handshake"));
     }
   });
 }
 
 void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) {
-  PeerAddress asked;
+  PeerAddress dialed;
   std::string url;
   {
     MutexLock lock(mutex_);
     if (attempt_ != attempt || accepted_) return;
-    asked = asked_;
+    dialed = dialed_;
     url = url_;
   }
-  const std::string refusal = port_->CheckAnswer(asked, url, answer);
+  const std::string refusal = port_->CheckAnswer(dialed, url, answer);
   if (refusal.empty()) {
     bool replaced = false;
     {
@@ -173,16 +175,16 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
   MutexLock lock(mutex_);
   if (attempt_ != attempt) return;
   Report(refusal);
-  TryAnother(kRedialRefused);
+  TryNextUrl(kRedialRefused);
 }
 
 void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   {
     MutexLock lock(mutex_);
     if (attempt_ != attempt) return;
-    if (!accepted_) return GiveUp(why);
+    if (!accepted_) return FailAttempt(why);
     Disconnect();
-    missed_since_ = port_->runtime()->Uptime();
+    unreachable_since_ = port_->runtime()->Uptime();
   }
   spdlog::warn("lost the connection to member {:x}: {}", id_, Message(why));
   port_->LinkLost(id_);
@@ -198,13 +200,13 @@ void PeerLink::OnRefused() {
   }
 }
 
-void PeerLink::GiveUp(const absl::Status& why) {
-  const bool missed = port_->runtime()->Uptime() - missed_since_ >= kMissedAfter;
-  if (missed) Report(std::string(Message(why)));
-  TryAnother(kRedial);
+void PeerLink::FailAttempt(const absl::Status& why) {
+  const bool long_outage = port_->runtime()->Uptime() - unreachable_since_ >= kLogUnreachableAfter;
+  if (long_outage) Report(std::string(Message(why)));
+  TryNextUrl(kRedial);
 }
 
-void PeerLink::TryAnother(absl::Duration delay) {
+void PeerLink::TryNextUrl(absl::Duration delay) {
   Disconnect();
   ++next_url_;
   DialLater(delay);
@@ -252,10 +254,10 @@ PeerAddress PeerLink::peer() const {
 
 std::string PeerLink::url() const {
   MutexLock lock(mutex_);
-  return accepted_ ? url_ : Url();
+  return accepted_ ? url_ : NextUrl();
 }
 
-std::string PeerLink::Url() const {
+std::string PeerLink::NextUrl() const {
   const std::vector<std::string> urls = peer_.AllUrls();
   return urls.empty() ? "" : urls[next_url_ % urls.size()];
 }
@@ -266,14 +268,16 @@ bool PeerLink::connected() const {
 }
 
 bool PeerLink::Send(std::vector<raft::Envelope>& envelopes) {
-  bool overflowed = false;
+  bool first_overflow = false;
   {
     MutexLock lock(mutex_);
     if (!accepted_) return false;
-    overflowed = !outbox_.Add(envelopes, port_->options()) && !std::exchange(overflowed_, true);
+    const bool dropped = !outbox_.Add(envelopes, port_->options());
+    first_overflow = dropped && !overflowed_;
+    if (dropped) overflowed_ = true;
     SendQueued();
   }
-  if (overflowed) {
+  if (first_overflow) {
     spdlog::warn("member {:x} or the network to it is too slow: dropping messages", id_);
     port_->PeerLost(id_);
   }

@@ -65,16 +65,16 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   void OnEnd(uint64_t attempt, const absl::Status& why);
   void OnRefused() ABSL_LOCKS_EXCLUDED(mutex_);
   // Ends a failed attempt and tries the next URL. Logs `why` if the outage has lasted a while.
-  void GiveUp(const absl::Status& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void FailAttempt(const absl::Status& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   // Tries the next URL after `delay`.
-  void TryAnother(absl::Duration delay) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void TryNextUrl(absl::Duration delay) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   // Logs why the peer cannot be reached, unless it was logged already.
   void Report(const std::string& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Pump();
   void SendQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   // Ends the connection or the attempt, and drops the queued envelopes.
   void Disconnect() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  std::string Url() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  std::string NextUrl() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const std::shared_ptr<PeerPort> port_;
   const std::shared_ptr<PeerSessions> sessions_;
@@ -88,12 +88,12 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   // The number of the connection attempt that is running or has succeeded, or 0 if there is none.
   uint64_t attempt_ ABSL_GUARDED_BY(mutex_) = 0;
   uint64_t attempts_ ABSL_GUARDED_BY(mutex_) = 0;
-  PeerAddress asked_ ABSL_GUARDED_BY(mutex_);  // The peer that the current attempt calls.
-  std::string url_ ABSL_GUARDED_BY(mutex_);    // The URL that the current attempt calls.
+  PeerAddress dialed_ ABSL_GUARDED_BY(mutex_);  // The peer that the current attempt calls.
+  std::string url_ ABSL_GUARDED_BY(mutex_);     // The URL that the current attempt calls.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;  // Both sides accepted the handshake.
   // When the peer was last connected, or this link was opened.
-  absl::Duration missed_since_ ABSL_GUARDED_BY(mutex_);
+  absl::Duration unreachable_since_ ABSL_GUARDED_BY(mutex_);
   std::string reported_ ABSL_GUARDED_BY(mutex_);  // The last connection error that was logged.
 
   Outbox outbox_ ABSL_GUARDED_BY(mutex_);

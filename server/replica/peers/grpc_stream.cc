@@ -9,20 +9,21 @@ namespace kv {
 
 GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max,
                        std::string_view authority)
-    : calls_(!method.empty()),
+    : is_caller_(!method.empty()),
       message_bytes_max_(message_bytes_max),
-      endpoint_(this, {.is_client = calls_,
+      endpoint_(this, {.is_client = is_caller_,
                        .calls = api::FloodGuard::Calls::kOne,
-                       .streams_max = calls_ ? 0U : 1U,
+                       .streams_max = is_caller_ ? 0U : 1U,
                        .window_bytes = 8 << 20,
                        .header_bytes_max = 16 << 10}) {
-  if (calls_) endpoint_.Request(stream_, method, authority);
+  if (is_caller_) endpoint_.Request(stream_, method, authority);
 }
 
 absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
   const bool valid = endpoint_.Receive(bytes, now);
-  // Also fail if the endpoint expects no more input. Some protocol errors show only in that way.
-  if (!fault_.ok() || (valid && (closed_ || endpoint_.expects_input()))) return fault_;
+  if (!fault_.ok()) return fault_;
+  // Some protocol errors show up only as an endpoint that expects no more input.
+  if (valid && (closed_ || endpoint_.expects_input())) return absl::OkStatus();
   return kNotHttp2Tag.AddTo(
       absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?"));
 }
@@ -45,9 +46,9 @@ void GrpcStream::OnHeader(api::Http2Stream&, std::string_view name, std::string_
 
 void GrpcStream::OnHeaders(api::Http2Stream&, const absl::Status& error) {
   if (!error.ok()) return fault_.Update(error);
-  if (calls_ && http_status_ != "200") return OnEndOfStream(stream_);
+  if (is_caller_ && http_status_ != "200") return OnEndOfStream(stream_);
   accepted_ = true;
-  if (!calls_) endpoint_.Respond(stream_);  // The caller of `Ask` waits for these headers.
+  if (!is_caller_) endpoint_.Respond(stream_);  // The caller of `Ask` waits for these headers.
 }
 
 void GrpcStream::OnData(api::Http2Stream&, std::string_view bytes) {
@@ -59,7 +60,7 @@ void GrpcStream::OnData(api::Http2Stream&, std::string_view bytes) {
 
 void GrpcStream::OnEndOfStream(api::Http2Stream&) {
   if (!fault_.ok()) return;
-  if (!calls_) {
+  if (!is_caller_) {
     closed_ = absl::OkStatus();
   } else if (http_status_ == "200") {
     closed_ = absl::Status(static_cast<absl::StatusCode>(grpc_status_), grpc_message_);
@@ -89,7 +90,7 @@ void GrpcStream::Close(const absl::Status& status) {
   if (closing_) return;
   closing_ = status;
   endpoint_.Resume(stream_);
-  if (!calls_) endpoint_.GoAway();  // Keeps a stray gRPC client from reusing the connection.
+  if (!is_caller_) endpoint_.GoAway();  // Keeps a stray gRPC client from reusing the connection.
 }
 
 api::Http2Endpoint::Body GrpcStream::NextBody(api::Http2Stream&) {

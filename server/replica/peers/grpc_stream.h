@@ -70,7 +70,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   api::Http2Endpoint::Body NextBody(api::Http2Stream&) override;
   void OnSent(api::Http2Stream&, size_t bytes, bool message_ends) override;
 
-  const bool calls_;  // Whether this is the caller's end.
+  const bool is_caller_;
   const size_t message_bytes_max_;
   api::Http2Stream stream_;
   api::Http2Endpoint endpoint_;

@@ -11,8 +11,8 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kSweep = absl::Milliseconds(50);  // How often deadlines are checked.
-constexpr char kProbeCall[] = "probe";                     // This call echoes its request.
+constexpr absl::Duration kSweepInterval = absl::Milliseconds(50);  // For call deadlines.
+constexpr char kProbeCall[] = "probe";                             // This call echoes its request.
 constexpr absl::Duration kProbeInterval = absl::Seconds(5);
 
 }  // namespace
@@ -62,7 +62,8 @@ void PeerNetwork::Stop() {
   std::vector<std::shared_ptr<CallLink>> retired;
   {
     MutexLock lock(mutex_);
-    if (std::exchange(stopped_, true)) return;
+    if (stopped_) return;
+    stopped_ = true;
     links.swap(links_);
     calls.swap(calls_);
     retired.swap(retired_);
@@ -76,27 +77,27 @@ void PeerNetwork::Stop() {
 
 void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) {
   port_->SetPeers(peers);
-  std::vector<std::shared_ptr<PeerLink>> fresh;
+  std::vector<std::shared_ptr<PeerLink>> added;
   std::vector<std::pair<std::shared_ptr<PeerLink>, PeerAddress>> kept;
-  std::map<MemberId, std::shared_ptr<PeerLink>> gone;
+  std::map<MemberId, std::shared_ptr<PeerLink>> removed;
   {
     MutexLock lock(mutex_);
     if (stopped_) return;
-    gone.swap(links_);
+    removed.swap(links_);
     for (PeerAddress& peer : peers) {
-      auto it = gone.find(peer.id);
-      if (it != gone.end() && it->second->node_uuid() == peer.node_uuid) {
+      auto it = removed.find(peer.id);
+      if (it != removed.end() && it->second->node_uuid() == peer.node_uuid) {
         kept.emplace_back(it->second, std::move(peer));
-        links_.insert(gone.extract(it));
+        links_.insert(removed.extract(it));
         continue;
       }
       auto link = std::make_shared<PeerLink>(port_, sessions_, peer);
       links_[peer.id] = link;
-      fresh.push_back(std::move(link));
+      added.push_back(std::move(link));
     }
   }
-  for (auto& [member, link] : gone) link->Close();
-  for (std::shared_ptr<PeerLink>& link : fresh) link->Open();
+  for (auto& [member, link] : removed) link->Close();
+  for (std::shared_ptr<PeerLink>& link : added) link->Open();
   for (auto& [link, peer] : kept) link->Move(peer);
 }
 
@@ -107,9 +108,9 @@ void PeerNetwork::SetReplacedUrls(std::vector<std::string> urls) {
 void PeerNetwork::Send(std::vector<raft::Envelope> envelopes) {
   std::map<MemberId, std::vector<raft::Envelope>> receivers;
   for (raft::Envelope& each : envelopes) receivers[each.to].push_back(std::move(each));
-  for (auto& [to, theirs] : receivers) {
+  for (auto& [to, batch] : receivers) {
     const std::shared_ptr<PeerLink> link = Link(to);
-    if (link == nullptr || !link->Send(theirs)) sessions_->Send(to, theirs);
+    if (link == nullptr || !link->Send(batch)) sessions_->Send(to, batch);
   }
 }
 
@@ -127,9 +128,9 @@ void PeerNetwork::Call(const std::string& address, const std::string& method, st
   {
     MutexLock lock(mutex_);
     if (!stopped_) {
-      std::shared_ptr<CallLink>& place = calls_[*target];
-      if (place == nullptr) place = std::make_shared<CallLink>(port_, *target);
-      link = place;
+      std::shared_ptr<CallLink>& cached = calls_[*target];
+      if (cached == nullptr) cached = std::make_shared<CallLink>(port_, *target);
+      link = cached;
       SweepLater();
     }
   }
@@ -138,8 +139,9 @@ void PeerNetwork::Call(const std::string& address, const std::string& method, st
 }
 
 void PeerNetwork::SweepLater() {
-  if (std::exchange(sweep_posted_, true)) return;
-  port_->loop().PostAfter(kSweep, [this] { Sweep(); });
+  if (sweep_posted_) return;
+  sweep_posted_ = true;
+  port_->loop().PostAfter(kSweepInterval, [this] { Sweep(); });
 }
 
 void PeerNetwork::Sweep() {

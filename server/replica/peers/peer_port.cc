@@ -91,7 +91,7 @@ void PeerPort::Stop() {
 
 absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::Answerer& answerer) {
   return transport_->Listen(url, *loop_, [this, answerer](std::unique_ptr<Pipe> pipe) {
-    MakeRoom();
+    EvictIfFull();
     auto connection =
         std::make_shared<Connection>(runtime_, std::move(pipe), limits_, answerer, budget_);
     Add(connection);
@@ -100,28 +100,29 @@ absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::A
 }
 
 void PeerPort::Begin(const std::string& target, std::string_view method,
-                     std::shared_ptr<Connection::Handler> handler, Begun begun) {
+                     std::shared_ptr<Connection::Handler> handler, Dialed done) {
   if (IsReplaced(target)) {
-    return loop_->Post([begun = std::move(begun)]() mutable {
-      std::move(begun)(absl::UnavailableError(
+    return loop_->Post([done = std::move(done)]() mutable {
+      std::move(done)(absl::UnavailableError(
           "this member has moved, and its settings have replaced that address; start the other "
           "member at its new address, or list the old one in --initial-cluster or --join again"));
     });
   }
   transport_->Dial(target, kDialTimeout, *loop_,
                    [this, method, handler = std::move(handler),
-                    begun = std::move(begun)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {
-                     if (!pipe.ok()) return std::move(begun)(pipe.status());
+                    done = std::move(done)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {
+                     if (!pipe.ok()) return std::move(done)(pipe.status());
                      auto connection = std::make_shared<Connection>(
                          runtime_, *std::move(pipe), method, limits_, std::move(handler));
                      Add(connection);
-                     std::move(begun)(std::move(connection));
+                     std::move(done)(std::move(connection));
                    });
 }
 
 void PeerPort::ReadForReplica(Connection& connection) {
-  const auto now = handlers();
-  if (now != nullptr && now->loop != nullptr && connection.ReadOn(now->loop)) return;
+  const auto callbacks = handlers();
+  if (callbacks != nullptr && callbacks->loop != nullptr && connection.ReadOn(callbacks->loop))
+    return;
   connection.ReadOn(loop_handle_);
 }
 
@@ -141,18 +142,18 @@ std::vector<std::shared_ptr<Connection>> PeerPort::OpenConnections() {
 }
 
 // At the connection limit, closes the oldest connection of the host that has the most.
-void PeerPort::MakeRoom() {
+void PeerPort::EvictIfFull() {
   std::vector<std::shared_ptr<Connection>> accepted = OpenConnections();
   std::erase_if(accepted, [](const auto& connection) { return connection->calls(); });
   if (accepted.size() < kAcceptedMax) return;
   std::map<uint64_t, int> counts;
   for (const auto& connection : accepted) ++counts[connection->origin().number];
-  const auto loser = std::ranges::max_element(accepted, {}, [&counts](const auto& connection) {
+  const auto victim = std::ranges::max_element(accepted, {}, [&counts](const auto& connection) {
     return counts[connection->origin().number];
   });
-  (*loser)->Cut();
+  (*victim)->Cut();
   MutexLock lock(mutex_);
-  std::erase_if(connections_, [&](const auto& each) { return each.lock() == *loser; });
+  std::erase_if(connections_, [&](const auto& each) { return each.lock() == *victim; });
 }
 
 void PeerPort::TickLater() {
@@ -176,16 +177,18 @@ void PeerPort::Warn(std::string_view message) {
   const absl::Duration now = runtime_->Uptime();
   {
     MutexLock lock(mutex_);
-    std::erase_if(warned_, [now](const auto& said) { return now - said.second >= kWarnAgain; });
+    std::erase_if(warned_,
+                  [now](const auto& warning) { return now - warning.second >= kWarnAgain; });
     if (warned_.size() >= kWarnedMax || warned_.contains(message)) return;
     warned_.emplace(message, now);
   }
   spdlog::warn("{}", message);
 }
 
-void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake) const {
+void PeerPort::FillHandshake(const PeerAddress* dialed, pb::Handshake* handshake) const {
   Index last_index = 0;
-  if (auto now = handlers(); now != nullptr && now->last_index) last_index = now->last_index();
+  if (auto callbacks = handlers(); callbacks != nullptr && callbacks->last_index)
+    last_index = callbacks->last_index();
   MutexLock lock(mutex_);
   handshake->set_protocol_min(kProtocolMin);
   handshake->set_protocol_max(kProtocolMax);
@@ -199,16 +202,17 @@ void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake)
   handshake->set_last_index(last_index);
   handshake->set_version(options_.version);
   handshake->set_process(process_);
-  if (asked != nullptr) {
-    handshake->set_to_member_id(asked->id);
-    handshake->set_to_node_uuid(asked->node_uuid);
+  if (dialed != nullptr) {
+    handshake->set_to_member_id(dialed->id);
+    handshake->set_to_node_uuid(dialed->node_uuid);
   }
 }
 
 // Returns the last log index that `member` has acknowledged, or 0. Do not hold `mutex_`.
 Index PeerPort::AcknowledgedBy(MemberId member) const {
-  const auto now = handlers();
-  return now != nullptr && now->acknowledged_by ? now->acknowledged_by(member) : 0;
+  const auto callbacks = handlers();
+  if (callbacks == nullptr || !callbacks->acknowledged_by) return 0;
+  return callbacks->acknowledged_by(member);
 }
 
 std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
@@ -232,7 +236,7 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
     return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
   }
   const auto newest = newest_.find(theirs.member_id());
-  if (newest != newest_.end() && newest->second.IsConnectedBeside(theirs.process())) {
+  if (newest != newest_.end() && newest->second.IsOtherLiveProcess(theirs.process())) {
     return fmt::format(
         "the connection to another process of member {:x} ({}) is still open: if that process has "
         "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
@@ -267,9 +271,10 @@ std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
   MutexLock lock(mutex_);
   if (stopping_) return "the called member is shutting down";
   if (handlers_ == nullptr) return "the called member is still starting";
-  if (theirs.cluster_id() == self_.cluster_id &&
-      (theirs.to_member_id() != self_.member_id ||
-       (!theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid))) {
+  const bool wrong_member = theirs.to_member_id() != self_.member_id;
+  const bool wrong_disk =
+      !theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid;
+  if (theirs.cluster_id() == self_.cluster_id && (wrong_member || wrong_disk)) {
     return fmt::format("expected member {:x} on disk {}, but this is member {:x} on disk {}",
                        theirs.to_member_id(), theirs.to_node_uuid(), self_.member_id,
                        self_.node_uuid);
@@ -277,38 +282,39 @@ std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
   return CheckIdentity(theirs, acknowledged);
 }
 
-std::string PeerPort::CheckAnswer(const PeerAddress& asked, const std::string& url,
+std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& url,
                                   const pb::HandshakeAnswer& answer) {
   const pb::Handshake& theirs = answer.self();
   const LocalIdentity own = self();
   const bool same_cluster = theirs.cluster_id() == own.cluster_id;
-  const bool believed = same_cluster && asked.IsBelievedAt(url) && theirs.member_id() == asked.id &&
-                        theirs.node_uuid() == asked.node_uuid;
-  if (const auto now = handlers(); believed && now && now->last_index && now->found_stale) {
-    const PeerKnowledge known{.by = theirs.member_id(),
-                              .acknowledged = answer.acknowledged_index(),
-                              .newest_boot_epoch = answer.newest_boot_epoch()};
-    const std::string evidence = StaleEvidence(known, now->last_index(), own.boot_epoch);
-    if (!evidence.empty()) now->found_stale(evidence);
+  const bool trusted = same_cluster && dialed.IsBelievedAt(url) &&
+                       theirs.member_id() == dialed.id && theirs.node_uuid() == dialed.node_uuid;
+  if (const auto callbacks = handlers();
+      trusted && callbacks && callbacks->last_index && callbacks->found_stale) {
+    const PeerKnowledge observed{.by = theirs.member_id(),
+                                 .acknowledged = answer.acknowledged_index(),
+                                 .newest_boot_epoch = answer.newest_boot_epoch()};
+    const std::string evidence = StaleEvidence(observed, callbacks->last_index(), own.boot_epoch);
+    if (!evidence.empty()) callbacks->found_stale(evidence);
   }
   if (!answer.refusal().empty()) return answer.refusal();
-  if (same_cluster && theirs.member_id() != asked.id) {
-    return fmt::format("expected member {:x}, but this is {}, member {:x}", asked.id, theirs.name(),
-                       theirs.member_id());
+  if (same_cluster && theirs.member_id() != dialed.id) {
+    return fmt::format("expected member {:x}, but this is {}, member {:x}", dialed.id,
+                       theirs.name(), theirs.member_id());
   }
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   {
     MutexLock lock(mutex_);
     std::string refusal = CheckIdentity(theirs, acknowledged);
     if (!refusal.empty()) return refusal;
-    if (believed) {
-      newest_[asked.id] = {.node_uuid = theirs.node_uuid(),
-                           .boot_epoch = theirs.boot_epoch(),
-                           .process = theirs.process(),
-                           .connected = true};
+    if (trusted) {
+      newest_[dialed.id] = {.node_uuid = theirs.node_uuid(),
+                            .boot_epoch = theirs.boot_epoch(),
+                            .process = theirs.process(),
+                            .connected = true};
     }
   }
-  if (options_.connected) options_.connected(asked.id, true);
+  if (options_.connected) options_.connected(dialed.id, true);
   return {};
 }
 
@@ -316,7 +322,7 @@ void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* a
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
   const auto newest = newest_.find(theirs.member_id());
-  if (newest != newest_.end() && newest->second.IsConnectedBeside(theirs.process())) return;
+  if (newest != newest_.end() && newest->second.IsOtherLiveProcess(theirs.process())) return;
   answer->set_acknowledged_index(acknowledged);
   if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid()) {
     answer->set_newest_boot_epoch(newest->second.boot_epoch);
@@ -324,8 +330,8 @@ void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* a
 }
 
 void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
-  std::shared_ptr<const Network::Handlers> now = handlers();
-  if (now == nullptr) return;
+  std::shared_ptr<const Network::Handlers> callbacks = handlers();
+  if (callbacks == nullptr) return;
   if (options_.received) options_.received(peer, batch.ByteSizeLong());
   size_t entries = 0;  // Limited to kPeerFieldsMax, because even empty entries take much memory.
   for (const pb::Envelope& packed : batch.envelopes()) {
@@ -338,19 +344,19 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
       if (options_.receive_failed) options_.receive_failed(peer);
       continue;
     }
-    now->receive(*std::move(envelope));
+    callbacks->receive(*std::move(envelope));
   }
 }
 
 void PeerPort::PeerMet(const pb::Handshake& theirs) {
-  auto now = handlers();
-  if (now != nullptr && now->peer_met) now->peer_met(IdentityIn(theirs));
+  auto callbacks = handlers();
+  if (callbacks != nullptr && callbacks->peer_met) callbacks->peer_met(IdentityIn(theirs));
 }
 
 void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
   if (theirs.to_member_id() == 0 || theirs.cluster_id() == self().cluster_id) return;
-  auto now = handlers();
-  if (now != nullptr && now->foreign_call) now->foreign_call(IdentityIn(theirs));
+  auto callbacks = handlers();
+  if (callbacks != nullptr && callbacks->foreign_call) callbacks->foreign_call(IdentityIn(theirs));
 }
 
 void PeerPort::LinkLost(MemberId peer) {
@@ -363,8 +369,8 @@ void PeerPort::LinkLost(MemberId peer) {
 }
 
 void PeerPort::PeerLost(MemberId peer) {
-  auto now = handlers();
-  if (now != nullptr && now->peer_lost) now->peer_lost(peer);
+  auto callbacks = handlers();
+  if (callbacks != nullptr && callbacks->peer_lost) callbacks->peer_lost(peer);
 }
 
 }  // namespace kv

@@ -40,9 +40,9 @@ class PeerPort {
   absl::StatusOr<int> Listen(const std::string& url, const Connection::Answerer& answerer);
   // Opens a new connection to `target` for the RPC `method`, and passes it or an error to the
   // callback on loop(). Nothing has been sent by then, and nothing is read before ReadOn.
-  using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
+  using Dialed = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
   void Begin(const std::string& target, std::string_view method,
-             std::shared_ptr<Connection::Handler> handler, Begun begun);
+             std::shared_ptr<Connection::Handler> handler, Dialed done);
   // Starts reading `connection` on the replica's loop, or on loop() if the replica has none.
   void ReadForReplica(Connection& connection);
 
@@ -50,7 +50,7 @@ class PeerPort {
   void Warn(std::string_view message);
 
   // Fills in this process's handshake for the dialed peer, which is null on the callee's side.
-  void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
+  void FillHandshake(const PeerAddress* dialed, kvd::internal::Handshake* handshake) const;
   // Validates an incoming handshake. Returns the reason to reject it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
   // Adds the peer's acknowledged log index and newest boot epoch, so that it can detect a stale
@@ -61,7 +61,7 @@ class PeerPort {
   // Validates a handshake response. Returns the reason to reject it, or "" to accept it, in which
   // case LinkLost must be called when the connection ends. If the peer is trusted at `url`, also
   // records its boot epoch, and calls `on_stale_disk` if the response proves the local disk stale.
-  std::string CheckAnswer(const PeerAddress& asked, const std::string& url,
+  std::string CheckAnswer(const PeerAddress& dialed, const std::string& url,
                           const kvd::internal::HandshakeAnswer& answer);
 
   // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
@@ -86,7 +86,7 @@ class PeerPort {
     uint64_t process = 0;    // The random id from Handshake::process.
     bool connected = false;  // The connection to this process is still open.
 
-    bool IsConnectedBeside(uint64_t other) const { return connected && process != other; }
+    bool IsOtherLiveProcess(uint64_t other) const { return connected && process != other; }
   };
 
   bool IsReplaced(const std::string& target) const;
@@ -95,7 +95,7 @@ class PeerPort {
   std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   std::vector<std::shared_ptr<Connection>> OpenConnections();  // Also prunes `connections_`.
-  void MakeRoom();
+  void EvictIfFull();
   void Add(const std::shared_ptr<Connection>& connection);
   void TickLater();
 

@@ -130,23 +130,23 @@ class SnapshotReceivers::Download final : public Connection::Handler,
 
   void Write(const std::string& bytes) {
     pb::SnapshotChunk chunk;
-    if (refused_) return Resume();
-    if (!ParseFromPeer(bytes, chunk)) return Refuse("a message is malformed");
+    if (rejected_) return Resume();
+    if (!ParseFromPeer(bytes, chunk)) return Reject("a message is malformed");
     if (receiver_ == nullptr) {
-      if (std::string refusal = Begin(chunk); !refusal.empty()) return Refuse(std::move(refusal));
+      if (std::string refusal = Begin(chunk); !refusal.empty()) return Reject(std::move(refusal));
       const auto handlers = port().handlers();
-      if (handlers == nullptr) return Refuse("the called member is shutting down");
+      if (handlers == nullptr) return Reject("the called member is shutting down");
       if (!handlers->verify_snapshot) return Resume();
-      return handlers->verify_snapshot(from_, [self = shared_from_this()](bool sent_by_it) {
-        self->port().disk().Post([self, sent_by_it] {
-          if (sent_by_it) return self->Resume();
-          self->Refuse("it does not confirm at its peer URL that it sends one");
+      return handlers->verify_snapshot(from_, [self = shared_from_this()](bool confirmed) {
+        self->port().disk().Post([self, confirmed] {
+          if (confirmed) return self->Resume();
+          self->Reject("it does not confirm at its peer URL that it sends one");
         });
       });
     }
     if (port().options().received) port().options().received(from_, chunk.data().size());
     const absl::Status status = receiver_->Append(chunk.data());
-    if (!status.ok()) return Refuse(std::string(Message(status)));
+    if (!status.ok()) return Reject(std::string(Message(status)));
     Resume();
   }
 
@@ -179,17 +179,17 @@ class SnapshotReceivers::Download final : public Connection::Handler,
   }
 
   void Finish(const absl::Status& why) {
-    if (refused_) return;
-    if (receiver_ == nullptr) return Refuse("the stream ended without a snapshot");
-    if (!why.ok()) return Refuse(std::string(Message(why)));
+    if (rejected_) return;
+    if (receiver_ == nullptr) return Reject("the stream ended without a snapshot");
+    if (!why.ok()) return Reject(std::string(Message(why)));
     absl::StatusOr<Snapshot> snapshot = receiver_->Finish();
-    if (!snapshot.ok()) return Refuse(std::string(Message(snapshot.status())));
+    if (!snapshot.ok()) return Reject(std::string(Message(snapshot.status())));
     if (auto to = port().handlers()) to->receive_snapshot(*std::move(offer_), *std::move(snapshot));
     Answer({});
   }
 
-  void Refuse(std::string refusal) {
-    refused_ = true;
+  void Reject(std::string refusal) {
+    rejected_ = true;
     receiver_.reset();
     if (from_ != 0) {
       port().Warn(fmt::format("refused a snapshot from member {:x}: {}", from_, refusal));
@@ -213,7 +213,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
   MemberId from_ = 0;
   std::optional<raft::Envelope> offer_;
   std::unique_ptr<SnapshotReceiver> receiver_;
-  bool refused_ = false;
+  bool rejected_ = false;
 };
 
 std::shared_ptr<Connection::Handler> SnapshotReceivers::Accept(Connection& connection) {

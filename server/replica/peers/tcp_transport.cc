@@ -68,9 +68,12 @@ class TcpPipe final : public Pipe {
   }
   // Returns 0 until the kernel has taken the whole write, so that only one write is ever buffered.
   std::optional<size_t> Write(std::string_view bytes) override {
-    const bool begins = socket_.unsent_bytes() == 0;
-    if (begins) writing_ = bytes.size();
-    if (!(begins ? socket_.Write(bytes) : socket_.Flush())) return std::nullopt;
+    if (socket_.unsent_bytes() == 0) {
+      writing_ = bytes.size();
+      if (!socket_.Write(bytes)) return std::nullopt;
+    } else if (!socket_.Flush()) {
+      return std::nullopt;
+    }
     return socket_.unsent_bytes() == 0 ? writing_ : 0;
   }
   void Shut() override { socket_.Shut(); }
@@ -82,7 +85,8 @@ class TcpPipe final : public Pipe {
       return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
     }
     // Warn now, because the operator would otherwise find out at the next restart.
-    if (absl::Now() > stream->expiry() && !std::exchange(warned_, true)) {
+    if (absl::Now() > stream->expiry() && !warned_) {
+      warned_ = true;
       spdlog::warn(
           "certificate expired: that of peer {} (common name {:?}) or of its CA; the open "
           "connection stays, but new ones fail unless the certificate has been replaced",
@@ -116,7 +120,10 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   ~Attempt() { EndLookup(); }
 
   void Begin() {
-    if (!url_.is_unix()) return AddNumericAddress() ? Connect() : LookUp();
+    if (!url_.is_unix()) {
+      if (AddNumericAddress()) return Connect();
+      return LookUp();
+    }
     error_ = ENAMETOOLONG;  // The result if there is no address to try.
     if (const std::optional<sockaddr_un> path = api::UnixAddress(url_)) {
       addresses_.emplace_back(reinterpret_cast<const char*>(&*path), sizeof *path);
@@ -155,15 +162,15 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
       channel_ = nullptr;
       return End(absl::UnavailableError("DNS lookups cannot begin: out of memory"));
     }
-    Ask(AF_UNSPEC);
+    Query(AF_UNSPEC);
     // Some name servers never answer queries for IPv6 addresses, and c-ares would wait for them.
     loop_->PostAfter(kLookupIpv4After, [self = shared_from_this()] {
-      if (self->lookups_ > 0) self->Ask(AF_INET);
+      if (self->lookups_ > 0) self->Query(AF_INET);
     });
     TickLookup();
   }
 
-  void Ask(int family) {
+  void Query(int family) {
     ++lookups_;
     ares_addrinfo_hints hints{};
     hints.ai_family = family;
@@ -344,7 +351,8 @@ void TcpTransport::Connect(const std::shared_ptr<Dialing>& dialing) {
 void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
                                absl::StatusOr<tls::Established> connection) {
   if (connection.ok()) return std::move(dialing->dialed)(MakePipe(*std::move(connection)));
-  dialing->tls = ++dialing->key < credentials_->context()->keys().size();
+  ++dialing->key;  // Try the next key, or plaintext after the last one.
+  dialing->tls = dialing->key < credentials_->context()->keys().size();
   const bool plaintext_ok = !dialing->url.has_tls() && !credentials_->tls_required();
   if ((dialing->tls || plaintext_ok) && !absl::IsDeadlineExceeded(connection.status())) {
     return Connect(dialing);

@@ -1,5 +1,5 @@
-// Reads the files of a database, and compares them with the checksums from the time of writing. All
-// functions block. A DataLoss error names a file that is damaged, missing or unreadable.
+// Reads RocksDB files and verifies them against the checksums recorded when they were written. All
+// functions block. A corrupt, missing or unreadable file yields a DataLoss error that names it.
 #pragma once
 
 #include <cstdint>
@@ -20,14 +20,13 @@ class FSRandomAccessFile;
 
 namespace kv {
 
-// What a file contained when it was written.
+// The size and checksum that a file had when it was written.
 struct WrittenFile {
   std::string name;
   uint64_t bytes = 0;
-  // Unset if RocksDB has recorded none. Such a file is only checked for its size and for I/O
-  // errors.
+  // Unset if RocksDB recorded no checksum, in which case only size and I/O errors are detected.
   std::optional<uint32_t> crc32c = {};
-  bool grows = false;  // If true, more bytes may follow. They are not checked.
+  bool grows = false;  // If true, the file may be longer than `bytes`; the rest is unchecked.
 };
 
 absl::Status DamagedFile(const std::string& path, std::string_view how,
@@ -39,12 +38,12 @@ absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& di
                                         const std::string& name);
 
 // Returns the expected size and checksum of each of `names` in a checkpoint or closed database. For
-// SST and blob files they come from MANIFEST, which is validated. All other files, and all files of
-// a directory without CURRENT, are measured with MeasureFile.
+// SST and blob files these come from the MANIFEST, which is itself validated. All other files, and
+// all files in a directory without CURRENT, are measured with MeasureFile.
 absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
                                                       const std::vector<std::string>& names);
 
-// kDisk uses direct I/O if the file system has it, and closes the file after each piece.
+// kDisk uses direct I/O where the file system supports it, and closes the file after each chunk.
 enum class ReadFrom { kPageCache, kDisk };
 
 class CheckedFile {
@@ -52,7 +51,7 @@ class CheckedFile {
   CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file,
               ReadFrom from = ReadFrom::kPageCache);
 
-  // Returns up to 1 MiB, or "" at the end. Damage is reported instead of the last piece, or sooner.
+  // Returns up to 1 MiB, or "" at the end. A corrupt file fails no later than its last chunk.
   absl::StatusOr<std::string> Next();
   absl::StatusOr<uint32_t> ReadAll();  // Returns the checksum of the file.
   absl::StatusOr<std::string> ReadUnchecked(uint64_t offset, size_t bytes);

@@ -1,6 +1,6 @@
-// Disk errors and their types. An error gets its type once, where it enters kvd, and all later
-// decisions use that type instead of the message. Add context with Annotate or WithTagsOf
-// (base/status_tag.h), because a status that is built from the message alone loses the type.
+// Classifies disk errors. An error is given its type once, where it enters kvd, and later code
+// decides by that type rather than by the message. Add context with Annotate or WithTagsOf
+// (base/status_tag.h), because a status rebuilt from the message alone loses the type.
 //
 // The messages name local files, so they are logged but never sent to clients.
 #pragma once
@@ -22,13 +22,13 @@ class Status;
 
 namespace kv {
 
-// The file `repairs` stores these numbers. They are printable, because they also travel in a tag.
+// These values are stored in the `repairs` file, and are printable because a status tag holds them.
 enum class DiskErrorType : uint8_t {
-  kOther = 'o',  // No error, or one such as a missing permission.
-  // EIO, ESTALE, or the lost connection of a network or FUSE file system. The content of the file
-  // may be intact, because disks return these errors during an outage.
+  kOther = 'o',  // No error, or an unclassified one such as "permission denied".
+  // EIO, ESTALE, or a lost connection to a network or FUSE file system. Disks return these errors
+  // during an outage, so the file itself may be intact.
   kTransient = 't',
-  kCorrupt = 'c',     // The bytes were read, and they are wrong or incomplete.
+  kCorrupt = 'c',     // The read succeeded, but the data is wrong or incomplete.
   kBadValue = 'v',    // A large value fails its own checksum, although its file is intact.
   kOutOfSpace = 's',  // ENOSPC.
 };
@@ -37,7 +37,8 @@ enum class DiskErrorType : uint8_t {
 DiskErrorType TypeOfErrno(int error);
 DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
 DiskErrorType TypeOfUntypedFinding(std::string_view text);  // 0.3.0 stored only the message.
-// Whether Env::LockFile failed because another process, or another node in this one, has the lock.
+// Whether Env::LockFile failed because another process, or another node in this one, holds the
+// lock.
 bool IsLockedByOther(const rocksdb::Status& status);
 
 inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};  // The subject is the type.
@@ -54,7 +55,7 @@ inline bool IsOutOfDiskSpace(const absl::Status& status) {
   return TypeOfDiskError(status) == DiskErrorType::kOutOfSpace;
 }
 
-// A disk error that a member remembers and reports to its operator. The default is "no error".
+// A disk error that a member keeps so that it can report it to the operator. Empty by default.
 struct DiskFinding {
   std::string text = {};
   DiskErrorType type = DiskErrorType::kOther;
@@ -64,22 +65,22 @@ struct DiskFinding {
   }
   bool empty() const { return text.empty(); }
   bool transient() const { return type == DiskErrorType::kTransient; }
-  // Whether this finding should replace `known`. A transient error says the least about the data,
-  // and a bad value less than a corrupt file.
+  // Whether this error should replace `previous`. A transient error says the least about the data,
+  // and a bad value says less than a corrupt file.
   bool SaysMoreThan(const DiskFinding& known) const;
   friend bool operator==(const DiskFinding&, const DiskFinding&) = default;
 };
 
-// Called by RequireDisk with the error. The hook should end the process. If it returns, or if no
-// hook is set, RequireDisk aborts.
+// Called by RequireDisk with the error. The hook should terminate the process. If it returns, or if
+// no hook is set, RequireDisk aborts.
 using DiskErrorHook = std::function<void(const absl::Status&)>;
 inline DiskErrorHook& TheDiskErrorHook() {
   static DiskErrorHook hook;
   return hook;
 }
 
-// Ends the process if `status` is an error. Use it for reads and writes that the state machine
-// needs, because a member that skipped one would diverge from the other members.
+// Terminates the process if `status` is an error. Use it for reads and writes that the state
+// machine needs, because a member that skipped one would diverge from the other members.
 inline void RequireDisk(const absl::Status& status) {
   if (status.ok()) [[likely]]
     return;

@@ -13,19 +13,19 @@ class Env;
 namespace kv {
 
 struct DiskSpace {
-  static constexpr uint64_t kLogBytes = uint64_t{256} << 20;  // The most that the Raft log needs.
+  static constexpr uint64_t kLogBytes = uint64_t{256} << 20;  // The Raft log's maximum size.
   // The free space of a file system that reports no size, such as tmpfs with size=0.
   static constexpr uint64_t kUnlimitedBytes = uint64_t{1} << 50;
 
-  // The bytes that the member's files take. A file with several hard links counts once.
+  // The size of the member's files, counting hard-linked files once.
   uint64_t used = 0;
-  uint64_t free = 0;  // The bytes that are available to any program.
+  uint64_t free = 0;  // The space available to unprivileged processes.
 
   uint64_t total() const { return used + free; }  // The most that the member can use.
-  // The most data that fits: 2/5 of the space beside the log. The rest is for deleted data that is
-  // not reclaimed yet.
+  // The maximum data size: 40% of the space left after the log. The rest is headroom for deleted
+  // data that has not been reclaimed yet.
   uint64_t data_limit() const { return (total() - std::min(kLogBytes, total() / 4)) / 5 * 2; }
-  // The free space beyond that which a clean-up of the files may need.
+  // The free space that remains after setting aside enough to rewrite every file.
   uint64_t spare() const { return free - std::min(free, used); }
   bool IsShortFor(uint64_t data_bytes) const { return used > free || data_bytes > data_limit(); }
 };
@@ -35,8 +35,8 @@ struct DiskSpace {
 // scan and returns `previous`.
 std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
                                           const std::optional<DiskSpace>& previous);
-// Returns the free space on the disk of `path`, or kUnlimitedBytes if it is unknown. A disk that is
-// full after all then fails a later write.
+// Returns the free space on the file system of `path`, or kUnlimitedBytes if it is unknown. If the
+// disk is in fact full, a later write reports that.
 uint64_t FreeDiskBytes(rocksdb::Env* env, const std::string& path);
 
 }  // namespace kv

@@ -92,8 +92,8 @@ KeptDescriptors& Kept() {
   return *kept;
 }
 
-// Calls `open`. If the process is out of descriptors, frees a reserved one and retries. It does so
-// in a loop, because another thread may take the freed descriptor.
+// Calls `open`, and if the process is out of descriptors, releases a reserved one and retries. This
+// needs a loop because another thread may take the released descriptor first.
 template <typename Open>
 IOStatus OpenWithKept(const Open& open) {
   while (true) {

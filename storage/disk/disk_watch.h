@@ -1,5 +1,5 @@
-// The server's local disk. It tracks running operations, so that another thread can report a hang
-// while it lasts. It also reserves file descriptors, so that connections cannot take them all.
+// The rocksdb::Env for the server's local disk. It tracks operations in progress so that another
+// thread can report a hang, and reserves file descriptors so that connections can't use them all.
 #pragma once
 
 #include <chrono>
@@ -12,9 +12,8 @@ class Env;
 
 namespace kv {
 
-// The local file system, like rocksdb::Env::Default(). FindDiskHang sees the operations that go
-// through it, and ThePinnedDirectory() guards them. New directories get the mode 0700. Never
-// destroyed.
+// Returns an Env like rocksdb::Env::Default() whose operations are visible to FindDiskHang and
+// guarded by ThePinnedDirectory(). It creates directories with mode 0700 and is never destroyed.
 rocksdb::Env* WatchedDisk();
 
 // Reserves DescriptorShares::kept file descriptors. WatchedDisk() releases one when an open fails

@@ -58,7 +58,7 @@ absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
 
 }  // namespace
 
-// Matches the error text: RocksDB keeps no errno, and labels some failed system calls corruption.
+// Matches on the text, because RocksDB drops errno and reports some failed syscalls as corruption.
 bool ShowsDamage(const rocksdb::Status& status) {
   if (status.ok()) return false;
   const std::string text = status.ToString();

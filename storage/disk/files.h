@@ -1,10 +1,9 @@
-// Small files that survive a power loss. They are written completely or not at all, and verified
-// when they are read.
+// File helpers and the checksummed record format for small files that must survive a power loss.
+// Such files are written atomically and verified when they are read.
 //
-// All access goes through rocksdb::Env, so that tests can use a faulty disk. The functions are
-// stateless, block, and may be called from any thread. After a failed sync the content of the file
-// is unknown, so the caller must end the process. Paths have no trailing slash. Format of records:
-// storage/README.md.
+// All access goes through rocksdb::Env so that tests can inject faults. The functions are
+// stateless, blocking and thread-safe. A failed sync leaves the file's content unknown, so the
+// caller must exit. Paths have no trailing slash. storage/README.md describes the record format.
 #pragma once
 
 #include <cstdint>
@@ -28,26 +27,26 @@ namespace kv {
 
 class ByteReader;
 
-// The last part of an error about damaged data of a member: the next step for the operator.
+// The advice to the operator that ends an error message about a member's corrupt data.
 inline constexpr std::string_view kReplaceMemberStep =
     "check the disk, move the data directory away, then remove this member and add it again; if no "
     "other member has the data, restore a backup with \"kvctl snapshot restore\"";
 // Converts a RocksDB status to a disk error (disk_error.h). The message is "<what>: <RocksDB's
 // text>", so `what` must name the file and the failed action.
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
-// Whether an error of a file that must exist shows damage: the file is corrupt, missing or
-// unreadable. A lack of permissions, descriptors, memory or space is not damage.
+// Whether an error on a file that must exist means that it is corrupt, missing or unreadable.
+// Running out of descriptors, memory or space doesn't count, and neither does a permission error.
 bool ShowsDamage(const rocksdb::Status& status);
-// Makes the next reads of the files in `directory` come from the disk, as far as that is possible.
+// Evicts the files in `directory` from the page cache (best effort), so that reads hit the disk.
 void DropFromPageCache(rocksdb::Env* env, const std::string& directory);
 
-// Reads a file from its beginning. Errors name the file.
+// Reads a file sequentially. Errors include the path.
 class InputFile {
  public:
   InputFile(rocksdb::Env* env, std::string path);  // The first read opens the file.
   ~InputFile();
 
-  // Returns the next bytes: at most `bytes_max`, and at most a MiB. Empty at the end of the file.
+  // Returns the next chunk of at most `bytes_max` bytes and 1 MiB, or "" at the end of the file.
   absl::StatusOr<std::string> Next(uint64_t bytes_max = UINT64_MAX);
   // Returns the next `bytes` bytes; fewer only at the end of the file.
   absl::StatusOr<std::string> Take(uint64_t bytes);
@@ -59,12 +58,12 @@ class InputFile {
   std::unique_ptr<rocksdb::SequentialFile> file_;
 };
 
-// Writes a new file, or replaces the content of an old one. Errors name the file.
+// Creates or truncates a file and writes it sequentially. Errors include the path.
 class OutputFile {
  public:
   static absl::StatusOr<OutputFile> Create(rocksdb::Env* env, const std::string& path);
   absl::Status Append(std::string_view bytes);
-  // Makes the content durable, but not the name in the directory, and closes the file.
+  // Syncs and closes the file. Doesn't sync its directory entry.
   absl::Status Finish();
 
  private:
@@ -72,7 +71,7 @@ class OutputFile {
   std::shared_ptr<rocksdb::WritableFile> file_;
 };
 
-// Returns the whole file, or nullopt if it does not exist. Refuses files larger than `bytes_max`.
+// Returns the whole file, or nullopt if it does not exist. Fails if it exceeds `bytes_max`.
 absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std::string& path,
                                                     size_t bytes_max = size_t{16} << 20);
 // Replaces `path` atomically: writes `path`.tmp, syncs it, renames it, and syncs the directory.
@@ -97,22 +96,22 @@ absl::StatusOr<std::vector<std::string>> ListDirectory(rocksdb::Env* env, const 
 absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path);
 absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path);
 
-// Copies a file. The copy's content is durable when it returns; its name in the directory is not.
+// Copies a file and syncs the copy's content, but not its directory entry.
 absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::string& to);
 
 // The part of a path before its last slash; "." if there is none.
 std::string ParentDirectory(const std::string& path);
 
-// The format of everything that this release writes to a disk, a snapshot file or a backup.
+// The format version of all that this release writes to disk, snapshot files and backups.
 inline constexpr uint32_t kDiskFormat = 1;
 
-// The content of a small kvd file: a body in a frame. The frame says what the file is, which format
-// it has and which releases may read it, and ends with a checksum. The frame never changes, so
-// every release can tell whether it may read the files of any other release.
+// The content of a small kvd file: a body, framed by a header (file type, format version and
+// minimum reader version) and a checksum. The framing never changes, so any release can tell
+// whether it can read a file written by another.
 struct Record {
   std::string kind;  // The file type in at most 12 ASCII bytes, for example "identity".
   uint32_t format = kDiskFormat;
-  uint32_t minimum_reader = kDiskFormat;  // A reader of an older format must refuse the file.
+  uint32_t minimum_reader = kDiskFormat;  // Readers of an older format must reject the file.
   std::string body = {};
 
   // Whether `reader` parsed the body without error. Only a newer format may have trailing bytes.
@@ -124,8 +123,8 @@ std::string EncodeRecord(const Record& record);
 inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
 // Decodes a record of the given kind. Fails if the record is damaged, has another kind or needs a
-// newer reader. The error names `origin` (a path) and the next step.
-// `known_format` is the newest format that the caller understands.
+// newer reader. The error names `origin` (a path) and the next step. `known_format` is the newest
+// format that the caller understands.
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
                                     std::string_view origin, uint32_t known_format = kDiskFormat);
 

@@ -21,21 +21,21 @@ namespace {
 
 using rocksdb::IOStatus;
 
-// The subdirectories with live data, in both layouts (storage/README.md, etcd/directory.h). Others
-// are not pinned, because kvctl or an operator may create and move them at any time.
+// The subdirectories with live data, in both layouts (storage/README.md, storage/etcd/directory.h).
+// Others are not pinned, as kvctl or an operator may move or create them.
 bool HoldsLiveData(std::string_view name) {
   constexpr std::array<std::string_view, 6> kNames = {"member",      "kvd",      "log",
                                                       "placeholder", "incoming", "outgoing"};
   return name.starts_with("state-") || std::ranges::count(kNames, name) > 0;
 }
 
-// A failed start leaves a lock file, a blank identity and member/kvd behind, so those don't count.
-// A start moves the data only down this list, so a search can't miss it.
+// A failed startup leaves a lock file, a blank identity and member/kvd behind, so those don't
+// count. Startup only moves data to later entries of this list, so a concurrent scan can't miss it.
 constexpr std::array kSignsOfData = {"/member/snap/db",     "/member/kvd.part",   "/restore",
                                      "/member/kvd/restore", "/member/kvd/member", "/member/log",
                                      "/member/STATE"};
 
-// Looks at whatever `root` names now, which need not be the pinned directory.
+// Checks the directory that `root` currently refers to, which need not be the pinned one.
 bool PathHasData(const std::string& root) {
   return std::ranges::any_of(
       kSignsOfData, [&root](const char* sign) { return access((root + sign).c_str(), F_OK) == 0; });
@@ -75,7 +75,7 @@ PinnedPath PinnedDirectory::Resolve(const std::string& path, Part part) {
   const std::vector<std::string> names =
       absl::StrSplit(path.substr(root_.size()), '/', absl::SkipEmpty());
   std::string pin = root_;
-  std::string entry = root_;  // Names `pin` through its parent.
+  std::string entry = root_;  // The path of `pin` relative to its pinned parent.
   const MutexLock lock(mutex_);
   for (auto name = names.begin();; ++name) {
     if (!pins_.contains(pin)) {
@@ -105,9 +105,9 @@ std::optional<std::string> PinnedDirectory::FindChange() {
     } else if (held.descriptor == nullptr) {
       return path + " was created by another process or a mount";
     } else if (!IsSameFile(named, held.about)) {
-      // After `rm -rf` and `mkdir`, a restart would close the last copy and find nothing instead.
+      // Ignore `rm -rf` plus `mkdir`: a restart would close the last copy and find no data.
       if (S_ISDIR(held.about.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
-      // Ask again, because overlayfs may renumber a directory when it is first written to.
+      // Stat again, because overlayfs may renumber a directory when it is first written to.
       struct stat now{};
       if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now))
         return path + " was replaced, mounted over or unmounted";
@@ -166,7 +166,7 @@ void PinnedDirectory::OnCreated(const PinnedPath& directory) {
     return;
   OnRemoved(directory.pin);
   std::optional<Held> created = Hold(directory.path, O_DIRECTORY);
-  // If it has files already, another directory has taken its place since the mkdir.
+  // If it already has files, another directory has replaced it since the mkdir.
   std::error_code error;
   if (!std::filesystem::is_empty(directory.path, error) && !error) created = Held{};
   if (created) {
@@ -179,7 +179,7 @@ void PinnedDirectory::OnCreated(const PinnedPath& directory) {
 void PinnedDirectory::OnRemoved(const std::string& pin) {
   if (pin.empty()) return;
   std::erase_if(pins_, [&pin](const auto& each) { return each.first.starts_with(pin + "/"); });
-  // Forget an old state, because its number is not used again and the entries would pile up.
+  // Drop the entry of a state directory, because their names are never reused and would pile up.
   if (std::filesystem::path(pin).filename().string().starts_with("state-")) {
     pins_.erase(pin);
   } else {
@@ -207,7 +207,7 @@ IOStatus PinnedDirectory::NewDirectory(const std::string& path, const IOOptions&
   return target()->NewDirectory(Resolve(path, Part::kContent).path, options, directory, debug);
 }
 
-// RocksDB's own function drops the text of an error, and aborts on some, such as ESTALE.
+// Reimplemented because RocksDB drops the error text and aborts on some errors, such as ESTALE.
 IOStatus PinnedDirectory::FileExists(const std::string& path, const IOOptions&, Debug*) {
   const PinnedPath resolved = Resolve(path);
   if (access(resolved.path.c_str(), F_OK) == 0) return IOStatus::OK();
@@ -360,7 +360,7 @@ IOStatus PinnedDirectory::CreateDir(const std::string& path, const IOOptions& op
   });
 }
 
-// Calls mkdir with mode 0700 first, as RocksDB's mode is wider. RocksDB reports any error.
+// Calls mkdir first to get mode 0700, which is stricter than RocksDB's. RocksDB reports errors.
 IOStatus PinnedDirectory::CreateDirIfMissing(const std::string& path, const IOOptions& options,
                                              Debug* debug) {
   return Write(path, [&](const PinnedPath& directory) {
@@ -382,7 +382,7 @@ IOStatus PinnedDirectory::DeleteDir(const std::string& path, const IOOptions& op
   });
 }
 
-// Pins the data directory's lock file too, because it changes when all files are replaced.
+// Also pins the data directory's lock file, which reveals when all files have been replaced.
 IOStatus PinnedDirectory::LockFile(const std::string& path, const IOOptions& options,
                                    rocksdb::FileLock** lock, Debug* debug) {
   return Write(path, [&](PinnedPath file) {

@@ -1,13 +1,13 @@
-// PinnedDirectory is a file system that ties the data directory's path to the directory that it
-// named at startup. RocksDB opens files by path, so without it a volume that is mounted under a
-// running member would get that member's writes and deletions.
+// PinnedDirectory is a file system wrapper that binds the data directory's path to the directory it
+// referred to at startup. RocksDB opens files by path, so a volume mounted over the data directory
+// of a running member would otherwise receive that member's writes and deletions.
 //
-// It holds a descriptor for the directory and for each subdirectory with live data, such as member/
-// and member/log/, and reaches their files through /proc/self/fd. It also remembers which of them
-// don't exist. Before it creates, renames or deletes anything, it checks that the paths still name
-// these directories. Reads and writes of open files don't pass through it.
+// The wrapper keeps a descriptor open for the directory and for each subdirectory with live data,
+// such as member/ and member/log/, and accesses their files through /proc/self/fd. It also tracks
+// which of them don't exist. Before creating, renaming or deleting anything, it checks that the
+// paths still refer to the pinned directories. I/O on open files bypasses the wrapper.
 //
-// Without /proc only that check remains, which can miss a change during the operation itself.
+// Without /proc, only the check is done, and it can miss a change that races with the operation.
 // Paths outside the directory are not translated. All functions are thread-safe and may block.
 #pragma once
 
@@ -26,7 +26,7 @@
 
 namespace kv {
 
-// A name for system calls that keeps referring to the same directory while this object lives.
+// A path for system calls that keeps referring to the same directory while this object lives.
 struct PinnedPath {
   std::string path;
   std::shared_ptr<const Descriptor> directory = nullptr;  // Null if `path` is not translated.
@@ -40,25 +40,25 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   PinnedDirectory() : FileSystemWrapper(FileSystem::Default()) {}
   const char* Name() const override { return "kvd.PinnedDirectory"; }
 
-  // Pins `root`, which is --data-dir and need not exist yet. `data_dir` holds the lock file; it is
-  // `root` or, in the etcd layout, below it. Returns false if /proc is missing. Call it once.
-  // `on_change` gets the result of FindChange when that stops a write. If it returns, the write
-  // fails.
+  // Pins `root` (--data-dir), which need not exist yet. Call it once. `data_dir` contains the lock
+  // file and is either `root` or, in the etcd layout, a subdirectory. When a change blocks a write,
+  // `on_change` is called with the result of FindChange, and the write fails if the callback
+  // returns. Returns false if /proc is missing.
   bool Pin(std::string root, std::string data_dir, OnChange on_change);
 
-  // Describes a path that no longer names the pinned directory or lock file, if there is one. I/O
-  // errors don't count. Nor does a deletion that left nothing at the path, or only a new directory
+  // If a path no longer refers to its pinned directory or lock file, returns a description. Ignores
+  // I/O errors. Also ignores a deletion that left nothing at the path, or only a new directory
   // without data, because the open files may then be the last copy of the data.
   std::optional<std::string> FindChange();
-  // Whether the lock file and the identity were deleted or, before the lock is taken, the data. No
-  // file can be created from then on, because `kubeadm reset` needs the directory to stay empty.
+  // Whether the lock and identity files were deleted (or, before the lock is taken, the data). File
+  // creation fails from then on, because `kubeadm reset` needs the directory to stay empty.
   bool WasEmptied();
   // Whether the pinned directory has a member's data, etcd's data or a restored backup.
   bool HasData();
 
   // Translates a path for a write that bypasses this class. Returns nullopt if it is not allowed.
   std::optional<PinnedPath> ResolveForWrite(const std::string& path);
-  // Replaces the translated paths in `text` with those that the operator knows.
+  // Replaces the /proc/self/fd paths in `text` with the original paths.
   std::string RestorePaths(std::string text);
 
   using IOStatus = rocksdb::IOStatus;
@@ -146,17 +146,17 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   OnChange on_change_;
   bool has_proc_ = false;
 
-  std::atomic<bool> has_unlocked_data_ = false;  // Pin found data, and no lock was taken yet.
+  std::atomic<bool> has_unlocked_data_ = false;  // Pin found data, and the lock isn't taken yet.
   Mutex mutex_;
   std::map<std::string, Held> pins_ ABSL_GUARDED_BY(mutex_);  // By path.
   // RocksDB tells locks apart by their paths, so a descriptor number must outlive its lock.
   std::map<rocksdb::FileLock*, PinnedPath> locks_ ABSL_GUARDED_BY(mutex_);
 };
 
-// The instance below WatchedDisk(). Never destroyed.
+// The instance that WatchedDisk() wraps. Never destroyed.
 const std::shared_ptr<PinnedDirectory>& ThePinnedDirectory();
 
-// Like status.ToString(), but with the paths that the operator knows. Use it in every message.
+// Like status.ToString(), but with the original paths instead of /proc/self/fd. Use it in messages.
 std::string ErrorText(const rocksdb::Status& status);
 
 }  // namespace kv

@@ -1,16 +1,15 @@
-// Makes the syncs of small writes to RocksDB's write-ahead logs faster.
+// A file system wrapper that speeds up syncs of small writes to RocksDB's write-ahead log (WAL).
 //
-// A write that extends a file also changes its metadata, so its sync waits for the file system's
-// journal. An overwrite does not. So while syncs are small on average, zeros are appended to the
-// log in advance, and the next writes overwrite them. Closing removes the remaining zeros. Synced
-// data is evicted from the page cache.
+// Extending a file changes its metadata, so the sync has to wait for the file system's journal,
+// which an overwrite avoids. While syncs are small on average, the wrapper therefore fills the WAL
+// with zeros in advance for later writes to overwrite. Closing the file truncates the remaining
+// zeros, and synced data is evicted from the page cache.
 //
-// Safety rule: a log has no unsynced writes except one batch and writes that may be lost. After a
-// power loss, the disk may have a later part of the file without an earlier one, and RocksDB skips
-// a block of zeros without an error. LogStore follows the rule: only DropThrough and SetBaseMembers
-// do not sync, and both may be lost. The recovery mode must be kPointInTimeRecovery: two other
-// modes do not open a log that ends with zeros after a torn record. And only one thread may write
-// to a database, because a sync may write zeros.
+// Safety: apart from one batch, a WAL may only have unsynced writes that are safe to lose, because
+// a power loss can persist a later block without an earlier one, and RocksDB silently skips a block
+// of zeros. LogStore complies, since only DropThrough and SetBaseMembers skip the sync. The
+// recovery mode must be kPointInTimeRecovery, as two other modes reject a WAL with zeros after a
+// torn record. Only one thread may write to a database, because a sync may write zeros.
 #pragma once
 
 #include <rocksdb/file_system.h>

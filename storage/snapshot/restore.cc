@@ -227,7 +227,7 @@ absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {
   if (requested) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, DirectoryIn(data_dir)));
   if (!exists) return absl::OkStatus();
-  // Rename it first, because a part of it would look like a damaged backup of an operator.
+  // Rename first, because a half-deleted restore/ would look like an operator's corrupt backup.
   const std::string used = fmt::format("{}/{}{}", data_dir, kRemovedPrefix, kDirectory);
   RETURN_IF_ERROR(RemoveDirectory(env, used));
   RETURN_IF_ERROR(Rename(env, DirectoryIn(data_dir), used));

@@ -1,15 +1,15 @@
-// A restored snapshot that waits in the data directory for the member's first start.
+// A pending restore: a snapshot staged in the data directory for the member's first startup.
 //
 //   <data>/restore/ORDER       options of the restore (a record)
 //   <data>/restore/snapshot/   the snapshot, with its manifest
-//   <data>/restore/AUTOMATIC   kvd has fetched this backup; has the value of --restore-from, if any
+//   <data>/restore/AUTOMATIC   marks a backup that kvd fetched; holds --restore-from, if set
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
 //   <data>/restore.download*   a snapshot file from a stream, while it is being restored
 //   <data>/restore.wanted      an empty file: a running kvd waits for a restore (--restore-from=-)
 //
 // `kvctl snapshot restore` prepares the directory as restore.part and then renames it, so restore/
-// is always complete. `kvd` founds a cluster with it (server/member/cluster/bootstrap.h), and then
-// removes it. The functions are stateless and block. Format: storage/README.md.
+// is always complete. kvd bootstraps a cluster from it (server/member/cluster/bootstrap.h) and then
+// removes it. The functions are stateless and block. See storage/README.md for the format.
 #pragma once
 
 #include <cstdint>
@@ -33,7 +33,7 @@ inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
 inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
 inline constexpr std::string_view kUnfinishedRestore = "restore.part";
-// A member deletes the directories with this prefix once it votes.
+// A member deletes directories with this prefix once it has become a voter.
 inline constexpr char kRemovedPrefix[] = "removed-";
 // The highest revision that a restore accepts. No cluster reaches it, and it is far from overflow.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
@@ -47,19 +47,19 @@ struct RestoreOptions {
   uint32_t machine_version = 1;
   // The first revision of the new cluster is `revision` + `bump`.
   uint64_t bump = 0;
-  // If true, reads below the new cluster's first revision are refused as compacted.
+  // If true, reads below the new cluster's first revision are rejected as compacted.
   bool mark_compacted = false;
-  // The highest known revision of the earlier clusters. It is not stored, because PrepareRestore
-  // and AddRestore replace `bump` by BumpFor(revision).
+  // The highest revision that any earlier cluster is known to have reached. It is not stored,
+  // because PrepareRestore and AddRestore replace `bump` with BumpFor(revision).
   Revision above = 0;
 
-  // Returns the least n * bump with restored + n * bump > above + bump / 2 and n >= 1. The margin
-  // covers writes that were never uploaded. With whole multiples, members that restore at different
-  // times agree, even while another cluster still raises `above`.
+  // Returns the smallest positive multiple of `bump` that raises `restored` past `above` + bump /
+  // 2, where the margin covers writes that were never uploaded. Rounding to a multiple lets members
+  // that restore at different times agree, even while another cluster is still raising `above`.
   uint64_t BumpFor(Revision restored) const;
 
-  // Names the state that the restore makes, for members and operators. Two restores make the same
-  // state if their descriptions are equal.
+  // Describes the restored state. Members compare these strings, because two restores with equal
+  // descriptions produce the same state.
   std::string Describe() const;
 };
 
@@ -67,8 +67,8 @@ struct RestoreOptions {
 // to verify, and then to extract. OpenSnapshotFile (storage/etcd/import.h) makes one for a file.
 using SnapshotExtractor = std::function<absl::StatusOr<SnapshotInfo>(const std::string& target)>;
 
-// Fails unless `data_dir` can take a restore. It must be missing or empty, except for the remains
-// of an interrupted restore, or belong to a member that waits for one.
+// Checks that `data_dir` is a valid restore target: it must be missing, empty apart from the
+// leftovers of an interrupted restore, or belong to a member that is waiting for a restore.
 absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir);
 
 // Prepares a restore in `data_dir`, which is created if missing. Checks the directory, the whole
@@ -89,7 +89,7 @@ absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& da
 
 // These two functions prepare a restore from another source. BeginRestore returns the path at which
 // the caller must put a complete, durable snapshot. FinishRestore then activates the restore. In
-// between, kvd refuses to start there.
+// between, kvd refuses to start in `data_dir`.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options);
@@ -101,10 +101,10 @@ struct PendingRestore {
 // Returns the prepared restore, or nullopt. It does not look for kUnfinishedRestore.
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);
-// The error's text if an operator has copied a prepared restore into the directory of a member.
+// The error message for a directory that contains both a member and a prepared restore.
 std::string BackupBesideMember(const std::string& data_dir);
-// Removes the prepared restore, the remains of an interrupted one, and the request for one. After a
-// crash, restore/ is whole or gone.
+// Removes the prepared restore, any leftovers of an interrupted one, and restore.wanted. After a
+// crash, restore/ is either complete or gone.
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir);
 
 }  // namespace kv

@@ -1,9 +1,9 @@
 // Snapshot directories: a copy of the state machine's database at a log position, and a manifest
 // with the name, size and checksum of every file.
 //
-// A checkpoint of hard links makes a snapshot. It is transferred file by file, verified against its
-// manifest, and adopted by renaming its directory to a new state directory. The functions are
-// stateless; the caller owns the directory. Format: storage/README.md.
+// A snapshot starts as a RocksDB checkpoint. It is transferred file by file, verified against its
+// manifest, and installed by renaming it to a new state directory. The functions are stateless, and
+// the caller owns the directory. See storage/README.md for the format.
 #pragma once
 
 #include <cstdint>
@@ -41,7 +41,7 @@ struct SnapshotManifest {
 struct Snapshot {
   std::string path;
   SnapshotManifest manifest;
-  // Called by SnapshotReader on an error. The live database shares the files, so it must check too.
+  // SnapshotReader's error callback. The live database shares these files, so it needs a check too.
   std::function<void(const absl::Status&)> on_read_error = {};
   MemberId sender = 0;  // The member from which the snapshot was received, if any.
 };
@@ -54,13 +54,13 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
 // RocksDB still verifies each block that it reads.
 enum class Checksums { kAllFiles, kSmallFiles };
 
-// Completes the snapshot in the directory `path`: compares every file with the checksums from the
-// time of writing, syncs everything and writes `path`/MANIFEST.kvd.
+// Completes the snapshot in the directory `path`: verifies every file against the checksum recorded
+// when it was written, syncs everything and writes `path`/MANIFEST.kvd.
 absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
                                        Position position, std::string members,
                                        Checksums checksums = Checksums::kAllFiles);
-// Reads the manifest in `path` and compares every file with it, and with the checksums from the
-// time of writing. If a file is missing, damaged or not in the manifest, the error says which one.
+// Verifies every file in `path` against the manifest and against the checksum recorded when it was
+// written. Fails if a file is missing, corrupt or not in the manifest.
 absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
                                         Checksums checksums = Checksums::kAllFiles);
 // Durably moves the snapshot to the new directory `target` on the same disk. The old directory is

@@ -125,8 +125,8 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
                                 file.name, own, file.crc32c));
 }
 
-// Fails if a file of the extracted state has no checksum from the time of writing. At machine
-// version 1, only that tells the snapshot of an unsupported release from one of 0.3.0.
+// Fails if RocksDB recorded no checksum for one of the extracted files. At cluster version 1, this
+// is the only way to tell a snapshot of an unsupported release from one written by 0.3.0.
 absl::Status RefuseUncheckedFiles(rocksdb::Env* env, const std::string& path,
                                   const std::string& target, const SnapshotManifest& manifest) {
   std::vector<std::string> names;

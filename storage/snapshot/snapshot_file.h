@@ -25,7 +25,7 @@ namespace kv {
 
 // Describes the state that a snapshot file contains.
 struct SnapshotFileHeader {
-  uint64_t cluster_id = 0;  // The source cluster, or 0 for a file of etcd, which has no cluster id.
+  uint64_t cluster_id = 0;       // The source cluster, or 0 for etcd files, which record none.
   uint32_t machine_version = 1;  // The lowest machine version that can read the state.
   Revision revision = 1;
   Revision compacted = -1;
@@ -38,21 +38,21 @@ std::string OriginOf(uint64_t cluster_id);
 
 // The first bytes of the stream. The files follow, in the order of the manifest.
 std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header);
-// Whether the file begins like a snapshot file of kvd. It may still be damaged.
+// Whether the file starts with the header of a kvd snapshot file. The rest may still be corrupt.
 bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path);
 // The content is padded to a multiple of this size, because etcd's tools detect the trailing
 // SHA-256 by size % 512 == 32.
 inline constexpr uint64_t kSnapshotFileBlockBytes = 512;
 // The number of zeros between the files and the checksum. `bytes` is the size of header and files.
 size_t SnapshotFilePadding(uint64_t bytes);
-// Names the format of the stream where etcd's API reports a storage version.
+// The storage version that etcd's Snapshot API reports for this format.
 inline constexpr std::string_view kSnapshotFileVersion = "kvd-1";
 
 // Produces the bytes of a snapshot file. Owns the snapshot directory and removes it when destroyed.
 class SnapshotFileSource {
  public:
   SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot, SnapshotFileHeader header);
-  // Streams a file of another format: `header`, and then `body_bytes` from the calls of `body`.
+  // Streams another file format: `header`, followed by `body_bytes` bytes obtained from `body`.
   using Body = std::function<absl::StatusOr<std::string>()>;
   SnapshotFileSource(rocksdb::Env* env, std::string directory, std::string header, Body body,
                      uint64_t body_bytes, std::string_view version);
@@ -122,11 +122,11 @@ class SnapshotFileChecker {
  private:
   Sha256 sum_;
   uint64_t bytes_ = 0;
-  std::string last_;  // The latest bytes, not in sum_ yet: they may be the checksum.
+  std::string last_;  // The trailing bytes, kept out of sum_ because they may be the checksum.
 };
 
-// Writes a snapshot file of kvd or etcd. The bytes go to `path`.part. Finish verifies the checksum,
-// makes the file durable and renames it to `path`. Without a successful Finish, no file remains.
+// Writes a kvd or etcd snapshot file to `path`.part. Finish verifies the checksum, makes the file
+// durable and renames it to `path`. Without a successful Finish, no file remains.
 class SnapshotFileWriter {
  public:
   static absl::StatusOr<SnapshotFileWriter> Create(rocksdb::Env* env, const std::string& path);

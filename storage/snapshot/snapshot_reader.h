@@ -1,5 +1,5 @@
-// Reads the files of a snapshot as a stream of pieces. Blocks on the disk. Not thread-safe, but it
-// may move between threads.
+// Reads a snapshot's files as a stream of chunks. Blocks on disk I/O. Not thread-safe, but
+// successive calls may come from different threads.
 #pragma once
 
 #include <cstddef>

@@ -1,4 +1,4 @@
-// Uploads a checkpoint of the state as a new base: first the files that the backup does not have
+// Uploads a state checkpoint as a new base backup: first the files that the backup does not have
 // yet, and then the manifest. Not thread-safe. The functions block.
 #pragma once
 
@@ -24,8 +24,8 @@ class BaseUpload {
     std::string ancestors = {};
     uint64_t landmark = 0;
   };
-  // The upload reuses only files that were first uploaded for one of the `recent` bases. If the
-  // newest base is recent, it also reuses the files of unfinished uploads since that base.
+  // Starts an upload. It reuses only files that were first uploaded for one of the `recent` bases
+  // and, if the newest base is among those, files left by unfinished uploads since then.
   static absl::StatusOr<BaseUpload> Begin(const Repository& repository,
                                           const Checkpoint& checkpoint,
                                           const std::vector<Base>& recent);

@@ -1,4 +1,4 @@
-// Finds out from the names of the objects which states a backup can restore. Pure functions.
+// Works out from the object names alone which states a backup can restore. Pure functions.
 #pragma once
 
 #include <vector>

@@ -1,5 +1,5 @@
-// The values that a backup stores, with their names and encodings. README.md describes the format.
-// A name says what an object covers, so a listing shows what can be restored.
+// The objects of a continuous backup, with their names and encodings (see README.md). An object's
+// name says which log entries it covers, so a listing is enough to see what can be restored.
 #pragma once
 
 #include <cstdint>
@@ -49,8 +49,8 @@ struct Base {
   static std::optional<Base> Parse(std::string_view name);
 };
 
-// The log entries after `from` through `to`. Segments may overlap. Times do not decrease
-// within a segment, so `from` may have the time of the first entry.
+// The log entries in (from, to]. Segments may overlap. Timestamps never decrease within a segment,
+// so `from` may carry the first entry's timestamp.
 struct Segment {
   Point from;
   Point to;
@@ -79,7 +79,7 @@ struct RecordedHash {
   friend bool operator==(const RecordedHash&, const RecordedHash&) = default;
 };
 
-// How a cluster is related to the others that share its URL. succession.h draws the conclusions.
+// A cluster's relation to the other clusters under the same backup URL, as used by succession.h.
 struct Relations {
   static constexpr size_t kSeenMax = 64;
 
@@ -92,7 +92,7 @@ struct Relations {
 };
 
 // The backup's `head` object, which records where the backup ends. It is written after the objects
-// that it describes, so it never claims too much. A delayed write may bring back an older version.
+// it describes, so it never runs ahead of them, but a delayed write may restore an older version.
 struct BackupHead {
   MemberId uploader = 0;
   Point last;           // The last uploaded entry. Heartbeats advance last.time.
@@ -105,7 +105,7 @@ struct BackupHead {
   absl::Time verified = absl::UnixEpoch();
   uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `last`.
   Point first = {};       // All states from here through `restorable` can be restored.
-  Index promised = 0;     // The retention requires all states from this log index on.
+  Index promised = 0;     // The first log index that the retention period requires.
   // Names of objects that look fine in a listing but were found damaged. May be incomplete.
   std::vector<std::string> damaged = {};
   std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.

@@ -61,8 +61,8 @@ struct Inspector {
     return absl::OkStatus();
   }
 
-  // Collects the usable segments. Walks backwards from BackupHead::last, so a segment is trusted
-  // unread only if it adjoins an already trusted one.
+  // Collects the usable segments, walking backwards from BackupHead::last. A segment is trusted
+  // without being read only if it adjoins one that is already trusted.
   absl::Status AddSegments(Index after) {
     ASSIGN_OR_RETURN(const std::vector<Segment> listed, repository.ListSegments(after));
     uint64_t scrubbed = 0;

@@ -1,8 +1,8 @@
 // The inventory of a backup: its objects, and which of them a restore can use.
 //
-// Anybody with access to the store can forge a name. So the inventory authenticates each manifest,
-// each verification, and each segment that does not exactly join its neighbours. For files and
-// other segments it checks the size. It rereads the files and segments in BackupHead::damaged.
+// Anyone with access to the store can forge a name, so the inventory authenticates every manifest
+// and verification, and every segment that doesn't line up with its neighbors. For other objects it
+// checks only the size, except that it rereads the files and segments in BackupHead::damaged.
 #pragma once
 
 #include <functional>
@@ -29,7 +29,7 @@ struct Inventory {
 
 struct InventoryOptions {
   BackupHead head;
-  // The inventory also reads up to 128 segments or 32 MiB, backwards from this log index.
+  // Where to resume scrubbing: up to 128 segments or 32 MiB are read, backwards from this index.
   Index scrub_from = 0;
   bool without_key = false;  // If true, objects with an unknown key count as usable.
   // Called for each base and each log entry that was read.
@@ -37,6 +37,6 @@ struct InventoryOptions {
 };
 
 absl::StatusOr<Inventory> TakeInventory(const Repository& repository,
-                                        const InventoryOptions& options);  // This function blocks.
+                                        const InventoryOptions& options);  // Blocks.
 
 }  // namespace kv::backup

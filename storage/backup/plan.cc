@@ -97,8 +97,9 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   return planner;
 }
 
-// Drops possibly forged objects that fail authentication. It checks the objects beyond `vouched`,
-// the last authenticated log index, and each segment that the next segment makes redundant.
+// Drops possibly forged objects that fail authentication. It checks the objects beyond
+// `authenticated_through`, the last authenticated log index, and each segment that the next segment
+// makes redundant.
 void Planner::IgnoreForged(Index vouched) {
   const auto ignores = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());

@@ -17,7 +17,7 @@ struct Target {
   std::optional<Revision> revision = {};  // The last state that had this revision.
 };
 
-// Reads RFC 3339, or a duration before `now`, such as "10m ago".
+// Parses an RFC 3339 timestamp, or a time relative to `now` such as "10m ago".
 std::optional<absl::Time> ParseTargetTime(const std::string& text, absl::Time now);
 
 struct Plan {
@@ -30,7 +30,7 @@ struct Plan {
   uint64_t stored_bytes() const;  // The total size of the objects to download.
 };
 
-// The error of Planner::Choose if the target is outside of all chains.
+// Tags the error that Planner::Choose returns if no chain covers the target.
 inline constexpr StatusTag kNotCoveredTag{"kvd/not-covered"};
 
 // Makes restore plans for one backup. Not thread-safe. The functions block.
@@ -38,8 +38,8 @@ class Planner {
  public:
   static absl::StatusOr<Planner> Open(const Repository& repository);  // Lists the objects.
 
-  // Takes an inventory, and leaves its unusable objects out of later plans. They do not appear in
-  // damage(). Without the key, it checks only names and sizes.
+  // Takes an inventory and excludes unusable objects from later plans, without adding them to
+  // damage(). If the key is missing, it checks only names and sizes.
   absl::StatusOr<Inventory> Inspect(Index scrub_from = 0);
 
   const std::optional<BackupHead>& head() const { return found_.head; }

@@ -232,7 +232,7 @@ absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder
 
 absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
-  // Authenticate a base whose serial jumps by more than this, or a forgery could exhaust serials.
+  // Authenticate any base whose serial jumps further, so that a forgery can't exhaust the serials.
   constexpr uint64_t kSerialStepMax = 10'000'000;
   std::vector<Base> bases;
   for (const Base& base : listed) {

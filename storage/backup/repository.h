@@ -1,8 +1,8 @@
 // The continuous backup of one cluster in an object store: reads, writes and lists its objects.
 //
-// It touches nothing outside the folder of its cluster. Cheap to copy, stateless and thread-safe.
-// All functions block. DataLoss means that the object which the error names is missing or damaged.
-// Other errors are those of ObjectStore and Keyring.
+// A Repository only accesses its own cluster's folder. It is stateless, thread-safe and cheap to
+// copy, and all functions block. DataLoss means that the object named in the error is missing or
+// corrupt; other errors come from ObjectStore and Keyring.
 #pragma once
 
 #include <cstdint>
@@ -19,7 +19,7 @@
 
 namespace kv::backup {
 
-// The ids of the backups in the store. A cluster that has forked has one for each timeline.
+// Lists the IDs of the backups in the store. A cluster that has forked has one per timeline.
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
 std::string DescribeFork(const std::vector<uint64_t>& timelines);
 
@@ -29,7 +29,7 @@ class Repository {
   // `store` must outlive this object. `warn` is told about foreign objects, and may be empty.
   Repository(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
   // Opens an existing backup. `cluster_id` may be 0 if the store has only one backup, or if the
-  // cluster `usual` has exactly one timeline.
+  // cluster `default_id` has exactly one timeline.
   static absl::StatusOr<Repository> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
                                          Warn warn, uint64_t usual = 0);
 
@@ -40,7 +40,7 @@ class Repository {
   // The result of ReadHead. The `head` object is not encrypted, so it is readable without the key.
   struct FoundHead {
     std::optional<BackupHead> head;  // Not set if the head is missing or damaged.
-    absl::Status authentic;          // OK if a key of the keyring has sealed the head.
+    absl::Status authentic;          // OK if the keyring authenticates the head.
   };
   absl::StatusOr<FoundHead> ReadHead() const;
   absl::Status WriteHead(const BackupHead& head) const;
@@ -86,8 +86,9 @@ class Repository {
   Warn warn_;
 };
 
-// Removes from `ids`, with a warning, each cluster whose `head` and newest objects are all damaged
-// or forged. Always keeps `wanted`. Does nothing without a key, or if `ids` would become empty.
+// Removes from `ids` each cluster other than `wanted` whose `head` and newest objects are all
+// corrupt or forged, and warns about it. Does nothing without a key, or if `ids` would become
+// empty.
 void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted = 0);
 

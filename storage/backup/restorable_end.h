@@ -1,7 +1,7 @@
-// Finds the newest state that a backup can restore, to compare it with the log of a member.
+// Finds the newest state that a backup can restore, to compare it with a member's log.
 //
-// It reads only the newest usable base's manifest and the last segment. For all other objects it
-// checks only the size. So a restore may still find damage.
+// Only the newest usable base's manifest and the last segment are read. All other objects are
+// checked by size alone, so a restore may still find corruption.
 #pragma once
 
 #include <string>

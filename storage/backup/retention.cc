@@ -12,8 +12,8 @@ namespace {
 
 // Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases.
 //
-// Each gap between bases adds at most 2 * BaseInterval to the age (the gap up to `now`: `watched`
-// more). Otherwise a clock jump or a long outage would expire the whole history.
+// Each gap between bases adds at most 2 * BaseInterval to the age, plus `watched` for the gap up to
+// `now`. Without this cap, a clock jump or a long outage would expire the whole backup.
 uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
                           absl::Duration watched) {
   absl::Duration age;
@@ -49,7 +49,7 @@ absl::Status DeleteFiles(const Repository& repository, Repository::Files files,
   for (const Base& base : kept) {
     if (files.empty()) break;
     const absl::StatusOr<BaseManifest> manifest = repository.ReadManifest(base);
-    // An unreadable base may use any file. So no file is deleted until that base has expired.
+    // An unreadable base may reference any file, so delete nothing until that base has expired.
     if (IsUnreadable(manifest.status())) return absl::OkStatus();
     RETURN_IF_ERROR(manifest.status());
     for (const std::string& object : manifest->objects) files.erase(object);

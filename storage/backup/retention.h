@@ -1,4 +1,4 @@
-// Deletes the objects of a backup that no restore within the retention needs.
+// Deletes the backup objects that are no longer needed to restore within the retention period.
 #pragma once
 
 #include "absl/time/time.h"
@@ -6,16 +6,16 @@
 
 namespace kv::backup {
 
-// The longest time between two bases of a cluster that changes. Data expires base by base.
+// The maximum interval between bases while the data is changing. Data expires one base at a time.
 absl::Duration BaseInterval(absl::Duration retention);
 
-// Keeps the newest usable base that is older than `retention`, and everything after it. Also keeps
-// the newest verified base with the entries that were verified. If the cluster `verifies`, all
-// later entries stay too, because the later bases may be damaged. Until a verification succeeds,
-// the oldest usable base then counts as the verified one.
+// Deletes everything except the newest usable base older than `retention`, all later objects, and
+// the newest verified base with its verified entries. If the cluster `verifies` its backups, all
+// entries after that base are kept too, because later bases may be corrupt; until the first
+// verification succeeds, the oldest usable base stands in for the verified one.
 //
 // The deletion may be interrupted, and several members may run it at once (README.md, "Retention").
-// `watched` is how long the caller has known the newest base, by a monotonic clock. Blocks.
+// `watched` is how long the caller has known of the newest base, on a monotonic clock. Blocks.
 absl::Status DeleteExpired(const Repository& repository, const Inventory& inventory,
                            absl::Duration retention, absl::Time now, absl::Duration watched = {},
                            bool verifies = false);

@@ -1,8 +1,8 @@
 // Encrypts and authenticates the objects of a backup with libsodium's secret stream.
 //
-// A sealed object is bound to its name. A reader detects any change, including truncation,
-// reordered blocks, or a copy under another name. Without a key file, objects are sealed with a key
-// that everybody knows. That detects damage, but hides nothing. Format: README.md.
+// A sealed (encrypted and authenticated) object is bound to its name, so a reader detects any
+// change, including truncation, reordering and renaming. Without a key file, objects are sealed
+// with a well-known key, which detects corruption but hides nothing. See README.md for the format.
 #pragma once
 
 #include <cstdint>
@@ -22,7 +22,7 @@ class Env;
 
 namespace kv::backup {
 
-// The keys of a key file. The first one encrypts, and all decrypt. Thread-safe.
+// The keys from a key file. The first key encrypts, and any of them can decrypt. Thread-safe.
 class Keyring {
  public:
   Keyring();  // Makes a keyring that does not encrypt.
@@ -50,7 +50,7 @@ class Keyring {
   std::vector<SecretKey> keys_;  // There is always at least one key.
 };
 
-// Whether Open has failed because the object was not sealed with a key of the ring.
+// Whether Open failed because the object was sealed with a key that is not in the keyring.
 bool NeedsOtherKey(const absl::Status& status);
 // Whether the object is damaged or needs another key, so that a retry would fail too.
 inline bool IsUnreadable(const absl::Status& status) {

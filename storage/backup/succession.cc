@@ -9,8 +9,8 @@ namespace {
 
 constexpr auto kBump = static_cast<Revision>(kRevisionBump);
 
-// The only evidence that a 0.3.0 cluster stopped in time: its last write or heartbeat is no later
-// than the oldest state of `next`.
+// Whether the last write or heartbeat of `old` is no later than the oldest state of `next`. For a
+// 0.3.0 cluster, this is the only evidence that it stopped before `next` started.
 bool EndsBefore(const ClusterBackup& old, const ClusterBackup& next) {
   return old.head.last.time <= next.head.first.time;
 }

@@ -1,9 +1,8 @@
-// Decides which of the clusters under one backup URL continues which. Pure.
+// Decides which of the clusters that share a backup URL is the successor of which. Pure functions.
 //
-// A cluster continues another if it was restored from it, has all the writes that the other has
-// uploaded, and began only after the other had stopped. The backups form one unbroken history if
-// exactly one of them has no successor, and only then may kvd choose a backup without an operator.
-// README.md explains the evidence.
+// Cluster B continues cluster A if B was restored from A, has every write that A uploaded, and
+// started only after A had stopped. kvd may choose a backup automatically only if exactly one
+// cluster has no successor. README.md explains how these conditions are checked.
 #pragma once
 
 #include <cstdint>
@@ -29,8 +28,8 @@ std::vector<uint64_t> FindCandidates(std::span<const ClusterBackup> all);
 // Whether the cluster has recorded that it still had a leader when `other` was already uploading.
 bool HasSeen(const ClusterBackup& backup, uint64_t other);
 
-// Whether the cluster has run with this Relations::restore_setting. 0.3.0 recorded no settings, so
-// any restored cluster of that release counts, unless it has a successor.
+// Whether the cluster may have run with this Relations::restore_setting. Because 0.3.0 didn't
+// record the setting, any restored 0.3.0 cluster counts unless it has a successor.
 bool MayHaveUsedSetting(const ClusterBackup& backup, std::span<const ClusterBackup> all,
                         uint64_t restore_setting);
 

@@ -1,6 +1,6 @@
-// Reads and writes files of bbolt, the B+ tree in which etcd keeps its data. Both work as a stream:
-// their memory does not grow with the file. They know only buckets of rows, not buckets in buckets.
-// The reader blocks. Format: README.md.
+// A streaming reader and writer for bbolt, the B+ tree file in which etcd stores its data. Memory
+// use doesn't grow with the file size. Nested buckets are not supported, and the reader blocks. See
+// README.md for the format.
 #pragma once
 
 #include <cstdint>
@@ -23,7 +23,7 @@ class RandomAccessFile;
 
 namespace kv {
 
-// The file may be hostile. A traversal reads at most as many bytes as the file has, and holds one
+// Safe for untrusted input. A traversal reads at most as many bytes as the file has, and holds one
 // page per tree level. DataLoss means a truncated or damaged file, and the error names the page.
 class BoltReader {
  public:
@@ -68,7 +68,7 @@ class BoltWriter {
 
   // Adds a row to the current bucket. The keys must ascend.
   void Add(std::string_view key, std::string_view value);
-  // Makes the rows added since the last call the bucket `name`, and begins the next bucket.
+  // Ends the current bucket, which consists of the rows added since the last call, and names it.
   void EndBucket(std::string_view name);
   // Adds the list of buckets, and returns the meta pages.
   std::string Finish();

@@ -44,7 +44,7 @@ enum class Conversion { kNotNeeded, kNotBegun, kInterrupted };
 
 absl::StatusOr<Conversion> FindConversion(rocksdb::Env* env, const std::string& dir) {
   ASSIGN_OR_RETURN(bool has_snap, FileExists(env, dir + kEtcdSnap));
-  if (has_snap) {  // After the conversion, the guard has this name.
+  if (has_snap) {  // After a conversion, this is the guard file rather than a directory.
     RETURN_IF_ERROR(
         FromRocks(env->IsDirectory(dir + kEtcdSnap, &has_snap), "cannot access " + dir));
   }
@@ -68,7 +68,7 @@ absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& 
   return *std::move(reader);
 }
 
-// Returns the members if the database is known to have all data of its cluster.
+// Returns the --initial-cluster value, or fails unless the database has all of its cluster's data.
 absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::string& dir,
                                              const std::string& wal_dir) {
   ASSIGN_OR_RETURN(const int of_kvd,
@@ -99,7 +99,7 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
   return "default=http://localhost:2380";
 }
 
-// Writes kvd.part, and changes no file of etcd.
+// Writes kvd.part without modifying etcd's files.
 absl::StatusOr<std::vector<std::string>> ImportDatabase(rocksdb::Env* env, const std::string& dir,
                                                         const std::string& wal_dir) {
   ASSIGN_OR_RETURN(const std::string members, CheckConvertible(env, dir, wal_dir));
@@ -118,10 +118,10 @@ absl::Status MoveIfExists(rocksdb::Env* env, const std::string& from, const std:
   return SyncDirectory(env, ParentDirectory(from));
 }
 
-// Replaces etcd's files by the complete kvd.part. Each step may be repeated.
+// Replaces etcd's files with the completed kvd.part. Every step is idempotent.
 absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir, Conversion conversion) {
-  // For a moment, member/snap is missing, and etcd would start with an empty database. But etcd
-  // refuses a directory that has both "member" and "proxy".
+  // member/snap is briefly missing, which would let etcd start with an empty database. Creating
+  // "proxy" prevents that, because etcd rejects a directory with both "member" and "proxy".
   RETURN_IF_ERROR(WriteFileAtomically(env, dir + "/proxy", kGuardText));
   const std::string aside = dir + kEtcdFiles;
   RETURN_IF_ERROR(CreateDirectory(env, aside));
@@ -224,7 +224,7 @@ absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
   ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
   RETURN_IF_ERROR(CreateDirectory(env, files));
   if (has_guard) return warnings;
-  // `kvctl snapshot restore` cannot know that kvd will be called as etcd.
+  // Move a pending restore into place, since kvctl can't know that kvd will be started as etcd.
   for (const std::string_view name : {{"restore"}, kUnfinishedRestore, kInitialClusterFile}) {
     RETURN_IF_ERROR(
         MoveIfExists(env, fmt::format("{}/{}", dir, name), fmt::format("{}/{}", files, name)));

@@ -1,9 +1,9 @@
-// The etcd layout of a data directory, and the conversion of a directory of etcd to it.
+// The etcd-compatible layout of a data directory, and the in-place conversion of etcd's data to it.
 //
-// Scripts for etcd test, move and delete DIR/member. So in this layout, all files are below it:
+// Scripts written for etcd check, move and delete DIR/member, so this layout keeps all files there:
 //
-//   DIR/member/kvd/       an ordinary data directory of kvd
-//   DIR/member/snap       a text file; etcd needs a directory of this name, so it fails
+//   DIR/member/kvd/       an ordinary kvd data directory
+//   DIR/member/snap       a guard file that stops etcd, which needs a directory of this name
 //   DIR/member/etcd/      etcd's files from before the conversion; only an operator deletes them
 //   DIR/member/kvd.part/  the output of a conversion that has not finished
 //
@@ -19,27 +19,28 @@
 
 namespace kv {
 
-// Returns the directory of kvd's files for --data-dir=`dir`: `dir` itself, or `dir`/member/kvd. The
-// files in `dir` decide. If it has no member yet, `as_etcd` chooses the etcd layout.
+// Returns where kvd keeps its files for --data-dir=`dir`: either `dir` or `dir`/member/kvd.
+// Existing files determine the layout; if there is no member yet, `as_etcd` selects the etcd
+// layout.
 std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
                                  const std::function<bool(const std::string& path)>& exists);
 
-// Whether `dir` has files of etcd that are not converted, or only in part.
+// Whether `dir` contains etcd data that has not been fully converted.
 absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir);
 // Whether PrepareEtcdLayout has completed its work in `dir`.
 absl::StatusOr<bool> HasEtcdLayout(rocksdb::Env* env, const std::string& dir);
 
-// Returns the --initial-cluster that `dir` prescribes for the first start after a conversion or a
-// restore, or "" if there is none. A list of one means only that the member is alone. `wal_dir` is
-// etcd's --wal-dir, and may be empty. Changes nothing. Errors for a directory of etcd:
-//   DATA_LOSS            the database may lack writes of this member's log
-//   FAILED_PRECONDITION  other members or the v2 store may have more, so an operator must decide
+// Returns the --initial-cluster that `dir` requires for the first startup after a conversion or
+// restore, or "" if there is none. A one-member list only says that the member is alone. `wal_dir`
+// is etcd's --wal-dir and may be empty. Read-only. For an etcd directory, the errors are:
+//   DATA_LOSS            the database may be missing writes that are in this member's WAL
+//   FAILED_PRECONDITION  other members or the v2 store may have more data; an operator decides
 absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,
                                                const std::string& wal_dir);
 
-// Gives `dir` the etcd layout, and creates it if it is missing. A directory of etcd becomes a
-// prepared restore (storage/snapshot/restore.h) with all revisions. After a crash or an error at
-// any step, etcd either finds all its files or fails, and the next call completes the work. Returns
+// Sets up the etcd layout in `dir`, creating it if necessary. Existing etcd data becomes a prepared
+// restore (storage/snapshot/restore.h) with all revisions. After a crash or error at any step, etcd
+// either finds all its files or fails to start, and the next call finishes the job. Returns
 // warnings for the operator.
 absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
                                                            const std::string& dir,

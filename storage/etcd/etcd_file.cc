@@ -256,7 +256,7 @@ void EtcdWriter::Add(std::string_view key, const RecordView& record) {
 }
 
 std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
-  // etcdutl takes the revision from the last row, also for --bump-revision. So add an empty row.
+  // Add an empty row, because etcdutl (even with --bump-revision) uses the last row's revision.
   if (metadata.revision > last_row_) {
     bolt_.Add(EncodeChangeId(metadata.revision, 0), "");
   }

@@ -1,6 +1,6 @@
-// The content of etcd's database file, for etcd 3.4 to 3.7: versions of keys, leases and users.
-// Only this code and summary.cc know etcd's buckets and the encoding of their rows. The functions
-// block. Format: README.md.
+// Reads and writes the key versions, leases and users in the database file of etcd 3.4 to 3.7. Only
+// this code and summary.cc know etcd's buckets and row encodings (see README.md). The functions
+// block.
 #pragma once
 
 #include <cstdint>
@@ -32,16 +32,16 @@ class EtcdReader {
   // Returns nullopt if the file is not a bbolt file. Errors come from BoltReader.
   static absl::StatusOr<std::optional<EtcdReader>> Open(rocksdb::Env* env, const std::string& path);
 
-  // Calls `visit` for each version of a key, with deletions, in the order of the changes. Versions
-  // that a compaction has not deleted yet are among them. `visit` may move from the record.
+  // Calls `visit` for each key version in revision order, including tombstones and versions that
+  // compaction has not removed yet. `visit` may move from the record.
   using Visitor = absl::FunctionRef<absl::Status(std::string_view key, KeyRecord& record)>;
   absl::Status VisitVersions(Visitor visit);
-  // Call it after VisitVersions, because the revision is that of the last row.
+  // Must be called after VisitVersions, because the revision comes from the last row.
   absl::StatusOr<EtcdMetadata> ReadMetadata();
   // The names of the alarms that were active, such as "NOSPACE".
   absl::StatusOr<std::vector<std::string>> ReadAlarms();
-  // The SHA-256 of keys, leases, users and the compacted revision, as text. Unlike the checksum of
-  // the file, it is equal on all machines on which etcdutl has restored the same backup.
+  // The hex SHA-256 of the keys, leases, users and compacted revision. Unlike the file's checksum,
+  // it is the same on every machine where etcdutl has restored the same backup.
   absl::StatusOr<std::string> ContentSum();
 
   // The compacted revision, or -1 if etcd never compacted.
@@ -67,14 +67,14 @@ class EtcdReader {
   std::optional<Revision> gap_;
 };
 
-// The storage version of the files that EtcdWriter writes. etcd 3.6 refuses a file of 3.7.
+// The storage version that EtcdWriter declares. It is 3.6 because etcd 3.6 rejects 3.7 files.
 inline constexpr std::string_view kWrittenStorageVersion = "3.6.0";
 
 // Encodes the file that `etcdctl snapshot save` would write, for etcdutl 3.6 and 3.7. As with
 // BoltWriter, the result of Finish precedes those of TakePages. The caller adds the checksum.
 class EtcdWriter {
  public:
-  // The versions must come in the order of the changes, and have their values.
+  // Versions must be added in revision order and must include their values.
   void Add(std::string_view key, const RecordView& record);
   std::string Finish(const EtcdMetadata& metadata);
   std::string TakePages() { return bolt_.TakePages(); }

@@ -76,7 +76,8 @@ class EtcdPages {
     return bytes;
   }
   const std::string& meta_pages() const { return meta_pages_; }
-  uint64_t revision() const { return static_cast<uint64_t>(revision_); }  // Of the last version.
+  // Of the last version written.
+  uint64_t revision() const { return static_cast<uint64_t>(revision_); }
 
  private:
   absl::Status AddOldVersions() {
@@ -108,8 +109,8 @@ class EtcdPages {
     return absl::OkStatus();
   }
 
-  // etcd would renew any lease that is in the file. So the file finishes the revocations that are
-  // under way, by deleting their remaining keys in one additional revision.
+  // etcd would renew any lease in the file, so the export completes pending revocations by deleting
+  // their remaining keys in one additional revision.
   absl::Status AddDeletions() {
     for (size_t bytes = 0, step = 0; !ended_.empty() && bytes < kStepBytes && step < kStepEvents;
          ++step) {
@@ -143,13 +144,13 @@ class EtcdPages {
   Revision next_;  // The next revision of the history.
   Revision revision_ = 0;
   const std::unique_ptr<Cursor> old_;
-  // The ended leases whose keys are not deleted yet, and the position in the first one's keys.
+  // Expired or revoked leases that still have keys, and the position within the first one's keys.
   std::deque<int64_t> ended_;
   std::string next_key_;
   uint32_t deletions_ = 0;
   EtcdWriter writer_;
   std::string pages_;
-  size_t taken_ = 0;  // Next has returned so many bytes of `pages_`.
+  size_t taken_ = 0;  // How many bytes of `pages_` Next has returned.
   std::string meta_pages_;
 };
 
@@ -214,7 +215,8 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
   if (const Revision compacted = view.applied_state().compacted; compacted > 1)
     RETURN_IF_ERROR(SortOldVersions(view.AtRevision(compacted), *sorted, progress));
   ASSIGN_OR_RETURN(const std::deque<int64_t> ended, EndedLeases(view));
-  // The meta pages come first, but depend on all others. So make the others twice, and store none.
+  // The meta pages come first but depend on the rest, so generate the rest twice to avoid storing
+  // it.
   EtcdPages trial(view, *sorted, ended);
   uint64_t bytes = 0;
   for (;;) {

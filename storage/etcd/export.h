@@ -15,16 +15,16 @@ inline constexpr char kEtcdFormatLacksQuotas[] =
     "the backup lacks the quotas of prefixes, because etcd's format has none; to keep them, "
     "declare them in the settings, or use a backup with --snapshot-format=kvd";
 
-// Verifies the snapshot file `path`, and writes the new file `target`, which etcdutl 3.6 and 3.7
-// restore. The file appears only when it is complete and durable. Meanwhile the directory
-// `target`.part holds the extracted snapshot, a sorted copy of its keys, and the new file. Memory
-// is bounded. Returns the description of the snapshot file. Blocks.
+// Verifies the snapshot file `path` and converts it to `target`, which etcdutl 3.6 and 3.7 can
+// restore. `target` appears only once it is complete and durable; until then, the directory
+// `target`.part holds the extracted snapshot, a sorted copy of its keys and the output. Blocks, and
+// uses bounded memory. Returns a description of the input.
 absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
                                            const std::string& target, const OnProgress& progress);
 
-// Streams the same file from a view of the newest revision, without storing it. The new directory
-// `scratch` gets a sorted copy of the keys, with the values below kApartBytesMin. It grows only in
-// kSortingStep. The result owns the directory. After an error, the caller removes it. Blocks.
+// Streams the same format from a view of the latest revision. It creates the directory `scratch`
+// for a sorted copy of the keys and of values smaller than kApartBytesMin, which grows only during
+// kSortingStep. The result owns `scratch`; after an error, the caller must remove it. Blocks.
 inline constexpr std::string_view kSortingStep = "sorting";
 absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* env,
                                                                  const View& view,

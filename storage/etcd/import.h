@@ -1,6 +1,6 @@
-// Opens the source of a restore: a snapshot file of kvd or of etcd 3.4 to 3.7, or the database of a
-// stopped etcd. A file of etcd becomes a snapshot of kvd with the same versions of keys, leases and
-// users. The file is only read.
+// Opens the source of a restore: a snapshot file from kvd or etcd 3.4 to 3.7, or the database of a
+// stopped etcd. An etcd file is converted to a kvd snapshot with the same key versions, leases and
+// users. It is fully verified before anything is written, and is never modified.
 #pragma once
 
 #include <string>
@@ -13,18 +13,18 @@ namespace kv {
 
 struct ImportOptions {
   SumCheck check = SumCheck::kYes;
-  // Whether older revisions are needed. They are not if the restore marks them as compacted.
+  // Whether to import older revisions, which is unnecessary if the restore marks them as compacted.
   bool history = true;
-  Checksums checksums = Checksums::kAllFiles;  // This option applies only to a file of etcd.
+  Checksums checksums = Checksums::kAllFiles;  // Applies only to etcd files.
   OnProgress progress = IgnoreProgress;
-  // True for the conversion of a directory (directory.h), which has checked etcd's log. Then
-  // SnapshotInfo::sha256 is EtcdReader::ContentSum.
+  // Set by the in-place conversion (directory.h), which has already checked etcd's WAL. In that
+  // case SnapshotInfo::sha256 is EtcdReader::ContentSum.
   bool converts = false;
 };
 
-// `path` may also be etcd's data directory. The returned extractor reads nothing before its first
-// call. It then locks the file against etcd, and fails if an etcd has the file open. For a file of
-// etcd, the number of keys is known only after the extraction.
+// `path` may also be an etcd data directory. The extractor does no I/O until its first call, when
+// it takes etcd's file lock and fails if etcd is running. For an etcd file, the number of keys is
+// known only after extraction.
 SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOptions options = {});
 
 // Whether the file is a bbolt file, which may be damaged.

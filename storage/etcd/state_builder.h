@@ -1,8 +1,8 @@
 // Builds a snapshot directory from the versions, leases and users of another store.
 //
-// It owns the database in the directory until Finish. Its memory does not depend on the size of the
-// state, except for the leases and the key counts. Not thread-safe. The functions block. After an
-// error the directory is useless.
+// The builder owns the database in that directory until Finish. Apart from the leases and key
+// counts, its memory use is independent of the state's size. Not thread-safe, and all functions
+// block. After an error, the directory must be discarded.
 #pragma once
 
 #include <algorithm>
@@ -24,7 +24,7 @@ class StateBuilder {
  public:
   // Begins with an empty state. `path` must not exist.
   static absl::StatusOr<StateBuilder> Create(rocksdb::Env* env, const std::string& path);
-  // Continues the snapshot in `path`, which is incomplete again until Finish.
+  // Reopens the snapshot in `path` for changes. It is incomplete again until Finish.
   static absl::StatusOr<StateBuilder> Open(rocksdb::Env* env, const std::string& path);
 
   Revision revision() const { return batch_->revision(); }
@@ -37,8 +37,8 @@ class StateBuilder {
   // Versions below `revision` that are added later get no history. The compacted revision never
   // decreases, and may be ahead of revision() until Finish.
   void SetCompacted(Revision revision) { batch_->SetCompacted(std::max(revision, compacted())); }
-  // Deletes a part of the compacted history, as the member would after its start. Returns whether
-  // there is more. compacted() must not be ahead of revision().
+  // Deletes one batch of compacted history, as the member would after startup. Returns whether more
+  // remains. compacted() must not be ahead of revision().
   absl::StatusOr<bool> CompactStep();
   absl::Status ReplaceLeases(const std::vector<Lease>& leases);
   void SetUsers(const Users& users);

@@ -1,4 +1,4 @@
-// The numbers that `etcdutl snapshot status` and `etcdutl hashkv` print for a file of etcd.
+// The numbers that `etcdutl snapshot status` and `etcdutl hashkv` print for an etcd file.
 #pragma once
 
 #include <cstdint>

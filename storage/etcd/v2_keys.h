@@ -1,5 +1,5 @@
-// Detects keys of etcd's v2 API in a data directory. A restore cannot move them: they are not in
-// the database, but only in etcd's Raft snapshots and its write-ahead log.
+// Detects v2 API keys in an etcd data directory. A restore can't migrate them, because they exist
+// only in etcd's Raft snapshots and write-ahead log, not in its database.
 #pragma once
 
 #include <optional>

@@ -58,7 +58,7 @@ class WalReader {
         log_.members.erase(change.member_id());
       }
     }
-    // The log of a new cluster begins in the same way, but has no snapshot.
+    // Detect a restored log. A new cluster's log starts the same way, but has no snapshot.
     if (state_.term() == 1 && changes_.size() == log_.last_index &&
         base.index() == log_.last_index) {
       log_.restored_list = ListOfAddedMembers();

@@ -1,6 +1,6 @@
-// Summarizes the write-ahead log and the newest Raft snapshot of etcd 3.4 to 3.7. kvd never applies
-// that log. It only needs to know whether the database beside it has all data of the cluster. The
-// functions block. Format: README.md.
+// Summarizes the write-ahead log and newest Raft snapshot of etcd 3.4 to 3.7 (see README.md). kvd
+// never replays this log; it only needs to know whether the database next to it has all of the
+// cluster's data. The functions block.
 #pragma once
 
 #include <cstdint>
@@ -19,13 +19,14 @@ struct EtcdLog {
   std::set<uint64_t> members;  // Voters and learners. A removal counts only once it is committed.
   uint64_t last_index = 0;
   uint64_t last_write = 0;  // No entry after this index can change a key, lease, user or role.
-  // If `etcdutl snapshot restore` has made the log and no election has followed: the
+  // The --initial-cluster of the `etcdutl snapshot restore` that created the log. Empty if the log
+  // was created otherwise, or if there has been an election since.
   // --initial-cluster of that restore. Otherwise it is empty.
   std::string restored_list;
 };
 
 // Verifies all checksums, and holds one record in memory at a time. Returns DataLoss if the log is
-// missing, damaged or incomplete, also if a crash has torn its last record.
+// missing, damaged or incomplete, including when a crash has torn its last record.
 absl::StatusOr<EtcdLog> ReadEtcdLog(rocksdb::Env* env, const std::string& wal_dir,
                                     const std::string& snap_dir);
 

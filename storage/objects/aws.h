@@ -1,4 +1,4 @@
-// Helpers for requests to S3 and STS: credentials, signatures, retries, and the texts of errors.
+// Helpers for requests to S3 and STS: credentials, signatures, retries, and error messages.
 #pragma once
 
 #include <initializer_list>
@@ -23,25 +23,26 @@ HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment)
 
 struct Credentials {
   std::string key_id = {}, secret = {}, token = {};
-  absl::Time expires_at = absl::InfinitePast();  // Only the credentials of a role expire.
+  absl::Time expires_at = absl::InfinitePast();  // Only role credentials expire.
 };
 
-// Adds the headers of AWS Signature Version 4. The URL must be canonical: encoded by PercentEncode,
-// with a sorted query and "=" after each name. libcurl can sign too, but version 8.14 gets "%2B"
-// wrong, which occurs in continuation tokens and upload ids.
-// It also adds and signs `headers`, whose names are in lower case, and the checksum of a PUT.
+// Signs the request with AWS Signature Version 4, after adding `headers` (with lowercase names)
+// and, for a PUT, the body's checksum. The URL must be canonical: encoded by PercentEncode, with a
+// sorted query and "=" after each name. libcurl can sign too, but version 8.14 mishandles "%2B",
+// which occurs in continuation tokens and upload IDs.
 void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region,
                Variables headers = {});
 
 // Sends the request, and retries a few times if the server or the connection fails. Returns a
-// response with status 2xx or 416, or an error with the reason and the next step. The error
-// contains nothing of `hidden`.
+// response with status 2xx or 416, or an error with the reason and the next step. The error never
+// reveals the credentials in `hidden`.
 absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
                                              const HttpClient::Request& request,
                                              const Credentials& hidden,
                                              const std::atomic<bool>* cancelled);
 
-// Finds the current credentials (README.md). Thread-safe.
+// Finds credentials in the sources listed in docs/backups.md. Role credentials are renewed after
+// half their lifetime, and stay in use until they expire if the renewal fails. Thread-safe.
 class CredentialSource {
  public:
   CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);
@@ -51,7 +52,7 @@ class CredentialSource {
  private:
   std::string Variable(const char* name) const { return FirstVariable(environment_, {name}); }
   absl::StatusOr<Credentials> FromFile() const;
-  // Returns the credentials that `fetch` gave, and calls it again after half their lifetime.
+  // Returns cached role credentials, calling `fetch` first if they are due for renewal.
   using Fetch = absl::StatusOr<Credentials> (CredentialSource::*)() const;
   absl::StatusOr<Credentials> Cached(Fetch fetch, const std::string& failure);
   absl::StatusOr<Credentials> FromWebIdentity() const;

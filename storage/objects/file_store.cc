@@ -129,7 +129,7 @@ class FileStore final : public ObjectStore {
   }
 
  private:
-  // The store's directory for one operation. It is not held any longer, so it can be unmounted.
+  // The store's directory, held open for only one operation so that it can be unmounted.
   struct Root {
     Descriptor held;
     std::string path;  // Ends with a slash.
@@ -139,9 +139,9 @@ class FileStore final : public ObjectStore {
     absl::Time modified = absl::InfinitePast();
   };
 
-  // Fails if the path now names a directory that lacks the newest known object. Such a directory is
-  // an empty mount point, somebody else's, or an old copy. One that has the object is the same
-  // store after a remount or a move.
+  // Opens the store's directory. If the path now refers to a different directory, that directory
+  // must contain the newest known object, as it does after a remount or a move. Otherwise it is an
+  // empty mount point, another store or an old copy, and the call fails.
   absl::StatusOr<Root> OpenRoot(const char* verb, const std::string& name, bool create = false) {
     const auto [known, newest] = [this] {
       const MutexLock lock(mutex_);
@@ -149,7 +149,7 @@ class FileStore final : public ObjectStore {
     }();
     if (create && newest.name.empty() && !CreateParents(root_)) return Failed(verb, name);
     const OwnedPath owned(root_, OwnedPath::Use::kOpen);
-    // Keep a path with another user's symlink, so that OwnedPath still sees that link.
+    // Don't pin a path with another user's symlink, because OwnedPath must still see that link.
     const bool pins = !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
     const auto hold = [](const char* path) { return open(path, O_PATH | O_DIRECTORY | O_CLOEXEC); };
     Descriptor held(pins ? owned.Call(hold) : hold(root_.c_str()));
@@ -220,8 +220,8 @@ class FileStore final : public ObjectStore {
   const std::string root_;
   const std::atomic<bool>* const cancelled_;
   Mutex mutex_;
-  std::optional<struct stat> directory_ ABSL_GUARDED_BY(mutex_);  // Of the last operation.
-  Object newest_ ABSL_GUARDED_BY(mutex_);  // Among the objects that were read or written.
+  std::optional<struct stat> directory_ ABSL_GUARDED_BY(mutex_);  // As of the last operation.
+  Object newest_ ABSL_GUARDED_BY(mutex_);  // The newest object read or written so far.
 };
 
 }  // namespace

@@ -13,7 +13,7 @@ constexpr size_t kPartBytes = size_t{8} << 20;
 constexpr absl::Duration kStallTimeout = absl::Seconds(12);
 constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // For CompleteMultipartUpload.
 
-// Returns the next part, which is short only at the end. Some servers need parts of equal size.
+// Returns the next part. Only the last one is short, because some servers require equal sizes.
 absl::StatusOr<std::string> NextPart(const ObjectStore::Source& source, std::string& surplus) {
   std::string part = std::exchange(surplus, {});
   while (part.size() < kPartBytes) {
@@ -59,7 +59,7 @@ class S3Store final : public ObjectStore {
     return status;
   }
 
-  // Reads in ranges, so a retry repeats little, and a slow sink keeps no request open.
+  // Reads in ranges, so that retries are cheap and a slow sink doesn't hold a request open.
   absl::Status Get(const std::string& name, const Sink& sink) override {
     std::string version;
     for (uint64_t offset = 0;;) {
@@ -194,7 +194,8 @@ class S3Store final : public ObjectStore {
     return complete ? absl::OkStatus() : Malformed("write", name);
   }
 
-  // Aborts a multipart upload. Tries once even if cancelled, as orphaned parts take hidden space.
+  // Aborts a multipart upload, even after cancellation, because orphaned parts use hidden space. A
+  // crash or outage can still leave parts, which the bucket's lifecycle rules must remove.
   void Abort(const std::string& name, const std::string& id) {
     Request request{.method = "DELETE", .url = HttpUrl(name) + "?uploadId=" + id};
     if (!Sign(request).ok()) return;

@@ -1,11 +1,13 @@
-// The two kinds of ObjectStore. Other modules use OpenObjectStore.
+// The two ObjectStore implementations. Other modules use OpenObjectStore.
 #pragma once
 
 #include "storage/objects/object_store.h"
 
 namespace kv::objects {
 
-// `root` is an absolute path that ends with a slash.
+// `root` is an absolute path with a trailing slash. A write goes to NAME.RANDOM.tmp, which is
+// synced and renamed, so several processes may write at once. Missing directories are created, and
+// only the owner and group get access, subject to the umask.
 std::unique_ptr<ObjectStore> NewFileStore(std::string root, const std::atomic<bool>* cancelled);
 
 struct S3Location {

@@ -1,4 +1,4 @@
-// The inside of a kvd::Client. The library's files and kvctl use it to send protobuf requests.
+// The implementation of kvd::Client, which the library and kvctl use to send protobuf requests.
 #pragma once
 
 #include <kvd/client.h>
@@ -14,7 +14,7 @@ struct Backend {
   static const Backend& Of(const kvd::Client& client) { return *client.backend_; }
   kvd::Client ToClient() &&;
 
-  // Sends a request. kvd::OutcomeUnknown understands its error.
+  // Sends a request. Errors are tagged for kvd::OutcomeUnknown.
   template <typename Request, typename Response>
   absl::StatusOr<Response> Call(const Method<Request, Response>& method,
                                 const Request& request) const {
@@ -25,10 +25,10 @@ struct Backend {
   }
   static absl::Status ErrorOf(const absl::Status& error, WriteOutcome outcome,
                               const std::string& endpoint);
-  // Calls `each` for the responses that have events. Ends like kvd::Client::Watch.
+  // Calls `each` for every response that has events. Returns as kvd::Client::Watch does.
   absl::Status Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
                      const std::function<bool(const pb::WatchResponse&)>& each) const;
-  // Like kvd::WatchLeader. A response has the leader's key, or no key.
+  // Like kvd::WatchLeader. Each response contains the leader's key, or none if there is no leader.
   absl::Status WatchLeader(const std::string& name, const std::stop_token& stop,
                            const std::function<bool(const pb::RangeResponse&)>& each) const;
 
@@ -49,7 +49,7 @@ Request RequestFor(const kvd::KeyRange& range) {
 }
 pb::TxnRequest ToProto(const kvd::Txn& txn);
 kvd::KeyValue FromProto(const mvccpb::KeyValue& kv);
-// Reads the oldest key of a lock, which is that of its holder. The count includes the waiters.
+// Returns a request for a lock's oldest key, which is the holder's. The count includes waiters.
 pb::RangeRequest HolderOf(const std::string& name);
 
 }  // namespace kv::client

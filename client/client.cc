@@ -56,7 +56,7 @@ pb::TxnRequest ToProto(const kvd::Txn& txn) {
   for (const kvd::Compare& given : txn.when) {
     pb::Compare& compare = *request.add_compare();
     compare.set_key(given.key);
-    // Both enums have the numbers of the protocol.
+    // Both enums use the same values as the protocol.
     compare.set_target(static_cast<pb::Compare::CompareTarget>(given.field));
     compare.set_result(static_cast<pb::Compare::CompareResult>(given.relation));
     if (given.field == kvd::Compare::kVersion) compare.set_version(given.number);
@@ -92,13 +92,13 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
 
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
                             const std::function<bool(const pb::WatchResponse&)>& each) const {
-  request.set_progress_notify(true);  // An idle watch then rarely resumes at a compacted revision.
+  request.set_progress_notify(true);  // Keeps an idle watch's resume revision from being compacted.
   const uint64_t expected = request.start_revision() == 0 ? 0 : cluster_id->load();
   Watcher watcher(rpc.get(), std::move(request), Watcher::Reconnect::kYes, expected);
   watcher.OnOutage(on_outage);
   const std::stop_callback cancel(stop, [&watcher] { watcher.Cancel(); });
   while (const auto response = watcher.Next()) {
-    // Keep the old ID if another cluster ends the watch, so that a mere retry fails too.
+    // Keep the old ID after a cluster change, so that retrying without a new scan fails too.
     const uint64_t id = response->header().cluster_id();
     if (id != 0 && !response->canceled()) *cluster_id = id;
     if (!response->events().empty() && !each(*response)) return absl::OkStatus();
@@ -156,7 +156,7 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.key_file = options.key_file;
   rpc.awaits_server = true;
   rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The endpoints share it.
-  rpc.send_bytes_max = INT_MAX;                                     // The server has the limit.
+  rpc.send_bytes_max = INT_MAX;                                     // The server enforces a limit.
   for (const auto& [path, pem] :
        {std::tie(options.ca_file, rpc.ca_pem), std::tie(options.cert_file, rpc.cert_pem),
         std::tie(options.key_file, rpc.key_pem)}) {

@@ -12,7 +12,7 @@ pb::RangeRequest HolderOf(const std::string& name) {
   return request;
 }
 
-// This does not call the method Observe, because only a watch resumes without losing events.
+// Uses a watch rather than the Observe RPC, because only a watch resumes without losing events.
 absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token& stop,
                                   const std::function<bool(const pb::RangeResponse&)>& each) const {
   std::optional<mvccpb::KeyValue> leader;  // The last report. An empty key means no leader.

@@ -19,7 +19,7 @@ Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
                                               const CallOptions& options) {
   pb::LeaseKeepAliveRequest request;
   request.set_id(id);
-  // A member that is cut off from the leader is silent for longer than a short lease lasts.
+  // Hedge, because a member cut off from the leader can stay silent for longer than a short TTL.
   return client->HedgeAndWait(kLeaseKeepAlive, request, options);
 }
 
@@ -68,7 +68,7 @@ absl::Status LeaseKeeper::Keep(const std::stop_token& stop) {
 CallOptions LeaseKeeper::RenewalOptions() const {
   CallOptions call = options_.call;
   if (ttl_ == absl::ZeroDuration()) return call;
-  // All endpoints get their turn within TTL / 3, so that time is left for a second round.
+  // Try all endpoints within TTL / 3, which leaves time for a second round.
   const absl::Duration share = std::max(ttl_ / 3, kRenewPauseMin);
   call.timeout = std::min({call.timeout, share, std::max(left(), kRenewPauseMin)});
   call.diagnose = false;  // A diagnosis would delay the report that the lease is lost.

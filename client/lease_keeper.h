@@ -1,8 +1,8 @@
-// Keeps a lease alive: renews it after each third of its TTL, at any endpoint that answers, until
-// it expires, is revoked, or could not be renewed in time.
+// Keeps a lease alive by renewing it every third of its TTL, at any endpoint that responds. It
+// stops when the lease expires, is revoked or can't be renewed in time.
 //
-// The remaining time is counted from when a renewal was sent. So left() reaches zero before the
-// lease expires. Wait() and `ended` report that up to a second later.
+// The remaining time is measured from when a renewal was sent, so left() reaches zero before the
+// lease expires on the server. Wait() and `ended` report the loss up to a second later.
 #pragma once
 
 #include <atomic>
@@ -27,8 +27,8 @@ Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
 class LeaseKeeper {
  public:
   struct Options {
-    // The minimum remaining time of the lease. Zero means unknown: then the keeper ends if its
-    // first renewal fails.
+    // A lower bound on the lease's remaining time. Zero means unknown, in which case the keeper
+    // stops if its first renewal fails.
     absl::Duration left = absl::ZeroDuration();
     CallOptions call;  // The options of each renewal. The keeper may shorten the timeout.
     // Called after each renewal, on the keeper's thread. Must not destroy the keeper.
@@ -67,7 +67,7 @@ class LeaseKeeper {
   std::promise<absl::Status> ended_;
   const std::shared_future<absl::Status> end_ = ended_.get_future().share();
 
-  std::jthread thread_;  // The thread comes last, because it uses all fields above.
+  std::jthread thread_;  // Declared last, because the thread uses all the fields above.
 };
 
 }  // namespace kv::client

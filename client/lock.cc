@@ -1,7 +1,8 @@
-// kvd::Lease and kvd::Lock. They share a mutex, because each wait for a lock ends with its lease.
+// Implements kvd::Lease and kvd::Lock, which share a mutex because losing the lease ends a lock
+// wait.
 //
-// The client keeps the lock's queue itself, as etcd's client for Go does. The server's method Lock
-// cannot try without waiting, and a waiter there loses its place when its connection breaks.
+// Like etcd's Go client, this code manages the lock queue itself. The server's Lock RPC has no
+// non-blocking mode, and a waiter would lose its place when its connection breaks.
 #include <kvd/lock.h>
 
 #include <algorithm>
@@ -22,7 +23,7 @@ absl::Duration SteadyTime() {
   return absl::FromChrono(std::chrono::steady_clock::now().time_since_epoch());
 }
 
-// Lets the client retry a write whose outcome is unknown, because a second one does no harm.
+// Marks a write as safe to repeat, so that the client retries it after an unknown outcome.
 template <typename Method>
 Method Repeatable(const Method& method) {
   return {method.path, kv::client::Kind::kRead};
@@ -63,8 +64,8 @@ struct Lease::State {
     return absl::IsNotFound(status) ? absl::OkStatus() : status;
   }
 
-  // Like AwaitLoss, but also returns when `done`, which `mutex` guards, becomes true. It reads the
-  // clock itself, because the keeper's thread may wait for a response when the lease expires.
+  // Like AwaitLoss, but also returns once `done` (guarded by `mutex`) is true. It checks the clock
+  // itself, because the keeper's thread may be blocked in a renewal when the lease expires.
   bool Await(absl::Duration timeout, const std::stop_token& stop, const bool& done) {
     const absl::Duration deadline = SteadyTime() + timeout;
     std::unique_lock lock(mutex);
@@ -86,13 +87,13 @@ struct Lease::State {
   std::mutex mutex;
   std::condition_variable_any changed;
   bool lost = false;               // Guarded by `mutex`.
-  kv::client::LeaseKeeper keeper;  // It comes last, because its thread uses the fields above.
+  kv::client::LeaseKeeper keeper;  // Declared last, because its thread uses the fields above.
 };
 
 absl::StatusOr<Lease> Lease::Grant(const Client& client, absl::Duration ttl) {
   pb::LeaseGrantRequest request;
   request.set_ttl(absl::ToInt64Seconds(absl::Ceil(ttl, absl::Seconds(1))));
-  // The TTL may have begun with the call. If a failover has used much of it, take another lease.
+  // The TTL may start when the request is sent. If a failover used up half of it, get a new lease.
   for (int attempt = 0; attempt < 3; ++attempt) {
     const absl::Duration sent = SteadyTime();
     ASSIGN_OR_RETURN(const auto granted,
@@ -131,8 +132,8 @@ struct Lock::State {
     return absl::OkStatus();
   }
 
-  // Sets `held` if no older key exists. Returns a watch for the deletion that matters next: of the
-  // next older key, or else of the own key.
+  // Sets `held` if our key is the oldest in the queue. Returns a request to watch for the deletion
+  // of the key just ahead of ours or, if we hold the lock, of our own key.
   absl::StatusOr<pb::WatchCreateRequest> ReadQueue() {
     pb::TxnRequest request = kv::client::ToProto({.when = {KeyExists()}});
     pb::RangeRequest& older = *request.add_success()->mutable_request_range();
@@ -176,7 +177,7 @@ struct Lock::State {
   const std::string key;
   Revision token = 0;   // Constant after Enqueue.
   bool held = false;    // Guarded by `shared.mutex`.
-  std::jthread thread;  // It comes last, because it uses the fields above.
+  std::jthread thread;  // Declared last, because it uses the fields above.
 };
 
 absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name,

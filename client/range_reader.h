@@ -5,9 +5,9 @@
 
 namespace kv::client {
 
-// Reads a range page by page. All pairs are read at the same revision and come in key order. Only
-// one page is in memory: about 1 MiB. It can be as large as the server's largest response if the
-// values of a page are much larger than those of the page before.
+// Reads a range page by page, in key order and at a single revision. Only one page is in memory at
+// a time. Pages are about 1 MiB, but one can reach the server's response limit if its values are
+// much larger than those on the previous page.
 class RangeReader {
  public:
   // `client` must outlive this object. The limit of the request applies to all pages together
@@ -20,7 +20,7 @@ class RangeReader {
   bool ends_page() const { return at_ == page_.kvs_size(); }  // If true, Next may block.
   bool on_last_page() const { return !more_; }
 
-  // These three are known after the first call of Next.
+  // These three are valid after the first call to Next.
   uint64_t cluster_id() const { return page_.header().cluster_id(); }
   int64_t revision() const { return request_.revision(); }
   int64_t total() const { return total_; }  // Keys in the whole range, regardless of the limit.

@@ -41,7 +41,7 @@ constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 constexpr auto kBeginMax = std::chrono::seconds(10);
 // How long Endpoint::WhyRefused caches its result.
 constexpr auto kAskAgain = std::chrono::seconds(10);
-// The least time between two reads of the files of TLS, and of the token's file.
+// The minimum intervals for rereading the TLS files and the token file.
 constexpr auto kRereadTls = std::chrono::milliseconds(100);
 constexpr auto kRereadToken = std::chrono::seconds(1);
 
@@ -85,7 +85,7 @@ absl::Status ToStatus(const grpc::Status& status) {
   return absl::Status(code, text);
 }
 
-// Whether a server has answered a call of Status. etcd 3.6.5 allows that method only for root.
+// Whether the server responded to a Status call. etcd 3.6.5 rejects it for users other than root.
 bool Answered(const absl::Status& status) {
   return status.ok() || absl::IsPermissionDenied(status);
 }
@@ -104,10 +104,10 @@ absl::Status CheckToken(const std::string& token) {
       bad - token.begin() + 1, static_cast<unsigned char>(*bad));
 }
 
-// The error of a kvd process that is not a member yet (server/api/services/waiting_port.h). Nothing
-// was carried out.
+// Returned by a kvd process that is not a member yet (server/api/services/waiting_port.h). The
+// request had no effect.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
-// The error of a member that lacks what it needs to check a token. Nothing was carried out.
+// Returned by a member that is unable to verify tokens. The request had no effect.
 constexpr std::string_view kCannotVerifyToken = "cannot verify the token: ";
 constexpr StatusTag kOtherClusterTag{"kvd/other-cluster"};
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
@@ -242,7 +242,8 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
                                    Credentials(options, target), arguments);
 }
 
-// Returns the content of a regular file, or `old` if it has none. A pipe can be read only once.
+// Rereads a regular file. Returns `old` if it is empty, unreadable or a pipe, which reads only
+// once.
 std::string Reread(const std::string& path, const std::string& old) {
   const std::string content = tls::ReadKeyFile(path).value_or(tls::File()).content;
   return content.empty() ? old : content;
@@ -330,7 +331,7 @@ class RpcClient::Endpoint {
   // Starts to connect if there is no connection.
   bool Connected() { return channel()->GetState(true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub stub() { return grpc::GenericStub(channel()); }
-  // Replaces a channel without a connection, if the files of TLS or /etc/hosts have changed.
+  // Recreates a disconnected channel if the TLS files or the host's /etc/hosts entry have changed.
   void Refresh() {
     std::lock_guard lock(channel_mutex_);
     if (Clock::now() < reread_at_ || channel_->GetState(false) == GRPC_CHANNEL_READY) return;
@@ -378,7 +379,7 @@ class RpcClient::Endpoint {
   const Target target_;
 
   std::mutex channel_mutex_;  // Guards the next five fields.
-  Options options_;           // Those of `channel_`.
+  Options options_;           // The options that `channel_` was created with.
   std::string listed_;        // The addresses of the host in /etc/hosts.
   std::shared_ptr<grpc::Channel> channel_;
   std::vector<std::shared_ptr<grpc::Channel>> old_channels_;  // Calls may still use them.
@@ -444,7 +445,7 @@ struct RpcClient::State {
   }
 };
 
-// One call with all its attempts. The callbacks of gRPC own it.
+// One call, including all its retries. Owned by the pending gRPC callbacks.
 class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attempts> {
  public:
   Attempts(State* state, const char* path, Kind kind, std::string request,
@@ -597,7 +598,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED && !endpoint().Connected()) {
       // Connect to all endpoints now, so that their DNS lookups do not run one after the other.
       for (const auto& each : state_->endpoints) each->Connected();
-      if (endpoint().has_host_name()) {  // gRPC does not tell which of the two steps is late.
+      if (endpoint().has_host_name()) {  // gRPC doesn't say which step timed out.
         reasons_[at_] = "the DNS lookup or the connection timed out";
         return;
       }
@@ -615,7 +616,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
   void FindRefusals() {
-    // A busy server answers late. But a client that has worked may have a lease to renew in time.
+    // Allow time for a busy server, unless the client is in use and may have a lease to renew.
     const std::chrono::seconds timeout(state_->worked ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
@@ -730,8 +731,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   size_t at_ = 0;     // The endpoint in use.
   size_t tried_ = 0;  // Endpoints tried in this round.
   Clock::duration backoff_ = kBackoffMin;
-  bool timed_out_once_ =
-      false;  // An attempt timed out, so the next one gets all the remaining time.
+  bool timed_out_once_ = false;  // If set, later attempts get all the remaining time.
   bool renewed_token_ = false;
   bool send_password_ = false;        // Whether the next request carries the password.
   std::vector<std::string> reasons_;  // The last error of each endpoint.
@@ -806,7 +806,7 @@ Answer<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::st
   const size_t first = state_->current, count = state_->endpoints.size();
   std::vector<std::shared_ptr<Attempts>> calls;
   for (size_t i = 0; i < count; ++i) {
-    // Each call fails over by itself, so the error of the first one is final.
+    // Each call does its own failover, so the first call's error is final.
     const auto done = [race, i](Answer<std::string> answer) {
       if (answer.ok() || i == 0)
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
@@ -846,7 +846,7 @@ struct RpcClient::Stream::Call {
   grpc::ByteBuffer read;
   grpc::Status status;
   bool finished = false;
-  std::atomic<bool> canceled = false;  // If set, the endpoint has not failed.
+  std::atomic<bool> canceled = false;  // If set, an error is not the endpoint's fault.
 
   std::mutex mutex;  // Guards the fields below, and calls of Write.
   std::deque<std::string> waiting;

@@ -1,9 +1,9 @@
 // A client of the etcd v3 API with failover between endpoints and safe retries.
 //
-// All calls use the same endpoint. When it fails, all of them switch to the next one in the list.
-// Reads are retried until their timeout. A write is retried only if it was certainly not carried
-// out. If that is unknown, the caller gets WriteOutcome::kUnknown and decides. Writes are sent only
-// over an established connection, so an unreachable server never leads to an unknown outcome.
+// All calls share one endpoint and move to the next in the list when it fails. Reads are retried
+// until their timeout, but a write is retried only if it definitely did not take effect; otherwise
+// the caller gets WriteOutcome::kUnknown. Writes are sent only over an established connection, so
+// an unreachable server never causes an unknown outcome.
 //
 // Thread-safe. Only the functions named ...AndWait, OpenStream, Stream::Read and Stream::Finish
 // block. Every `done` callback runs exactly once, on a gRPC thread. It must not destroy the client.
@@ -31,10 +31,10 @@ namespace kv::client {
 struct Options {
   // At least one endpoint: "host:port", "http://host:port", "https://host:port" or "unix:/path".
   std::vector<std::string> endpoints;
-  // How long a call tries to connect, over all endpoints together, while connections are refused.
-  // A server that is only slow to accept gets the whole timeout of the call.
+  // How long a call keeps trying while connections are refused, across all endpoints. A server that
+  // is merely slow to accept gets the call's full timeout.
   absl::Duration dial_timeout = absl::Seconds(2);
-  bool awaits_server = false;  // Retries refused connections until the timeout of the call.
+  bool awaits_server = false;  // If set, refused connections are retried until the call times out.
   // The client uses at least 10 s, because servers reject faster pings.
   absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);
@@ -50,26 +50,26 @@ struct Options {
   // The name that server certificates must be valid for. The default is the endpoint's host.
   std::string server_name;
 
-  std::string user;  // If set, the client logs in as this user when it needs a token.
+  std::string user;  // If set, the client authenticates as this user when it needs a token.
   std::string password;
   std::string token;  // A token to use instead of user and password.
-  // The files from which the fields above were read, if any. The client reads those of TLS again
-  // when it reconnects, the password for each login, and the token once a second. If a file is
-  // missing, empty or invalid, the old content stays in use.
+  // The files that the fields above came from, if any. The client rereads the TLS files when it
+  // reconnects, the password whenever it authenticates, and the token once a second. If a file is
+  // missing, empty or invalid, it keeps the previous content.
   std::string ca_file, cert_file, key_file, password_file, token_file;
-  // If set, this text replaces the server's error about a missing login.
+  // If set, replaces the server's error message for a request without credentials.
   std::string why_no_login;
 
-  // Optional. Finds the cause after CallAndWait or StreamAndWait has failed. A returned text
-  // replaces the error's message, but not its code. Runs on the caller's thread and may block.
+  // Optional hook that looks for the cause after CallAndWait or StreamAndWait fails. Its result
+  // replaces the error message, but not the code. Runs on the caller's thread and may block.
   std::function<std::optional<std::string>(const absl::Status&)> diagnose;
 };
 
-// Whether a call was carried out.
+// Whether a call took effect.
 enum class WriteOutcome {
-  kDone,     // The call was carried out, and the response is valid.
-  kNotDone,  // The call was certainly not carried out.
-  kUnknown,  // The call may have been carried out, or may still be.
+  kDone,     // The call took effect, and the response is valid.
+  kNotDone,  // The call definitely did not take effect.
+  kUnknown,  // The call may have taken effect, or may still do so.
 };
 
 template <typename Response>
@@ -99,7 +99,7 @@ CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints);
 
 enum class Kind { kRead, kWrite };
 
-// A method of the API. Only methods of Kind::kRead may be repeated if their outcome is unknown.
+// An RPC method. Only Kind::kRead methods are retried after an unknown outcome.
 template <typename Req, typename Resp>
 struct Method {
   using Request = Req;
@@ -174,8 +174,8 @@ Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
 // If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
 std::optional<std::string> WhyUnreachable(const absl::Status& error);
 
-// Guards a sequence of requests that depend on each other's revisions. Those mean nothing in
-// another cluster, and a restore, a forced recovery or a migration gives the cluster a new ID.
+// Checks that a sequence of responses comes from one cluster, because revisions are meaningless in
+// another. A restore, forced recovery or migration gives the cluster a new ID.
 class SameCluster {
  public:
   explicit SameCluster(uint64_t id = 0) : id_(id) {}  // With 0, the first response sets the ID.
@@ -230,10 +230,10 @@ class RpcClient {
     return Diagnosed(std::move(answer), options);
   }
 
-  // Sends a read as a hedged request (Dean and Barroso, "The Tail at Scale"). If an endpoint has
-  // not answered within its share of the timeout, the next one is asked too. Returns the first
-  // success, or else the error of the first request. So neither several silent members nor a slow
-  // cluster fail the call.
+  // Sends a read as a hedged request (Dean and Barroso, "The Tail at Scale"). If an endpoint
+  // doesn't respond within its share of the timeout, the next one is tried in parallel, so the call
+  // survives both hung members and a slow cluster. Returns the first success, or else the first
+  // request's error.
   template <typename Request, typename Response>
   Answer<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
                                 const CallOptions& options) {
@@ -315,7 +315,7 @@ class RpcClient {
     return answer;
   }
   std::optional<std::string> CauseOf(const absl::Status& error) const;
-  void CloseOldChannels();  // On a thread of gRPC, this would deadlock.
+  void CloseOldChannels();  // Would deadlock on a gRPC thread.
 
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                  Done<std::string> done);

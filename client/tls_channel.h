@@ -1,4 +1,4 @@
-// The TLS of a RpcClient. It verifies servers by the same rules as kvd (base/x509/chain.h).
+// TLS support for RpcClient. Servers are verified by the same rules as in kvd (base/x509/chain.h).
 #pragma once
 
 #include <grpcpp/security/credentials.h>
@@ -25,9 +25,9 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
 // Extracts from a gRPC error why TlsCredentials rejected the server's certificate, if it did.
 std::optional<std::string> FindRefusalOfServer(std::string_view error);
 
-// Returns why the server refuses the TLS handshake of this client, or nothing if it does not.
-// gRPC drops the server's alert, so this makes a handshake of its own. It sends no request. It
-// blocks for the lookup of the host, and then for up to `timeout` at each step of the connection.
+// Returns why the server rejects this client's TLS handshake, or nullopt if it doesn't. gRPC drops
+// the server's alert, so this function performs its own handshake, without sending a request. It
+// blocks for the DNS lookup, and then for up to `timeout` at each step of the connection.
 std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server,
                                                  std::chrono::seconds timeout);
 

@@ -3,9 +3,8 @@
 //
 // When its stream fails, it opens another one at the next endpoint and continues after the last
 // event or progress notification. Events of one revision are always delivered together; fragments
-// are reassembled first. It ends if the server cancels it (for example because its revision has
-// been compacted), if another cluster answers (SameCluster), after an error that a retry cannot
-// fix, or by Cancel().
+// are reassembled first. The watch ends on Cancel(), on a permanent error, when the server cancels
+// it (for example after a compaction), or when the cluster ID changes (see SameCluster).
 #pragma once
 
 #include <condition_variable>
@@ -27,8 +26,8 @@ inline constexpr const char* kWatchPath = "/etcdserverpb.Watch/Watch";
 // Only one thread may call Next, status and OnOutage; all other functions are thread-safe.
 class Watcher {
  public:
-  // With kNo, the watch ends with Unavailable when its first stream fails. So all events come from
-  // one process.
+  // With kNo, the watch ends with Unavailable when its first stream fails, which guarantees that
+  // all events come from one server process.
   enum class Reconnect { kYes, kNo };
 
   // `client` must outlive the watcher. Each watcher has its own stream, so a watch id is ignored.

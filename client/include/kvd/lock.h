@@ -1,5 +1,5 @@
 /// @file
-/// Locks and elections. They work together with those of kvctl, etcdctl and etcd's client for Go.
+/// Locks and leader elections, compatible with those of kvctl, etcdctl and etcd's Go client.
 #pragma once
 
 #include <kvd/lease.h>
@@ -16,24 +16,24 @@ struct LockOptions {
 
 /// A lock that this program has acquired. An election is a lock whose holder is the leader.
 ///
-/// A program can lose its lock at any time, for example while it is paused. So guard each write
+/// A program can lose its lock at any time, for example while it is paused, so guard each write
 /// with StillHeld or fencing_token. A Lock is thread-safe, and may outlive its Client. Copies refer
-/// to the same lock. The destructor of the last copy calls Release unless you did.
+/// to the same lock. The destructor of the last copy calls Release if you haven't.
 class Lock {
  public:
-  /// Waits for the lock. Callers get it in the order of their arrival, and it is not reentrant.
-  /// Each has its own lease, and a key below `name/`. Keep other keys and locks out of that prefix.
+  /// Waits for the lock, which is granted in arrival order and is not reentrant. Each caller gets
+  /// its own lease and a key under `name/`, so keep other keys and locks out of that prefix.
   ///
   /// Fails with `AlreadyExists` if another caller is still ahead after LockOptions::wait, with
   /// `Cancelled` after LockOptions::stop, with `Aborted` if the caller's lease or key is lost, or
-  /// with an error of Client. It is safe to try again. A key that remains expires after the TTL.
+  /// with an error of Client. Retrying is safe, and a leftover key expires after the TTL.
   static absl::StatusOr<Lock> Acquire(const Client& client, const std::string& name,
                                       const LockOptions& options = {});
 
   const std::string& key() const;  ///< The key of this holder.
-  const Lease& lease() const;      ///< Its lease, for other keys that should end with the lock.
-  /// A number that is larger for each later holder: the KeyValue::create_revision of key(). Send it
-  /// with each write to another system. That system must refuse it once it has seen a larger one.
+  const Lease& lease() const;      ///< Its lease, for keys that should be deleted with the lock.
+  /// A number that increases with each holder: the KeyValue::create_revision of key(). Send it with
+  /// every write to another system, which must reject it after seeing a larger one.
   Revision fencing_token() const;
   /// A condition for Txn::when. It is true only while this holder has the lock.
   Compare StillHeld() const;
@@ -43,7 +43,7 @@ class Lock {
                  const std::stop_token& stop = {}) const {
     return lease().AwaitLoss(timeout, stop);
   }
-  /// Gives the lock to the next caller. After an error, that may happen only after the TTL.
+  /// Releases the lock. After an error, the next waiter may not get it until the TTL has passed.
   absl::Status Release() const { return lease().Revoke(); }
 
  private:
@@ -53,10 +53,10 @@ class Lock {
 };
 
 /// Calls `each` with the key of the current holder of the lock `name`, and then after each change.
-/// `nullopt` means that nobody holds it. A holder that leaves at once may be skipped.
+/// `nullopt` means that nobody holds it. A short-lived holder may be skipped.
 ///
-/// It is thread-safe, blocks, and ends like Client::Watch, but it survives a compaction. If its
-/// first read fails, it returns that error.
+/// This function is thread-safe. It blocks and returns like Client::Watch, except that it survives
+/// compaction. If the initial read fails, it returns that error.
 absl::Status WatchLeader(const Client& client, const std::string& name,
                          const std::function<bool(const std::optional<KeyValue>&)>& each,
                          const std::stop_token& stop = {});

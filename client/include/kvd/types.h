@@ -21,7 +21,7 @@ struct KeyValue {
   int64_t lease = 0;             ///< The ID of the key's lease, or 0.
 };
 
-/// The keys from `begin` up to `end`, in the order of their bytes.
+/// The keys in the half-open range [`begin`, `end`), in bytewise order.
 struct KeyRange {
   static KeyRange Key(std::string key);               ///< One key.
   static KeyRange Prefix(const std::string& prefix);  ///< All keys with a prefix, which may be "".

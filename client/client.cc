@@ -32,7 +32,7 @@ pb::RequestOp OpToProto(const kvd::Op& op) {
   return request;
 }
 
-absl::Status AddLogin(const kvd::ClientOptions& options, Options& rpc) {
+absl::Status AddCredentials(const kvd::ClientOptions& options, Options& rpc) {
   if (!options.token_file.empty()) {
     ASSIGN_OR_RETURN(const std::string token, ReadWholeFile(options.token_file));
     rpc.token = WithoutLineEnd(token);
@@ -85,9 +85,9 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
   const bool unknown =
       outcome != WriteOutcome::kNotDone || Message(error) == api::Error::kNoSpace.text;
   if (!unknown && (endpoint.empty() || !absl::IsDeadlineExceeded(error))) return error;
-  absl::Status told = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
-                                 unknown ? "; the write may have been carried out" : "");
-  return unknown ? kOutcomeUnknownTag.AddTo(told) : told;
+  absl::Status annotated = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
+                                      unknown ? "; the write may have been carried out" : "");
+  return unknown ? kOutcomeUnknownTag.AddTo(annotated) : annotated;
 }
 
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
@@ -150,7 +150,7 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   }
   kv::client::Options rpc;
   rpc.endpoints = options.endpoints;
-  RETURN_IF_ERROR(kv::client::AddLogin(options, rpc));
+  RETURN_IF_ERROR(kv::client::AddCredentials(options, rpc));
   rpc.ca_file = options.ca_file;
   rpc.cert_file = options.cert_file;
   rpc.key_file = options.key_file;
@@ -257,8 +257,10 @@ absl::Status Client::Watch(const KeyRange& range, Revision from,
   return backend_->Watch(request, stop, [&each](const pb::WatchResponse& response) {
     std::vector<Event> events;
     for (const mvccpb::Event& event : response.events()) {
-      const bool next = !events.empty() && events[0].kv.mod_revision != event.kv().mod_revision();
-      if (next && !each(std::exchange(events, {}))) return false;
+      if (!events.empty() && events[0].kv.mod_revision != event.kv().mod_revision()) {
+        if (!each(events)) return false;
+        events.clear();
+      }
       events.push_back({event.type() == mvccpb::Event::DELETE, FromProto(event.kv())});
     }
     return each(events);

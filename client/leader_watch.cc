@@ -16,37 +16,37 @@ pb::RangeRequest HolderOf(const std::string& name) {
 absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token& stop,
                                   const std::function<bool(const pb::RangeResponse&)>& each) const {
   std::optional<mvccpb::KeyValue> leader;  // The last report. An empty key means no leader.
-  bool wanted = true;
-  const auto report = [&](const pb::ResponseHeader& header, const mvccpb::KeyValue& now) {
-    if (leader && leader->key() == now.key() && leader->mod_revision() == now.mod_revision() &&
-        leader->value() == now.value())
+  bool keep_watching = true;
+  const auto report = [&](const pb::ResponseHeader& header, const mvccpb::KeyValue& current) {
+    if (leader && leader->key() == current.key() &&
+        leader->mod_revision() == current.mod_revision() && leader->value() == current.value())
       return;
-    leader = now;
+    leader = current;
     pb::RangeResponse response;
     *response.mutable_header() = header;
-    if (!now.key().empty()) *response.add_kvs() = now;
-    wanted = each(response);
+    if (!current.key().empty()) *response.add_kvs() = current;
+    keep_watching = each(response);
   };
   const auto until_leader_leaves = [&](const pb::WatchResponse& response) {
     for (const mvccpb::Event& event : response.events()) {
       if (!leader->key().empty() && leader->key() != event.kv().key()) continue;
-      if (!wanted || event.type() == mvccpb::Event::DELETE) return false;
+      if (!keep_watching || event.type() == mvccpb::Event::DELETE) return false;
       report(response.header(), event.kv());
     }
-    return wanted;
+    return keep_watching;
   };
-  while (wanted && !stop.stop_requested()) {
+  while (keep_watching && !stop.stop_requested()) {
     const auto found = Call(kRange, HolderOf(name));
     if (leader && Judge(Kind::kRead, found.status().code(), "").retry) continue;
     if (!found.ok()) return found.status();
     report(found->header(), found->kvs().empty() ? mvccpb::KeyValue() : found->kvs(0));
-    if (!wanted) break;
+    if (!keep_watching) break;
     auto request = RequestFor<pb::WatchCreateRequest>(kvd::KeyRange::Prefix(name + '/'));
     request.set_start_revision(found->header().revision() + 1);
     absl::Status end = Watch(request, stop, until_leader_leaves);
     if (!end.ok() && !kvd::IsCompacted(end)) return end;
   }
-  return wanted ? absl::CancelledError("the watch was stopped") : absl::OkStatus();
+  return keep_watching ? absl::CancelledError("the watch was stopped") : absl::OkStatus();
 }
 
 }  // namespace kv::client

@@ -25,7 +25,7 @@ absl::Duration SteadyTime() {
 
 // Marks a write as safe to repeat, so that the client retries it after an unknown outcome.
 template <typename Method>
-Method Repeatable(const Method& method) {
+Method Idempotent(const Method& method) {
   return {method.path, kv::client::Kind::kRead};
 }
 
@@ -60,7 +60,7 @@ struct Lease::State {
     pb::LeaseRevokeRequest request;
     request.set_id(id);
     const absl::Status status =
-        backend.Call(Repeatable(kv::client::kLeaseRevoke), request).status();
+        backend.Call(Idempotent(kv::client::kLeaseRevoke), request).status();
     return absl::IsNotFound(status) ? absl::OkStatus() : status;
   }
 
@@ -97,7 +97,7 @@ absl::StatusOr<Lease> Lease::Grant(const Client& client, absl::Duration ttl) {
   for (int attempt = 0; attempt < 3; ++attempt) {
     const absl::Duration sent = SteadyTime();
     ASSIGN_OR_RETURN(const auto granted,
-                     Backend::Of(client).Call(Repeatable(kv::client::kLeaseGrant), request));
+                     Backend::Of(client).Call(Idempotent(kv::client::kLeaseGrant), request));
     const absl::Duration left = sent + absl::Seconds(granted.ttl()) - SteadyTime();
     if (left <= absl::Seconds(granted.ttl()) / 2) continue;
     Lease lease;
@@ -124,7 +124,7 @@ struct Lock::State {
   absl::Status Enqueue(const std::string& value) {
     const Op get = Op::Get({key});
     const Txn txn{{Compare::ModRevision(key, 0)}, {Op::Put(key, value, lease.id()), get}, {get}};
-    const auto done = shared.backend.Call(Repeatable(kv::client::kTxn), kv::client::ToProto(txn));
+    const auto done = shared.backend.Call(Idempotent(kv::client::kTxn), kv::client::ToProto(txn));
     if (!done.ok()) return absl::IsNotFound(done.status()) ? Lost() : done.status();
     for (const pb::ResponseOp& op : done->responses()) {
       for (const auto& own : op.response_range().kvs()) token = own.create_revision();

@@ -49,7 +49,8 @@ absl::Status RangeReader::LoadPage() {
   page_ = std::move(answer.response);
   at_ = 0;
   if (request_.revision() == 0) request_.set_revision(page_.header().revision());
-  if (std::exchange(first_, false)) total_ = page_.count();
+  if (first_) total_ = page_.count();
+  first_ = false;
   left_ -= page_.kvs_size();
   more_ = page_.more() && page_.kvs_size() > 0 && left_ > 0;
   if (!more_) return absl::OkStatus();

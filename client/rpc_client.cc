@@ -38,9 +38,9 @@ using Code = absl::StatusCode;
 constexpr auto kBackoffMin = std::chrono::milliseconds(25);
 constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 // StreamAndWait retries for at most this long before the first response.
-constexpr auto kBeginMax = std::chrono::seconds(10);
+constexpr auto kStreamStartTimeout = std::chrono::seconds(10);
 // How long Endpoint::WhyRefused caches its result.
-constexpr auto kAskAgain = std::chrono::seconds(10);
+constexpr auto kRejectionCacheTime = std::chrono::seconds(10);
 // The minimum intervals for rereading the TLS files and the token file.
 constexpr auto kRereadTls = std::chrono::milliseconds(100);
 constexpr auto kRereadToken = std::chrono::seconds(1);
@@ -322,8 +322,8 @@ class RpcClient::Endpoint {
       : name_(std::move(name)),
         target_(std::move(target)),
         options_(std::move(options)),
-        listed_(TargetInHostsFile(target_.url)),
-        channel_(OpenChannel(options_, target_, listed_)) {}
+        hosts_target_(TargetInHostsFile(target_.url)),
+        channel_(OpenChannel(options_, target_, hosts_target_)) {}
 
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
@@ -343,9 +343,9 @@ class RpcClient::Endpoint {
     const bool renewed = (now.ca_pem != options_.ca_pem || now.cert_pem != options_.cert_pem) &&
                          CheckTlsOptions(now).ok();
     if (renewed) options_ = std::move(now);
-    const std::string before = std::exchange(listed_, TargetInHostsFile(target_.url));
-    if (!renewed && listed_ == before) return;
-    old_channels_.push_back(std::exchange(channel_, OpenChannel(options_, target_, listed_)));
+    const std::string before = std::exchange(hosts_target_, TargetInHostsFile(target_.url));
+    if (!renewed && hosts_target_ == before) return;
+    old_channels_.push_back(std::exchange(channel_, OpenChannel(options_, target_, hosts_target_)));
   }
   void CloseOldChannels() {
     std::vector<std::shared_ptr<grpc::Channel>> unused;  // They are closed after the unlock.
@@ -358,9 +358,9 @@ class RpcClient::Endpoint {
   // Returns why the server refuses our TLS handshake. Blocks unless the result is cached.
   std::optional<std::string> WhyRefused(std::chrono::seconds timeout) {
     std::lock_guard lock(mutex_);
-    if (Clock::now() >= ask_again_) {
+    if (Clock::now() >= rejection_expiry_) {
       refusal_ = AskWhyClientIsRefused(options(), target_.url, timeout);
-      ask_again_ = Clock::now() + kAskAgain;
+      rejection_expiry_ = Clock::now() + kRejectionCacheTime;
     }
     return refusal_;
   }
@@ -380,21 +380,21 @@ class RpcClient::Endpoint {
 
   std::mutex channel_mutex_;  // Guards the next five fields.
   Options options_;           // The options that `channel_` was created with.
-  std::string listed_;        // The addresses of the host in /etc/hosts.
+  std::string hosts_target_;  // The addresses of the host in /etc/hosts.
   std::shared_ptr<grpc::Channel> channel_;
   std::vector<std::shared_ptr<grpc::Channel>> old_channels_;  // Calls may still use them.
   Clock::time_point reread_at_;
 
   std::mutex mutex_;  // Guards the fields below.
-  Clock::time_point ask_again_;
+  Clock::time_point rejection_expiry_;
   std::optional<std::string> refusal_;
 };
 
 struct RpcClient::State {
   Options options;
   std::vector<std::unique_ptr<Endpoint>> endpoints;
-  std::atomic<size_t> current = 0;   // The endpoint that calls start with.
-  std::atomic<bool> worked = false;  // Whether any call has succeeded.
+  std::atomic<size_t> current = 0;          // The endpoint that calls start with.
+  std::atomic<bool> has_succeeded = false;  // Whether any call has succeeded.
 
   std::mutex mutex;  // Guards the fields below.
   std::string token;
@@ -441,7 +441,8 @@ struct RpcClient::State {
   }
   std::string RereadPassword() {
     std::lock_guard lock(mutex);
-    return password = RereadLine(options.password_file, password);
+    password = RereadLine(options.password_file, password);
+    return password;
   }
 };
 
@@ -474,7 +475,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   }
 
   void Begin(size_t endpoint) {
-    at_ = endpoint;
+    endpoint_index_ = endpoint;
     Try();
   }
 
@@ -496,7 +497,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   }
 
  private:
-  Endpoint& endpoint() { return *state_->endpoints[at_]; }
+  Endpoint& endpoint() { return *state_->endpoints[endpoint_index_]; }
 
   bool NeedsToken() {
     if (state_->options.user.empty()) return false;
@@ -553,8 +554,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   void Send() {
     Run(path_, request_, AttemptDeadline(), [this](const grpc::Status& status) {
       if (status.ok()) {
-        state_->current.store(at_);
-        state_->worked = true;
+        state_->current.store(endpoint_index_);
+        state_->has_succeeded = true;
         return Finish(absl::OkStatus(), WriteOutcome::kDone);
       }
       Verdict verdict = Judge(kind_, state_->StatusFrom(status).code(), status.error_message());
@@ -578,7 +579,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         NoteFailure(status);
         return Next();
       }
-      if (verdict.outcome == WriteOutcome::kUnknown) state_->Failed(at_);
+      if (verdict.outcome == WriteOutcome::kUnknown) state_->Failed(endpoint_index_);
       Finish(ToStatus(status), verdict.outcome);
     });
   }
@@ -594,21 +595,22 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     };
     const bool closed = says("Socket closed") || says("Connection reset by peer") ||
                         says("Broken pipe") || says("Endpoint read failed");
-    maybe_refused_[at_] = endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
+    maybe_refused_[endpoint_index_] =
+        endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
     if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED && !endpoint().Connected()) {
       // Connect to all endpoints now, so that their DNS lookups do not run one after the other.
       for (const auto& each : state_->endpoints) each->Connected();
       if (endpoint().has_host_name()) {  // gRPC doesn't say which step timed out.
-        reasons_[at_] = "the DNS lookup or the connection timed out";
+        reasons_[endpoint_index_] = "the DNS lookup or the connection timed out";
         return;
       }
     }
-    if (!closed || state_->worked) {
-      reasons_[at_] = Reason(status);
+    if (!closed || state_->has_succeeded) {
+      reasons_[endpoint_index_] = Reason(status);
       return;
     }
     // The server closes the connection if only one side uses TLS.
-    reasons_[at_] =
+    reasons_[endpoint_index_] =
         std::string("the server closed the connection; if it ") +
         (endpoint().tls() ? "does not use TLS, write http://" : "uses TLS, write https://") +
         " before the endpoint";
@@ -617,7 +619,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
   void FindRefusals() {
     // Allow time for a busy server, unless the client is in use and may have a lease to renew.
-    const std::chrono::seconds timeout(state_->worked ? 1 : 5);
+    const std::chrono::seconds timeout(state_->has_succeeded ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
       reasons_[i] = state_->endpoints[i]->WhyRefused(timeout).value_or(reasons_[i]);
@@ -626,14 +628,14 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   void NotConnected(const grpc::Status& status) {
     // Keep an earlier reason if this attempt only timed out.
-    if (reasons_[at_].empty() || status.error_code() == grpc::StatusCode::UNAVAILABLE) {
+    if (reasons_[endpoint_index_].empty() || status.error_code() == grpc::StatusCode::UNAVAILABLE) {
       NoteFailure(status);
     }
     // Give up early only if connections are refused. A slow server gets the whole timeout.
     bool refused = status.error_code() == grpc::StatusCode::UNAVAILABLE;
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
     if (refused && all_tried && Clock::now() >= connect_until_ && !state_->options.awaits_server) {
-      state_->Failed(at_);
+      state_->Failed(endpoint_index_);
       return Finish(Unreachable(), WriteOutcome::kNotDone);
     }
     Next();
@@ -641,9 +643,10 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Tries the next endpoint. Pauses after each round over all endpoints.
   void Next() {
-    state_->Failed(at_);
-    at_ = (at_ + 1) % state_->endpoints.size();
-    if (++tried_ < state_->endpoints.size()) return Try();
+    state_->Failed(endpoint_index_);
+    endpoint_index_ = (endpoint_index_ + 1) % state_->endpoints.size();
+    ++tried_;
+    if (tried_ < state_->endpoints.size()) return Try();
     tried_ = 0;
     auto when = std::min(deadline_, Clock::now() + backoff_);
     backoff_ = std::min<Clock::duration>(backoff_ * 2, kBackoffMax);
@@ -668,7 +671,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   // Fails the call with DeadlineExceeded. The outcome is kNotDone, as no attempt is in flight.
   void GiveUp() {
     FindRefusals();
-    std::string last = reasons_[at_];
+    std::string last = reasons_[endpoint_index_];
     for (const std::string& reason : reasons_) {
       if (last.empty()) last = reason;
     }
@@ -689,7 +692,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     if (canceled) return Finish(absl::CancelledError("canceled"), WriteOutcome::kNotDone);
     sent_->context.set_deadline(WallTime(deadline));
     sent_->token = state_->AddToken(&sent_->context);
-    if (std::exchange(send_password_, false)) {
+    if (send_password_) {
+      send_password_ = false;
       const std::string credentials = state_->options.user + ":" + state_->RereadPassword();
       sent_->context.AddMetadata("authorization", "Basic " + absl::Base64Escape(credentials));
     }
@@ -728,8 +732,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Only one callback at a time uses these fields.
   Clock::time_point connect_until_;
-  size_t at_ = 0;     // The endpoint in use.
-  size_t tried_ = 0;  // Endpoints tried in this round.
+  size_t endpoint_index_ = 0;  // The endpoint in use.
+  size_t tried_ = 0;           // Endpoints tried in this round.
   Clock::duration backoff_ = kBackoffMin;
   bool timed_out_once_ = false;  // If set, later attempts get all the remaining time.
   bool renewed_token_ = false;
@@ -931,8 +935,8 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
     const char* path, std::string request, const CallOptions& options,
     std::function<absl::Status(const std::string&)> each) {
   const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);
-  const Clock::time_point begun_by =
-      std::min<Clock::time_point>(deadline, Clock::now() + kBeginMax);
+  const Clock::time_point start_deadline =
+      std::min<Clock::time_point>(deadline, Clock::now() + kStreamStartTimeout);
   std::string last_error;  // The error of the last attempt that was retried.
   const auto answer = [&last_error](absl::Status status, const std::string& endpoint) {
     if (absl::IsDeadlineExceeded(status) && !last_error.empty()) {
@@ -946,7 +950,7 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
        backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {
     // Finds an endpoint that answers, and gets a token if needed.
     CallOptions left = options;
-    left.timeout = absl::FromChrono(begun_by - Clock::now());
+    left.timeout = absl::FromChrono(start_deadline - Clock::now());
     left.diagnose = false;  // StreamAndWait runs the diagnosis.
     const Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
     if (!Answered(ready.status)) return answer(ready.status, ready.endpoint);
@@ -964,11 +968,11 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
       if (absl::Status refused = each(*message); !refused.ok()) return answer(refused, endpoint);
     }
     const absl::Status status = stream.Finish();
-    const bool again = !arrived && Clock::now() < begun_by &&
+    const bool again = !arrived && Clock::now() < start_deadline &&
                        Judge(Kind::kRead, status.code(), Message(status)).retry;
     if (!again) return answer(status, endpoint);
     last_error = Message(status);
-    std::this_thread::sleep_until(std::min(begun_by, Clock::now() + backoff));
+    std::this_thread::sleep_until(std::min(start_deadline, Clock::now() + backoff));
   }
 }
 

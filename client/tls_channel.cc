@@ -22,8 +22,8 @@ namespace {
 
 namespace grpc_tls = grpc::experimental;
 
-constexpr std::string_view kOfServer = "the certificate of the server";
-constexpr std::string_view kOfClient = "the certificate in --cert";
+constexpr std::string_view kServerCertificate = "the certificate of the server";
+constexpr std::string_view kClientCertificate = "the certificate in --cert";
 // These markers enclose ServerVerifier's error, so that it can be cut out of gRPC's message.
 constexpr std::string_view kRefusalBegin = "<refusal>";
 constexpr std::string_view kRefusalEnd = "</refusal>";
@@ -55,22 +55,22 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
   }
 
   std::optional<std::string> FindFault(std::string pem) const {
-    const absl::StatusOr<tls::Chain> shown = tls::ParseCertificates({.content = std::move(pem)});
-    if (!shown.ok()) return "the server has sent no certificate";
+    const absl::StatusOr<tls::Chain> chain = tls::ParseCertificates({.content = std::move(pem)});
+    if (!chain.ok()) return "the server has sent no certificate";
     tls::Requirements requirements{.now = absl::Now(), .host = hosts_.front()};
     for (const std::string& host : hosts_) {
-      if (tls::IsValidFor(*shown->front(), host)) requirements.host = host;
+      if (tls::IsValidFor(*chain->front(), host)) requirements.host = host;
     }
-    const tls::Fault fault = tls::Verify(Trusted(), *shown, requirements).fault;
+    const tls::Fault fault = tls::Verify(Trusted(), *chain, requirements).fault;
     if (!fault) return std::nullopt;
     if (fault.code == X509_V_ERR_HOSTNAME_MISMATCH) {
       return fmt::format(
           "{} is not valid for {} (hostname mismatch); add it to the subject alternative names",
-          kOfServer, requirements.host);
+          kServerCertificate, requirements.host);
     }
     const bool unknown = fault.code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
                          fault.code == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE;
-    return fault.Describe(kOfServer) +
+    return fault.Describe(kServerCertificate) +
            (unknown ? "; set --cacert to the certificate of its CA" : "");
   }
 
@@ -79,17 +79,18 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
 };
 
 // Returns a TLS context that presents the client certificate, and verifies nothing.
-absl::StatusOr<tls::Owned<SSL_CTX>> NewClientSide(const Options& options) {
-  tls::Owned<SSL_CTX> side(SSL_CTX_new(TLS_client_method()));
-  if (side == nullptr) return absl::InternalError(tls::TakeError());
-  if (options.cert_pem.empty()) return side;
+absl::StatusOr<tls::Owned<SSL_CTX>> NewClientContext(const Options& options) {
+  tls::Owned<SSL_CTX> context(SSL_CTX_new(TLS_client_method()));
+  if (context == nullptr) return absl::InternalError(tls::TakeError());
+  if (options.cert_pem.empty()) return context;
   RETURN_IF_ERROR(
-      tls::UseCertificate(*side, {"--cert", options.cert_pem}, {"--key", options.key_pem})
+      tls::UseCertificate(*context, {"--cert", options.cert_pem}, {"--key", options.key_pem})
           .status());
   // Load --cacert, so that OpenSSL completes the client's certificate chain as gRPC does.
   const auto authorities = tls::ParseCertificates({.content = options.ca_pem});
-  if (authorities.ok()) SSL_CTX_set_cert_store(side.get(), tls::TrustOnly(*authorities).release());
-  return side;
+  if (authorities.ok())
+    SSL_CTX_set_cert_store(context.get(), tls::TrustOnly(*authorities).release());
+  return context;
 }
 
 // Returns an invalid descriptor after a failure.
@@ -113,9 +114,9 @@ Descriptor ConnectAndWait(const Url& server, std::chrono::seconds timeout) {
 }
 
 // Returns the alert with which the server answers a handshake.
-std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server, std::chrono::seconds timeout) {
+std::optional<int> AwaitAlert(SSL_CTX& context, const Url& server, std::chrono::seconds timeout) {
   const Descriptor connection = ConnectAndWait(server, timeout);
-  const tls::Owned<SSL> ssl(SSL_new(&side));
+  const tls::Owned<SSL> ssl(SSL_new(&context));
   ERR_clear_error();
   if (connection.get() < 0 || ssl == nullptr) return std::nullopt;
   // Use memory BIOs and send(), because OpenSSL's own socket writes could raise SIGPIPE.
@@ -162,13 +163,15 @@ std::string DescribeAlert(const Options& options, int alert) {
   // Check our own certificate locally, because that gives a more precise reason than the alert.
   const tls::Fault fault = tls::VerifyAlone(
       *own->front(), {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
-  if (fault) return text + ": " + fault.Describe(kOfClient);
+  if (fault) return text + ": " + fault.Describe(kClientCertificate);
   if (alert == SSL_AD_CERTIFICATE_REVOKED)
-    return fmt::format("{}: {} was revoked", text, kOfClient);
+    return fmt::format("{}: {} was revoked", text, kClientCertificate);
   if (alert == SSL_AD_UNKNOWN_CA) {
-    return fmt::format("{}: {} has no valid chain to a CA that the server trusts", text, kOfClient);
+    return fmt::format("{}: {} has no valid chain to a CA that the server trusts", text,
+                       kClientCertificate);
   }
-  return fmt::format("{}; the log of the server says what is wrong with {}", text, kOfClient);
+  return fmt::format("{}; the log of the server says what is wrong with {}", text,
+                     kClientCertificate);
 }
 
 }  // namespace
@@ -177,7 +180,7 @@ absl::Status CheckTlsOptions(const Options& options) {
   if (!options.ca_pem.empty()) {
     RETURN_IF_ERROR(tls::ParseCertificates({"--cacert", options.ca_pem}).status());
   }
-  return options.cert_pem.empty() ? absl::OkStatus() : NewClientSide(options).status();
+  return options.cert_pem.empty() ? absl::OkStatus() : NewClientContext(options).status();
 }
 
 std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
@@ -217,8 +220,9 @@ std::optional<std::string> FindRefusalOfServer(std::string_view error) {
 
 std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server,
                                                  std::chrono::seconds timeout) {
-  const absl::StatusOr<tls::Owned<SSL_CTX>> side = NewClientSide(options);
-  const std::optional<int> alert = side.ok() ? AwaitAlert(**side, server, timeout) : std::nullopt;
+  const absl::StatusOr<tls::Owned<SSL_CTX>> context = NewClientContext(options);
+  const std::optional<int> alert =
+      context.ok() ? AwaitAlert(**context, server, timeout) : std::nullopt;
   return alert ? std::optional(DescribeAlert(options, *alert)) : std::nullopt;
 }
 

@@ -12,9 +12,9 @@ using Code = absl::StatusCode;
 
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
-constexpr int64_t kFailuresOfOutage = 6;  // This many failures in a row take about a second.
+constexpr int64_t kOutageFailures = 6;  // This many failures in a row take about a second.
 // The timeouts of one OpenStream call. If it times out, the watcher calls it again.
-constexpr CallOptions kSearch{
+constexpr CallOptions kOpenOptions{
     .timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2), .diagnose = false};
 
 // Whether the watcher should open a new stream after one has ended with `status`.
@@ -54,9 +54,9 @@ Watcher::Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect re
 }
 
 std::optional<pb::WatchResponse> Watcher::Next() {
-  while (!over_) {
+  while (!ended_) {
     if (stream_ == nullptr && !Connect()) {
-      if (over_) break;
+      if (ended_) break;
       if (!status_.ok()) return End(status_, pb::WatchResponse());
       Pause();
       continue;
@@ -64,13 +64,13 @@ std::optional<pb::WatchResponse> Watcher::Next() {
     const std::optional<std::string> bytes = stream_->Read();
     pb::WatchResponse response;
     if (bytes && response.ParseFromString(*bytes)) {
-      if (auto update = Take(std::move(response))) return update;
+      if (auto update = HandleResponse(std::move(response))) return update;
       continue;
     }
     if (bytes) stream_->Cancel();  // The response cannot be parsed.
     failure_ = stream_->Finish();
     Disconnect();
-    if (!over_ && !MayRetry(failure_)) return End(failure_, pb::WatchResponse());
+    if (!ended_ && !MayRetry(failure_)) return End(failure_, pb::WatchResponse());
     Pause();
   }
   return std::nullopt;
@@ -78,16 +78,17 @@ std::optional<pb::WatchResponse> Watcher::Next() {
 
 // Opens a stream and sends the watch request. If it fails permanently, it also sets `status_`.
 bool Watcher::Connect() {
-  if (std::exchange(attempted_, true) && reconnect_ == Reconnect::kNo) {
+  if (attempted_ && reconnect_ == Reconnect::kNo) {
     status_ = absl::UnavailableError("the watch has lost its connection");
     return false;
   }
+  attempted_ = true;
   // With "hasleader", a member without a leader ends the stream, and the watcher fails over.
   const char* const needs_leader = reconnect_ == Reconnect::kYes ? "true" : "false";
-  auto opened = client_->OpenStream(kWatchPath, {{"hasleader", needs_leader}}, kSearch);
+  auto opened = client_->OpenStream(kWatchPath, {{"hasleader", needs_leader}}, kOpenOptions);
   const std::lock_guard lock(mutex_);
-  over_ = canceled_;
-  if (over_) return false;
+  ended_ = canceled_;
+  if (ended_) return false;
   if (!opened.ok()) {
     failure_ = opened.status();
     // Unauthenticated is permanent here, because OpenStream has already tried a new token.
@@ -105,20 +106,21 @@ void Watcher::Disconnect() {
   const std::lock_guard lock(mutex_);
   stream_.reset();
   fragments_.Clear();
-  over_ = over_ || canceled_;
+  ended_ = ended_ || canceled_;
 }
 
 void Watcher::Pause() {
-  if (reconnect_ == Reconnect::kNo || over_) return;
-  if (++failures_ == kFailuresOfOutage && on_outage_) on_outage_(failure_);
+  if (reconnect_ == Reconnect::kNo || ended_) return;
+  ++failures_;
+  if (failures_ == kOutageFailures && on_outage_) on_outage_(failure_);
   std::unique_lock lock(mutex_);
   woken_.wait_for(lock, absl::ToChronoNanoseconds(pause_), [this] { return canceled_; });
-  over_ = over_ || canceled_;
+  ended_ = ended_ || canceled_;
   pause_ = std::min(pause_ * 2, kRewatchPauseMax);
 }
 
 // Merges fragments and advances the resume revision. Returns the response for Next(), if any.
-std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
+std::optional<pb::WatchResponse> Watcher::HandleResponse(pb::WatchResponse response) {
   if (absl::Status other = cluster_.Check(response.header()); !other.ok()) {
     response.clear_events();
     return End(std::move(other), std::move(response));
@@ -156,7 +158,7 @@ std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
 
 pb::WatchResponse Watcher::End(absl::Status status, pb::WatchResponse last) {
   status_ = std::move(status);
-  over_ = true;
+  ended_ = true;
   Disconnect();
   last.set_canceled(true);
   return last;

@@ -54,7 +54,7 @@ class Watcher {
   bool Connect();
   void Disconnect();
   void Pause();
-  std::optional<pb::WatchResponse> Take(pb::WatchResponse response);
+  std::optional<pb::WatchResponse> HandleResponse(pb::WatchResponse response);
   pb::WatchResponse End(absl::Status status, pb::WatchResponse last);
 
   // These fields are constant after construction.
@@ -71,7 +71,7 @@ class Watcher {
   absl::Duration pause_;
   absl::Status status_;
   bool attempted_ = false;  // Whether the watcher has tried to open a stream.
-  bool over_ = false;
+  bool ended_ = false;
 
   std::mutex mutex_;
   std::condition_variable woken_;

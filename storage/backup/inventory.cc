@@ -18,7 +18,7 @@ struct Inspector {
   absl::StatusOr<bool> IsUsable(const absl::Status& read) {
     if (read.ok() || (options.without_key && NeedsOtherKey(read))) return true;
     if (!IsUnreadable(read)) return read;
-    if (found.damage.size() < kDamagedNamesMax) found.damage.emplace_back(Message(read));
+    if (result.damage.size() < kDamagedNamesMax) result.damage.emplace_back(Message(read));
     return false;
   }
   bool IsKnownDamaged(const std::string& name) const {
@@ -26,11 +26,11 @@ struct Inspector {
   }
   absl::Status CheckNotDamaged(const std::string& name) {
     if (!IsKnownDamaged(name)) return absl::OkStatus();
-    if (std::ranges::count(found.damaged, name) == 0) found.damaged.push_back(name);
+    if (std::ranges::count(result.damaged, name) == 0) result.damaged.push_back(name);
     return DamagedObject(repository.UrlOf(name), "has failed a verification");
   }
-  bool WasPutBack(const std::string& name, const ManifestEntry& file) const {
-    if (!IsKnownDamaged(name) || std::ranges::count(found.damaged, name) > 0) return false;
+  bool WasRepaired(const std::string& name, const ManifestEntry& file) const {
+    if (!IsKnownDamaged(name) || std::ranges::count(result.damaged, name) > 0) return false;
     uint32_t crc32c = 0;
     const auto add = [&crc32c](std::string_view piece) {
       crc32c = Crc32c(piece, crc32c);
@@ -43,12 +43,12 @@ struct Inspector {
     RETURN_IF_ERROR(CheckNotDamaged(base.Name()));
     ASSIGN_OR_RETURN(BaseManifest manifest, repository.ReadManifest(base));
     options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
-    RETURN_IF_ERROR(repository.CheckFiles(manifest, found.files));
+    RETURN_IF_ERROR(repository.CheckFiles(manifest, result.files));
     for (size_t i = 0; i < manifest.objects.size(); ++i) {
       const std::string name = kFilesFolder + manifest.objects[i];
-      if (!WasPutBack(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
+      if (!WasRepaired(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
     }
-    found.newest = std::move(manifest);
+    result.newest = std::move(manifest);
     return absl::OkStatus();
   }
 
@@ -69,50 +69,52 @@ struct Inspector {
     Index next = options.head.last.index;
     for (size_t i = listed.size(); i-- > 0;) {
       const Segment& one = listed[i];
-      const bool looks_sound = one.to.index == next && next != options.head.gap_through &&
-                               one.from.index == (i > 0 ? listed[i - 1].to.index : after) &&
-                               one.stored_bytes > Keyring::SealedBytes(0);
+      const bool looks_intact = one.to.index == next && next != options.head.gap_through &&
+                                one.from.index == (i > 0 ? listed[i - 1].to.index : after) &&
+                                one.stored_bytes > Keyring::SealedBytes(0);
       const bool scrubs = one.to.index <= options.scrub_from && scrubbed < kScrubBytes;
       if (scrubs) {
         scrubbed += std::max(one.stored_bytes, kScrubBytes / kScrubSegments);
-        found.scrub_next = i > 0 ? one.to.index - 1 : UINT64_MAX;
+        result.scrub_next = i > 0 ? one.to.index - 1 : UINT64_MAX;
       }
-      if (!looks_sound || scrubs || IsKnownDamaged(one.Name())) {
+      if (!looks_intact || scrubs || IsKnownDamaged(one.Name())) {
         ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckSegment(one)));
-        if (!usable && looks_sound) found.damaged.push_back(one.Name());
+        if (!usable && looks_intact) result.damaged.push_back(one.Name());
         if (!usable) continue;
       }
-      found.segments.push_back(one);
+      result.segments.push_back(one);
       next = one.from.index;
     }
-    std::ranges::reverse(found.segments);
+    std::ranges::reverse(result.segments);
     return absl::OkStatus();
   }
 
   // Lists verifications, bases and files in reverse upload order, so that no reference dangles.
   absl::StatusOr<Inventory> Run() && {
     ASSIGN_OR_RETURN(const auto verifications, repository.ListVerifications());
-    ASSIGN_OR_RETURN(found.listed_bases, repository.ListBases());
-    ASSIGN_OR_RETURN(found.files, repository.ListFiles());
+    ASSIGN_OR_RETURN(result.listed_bases, repository.ListBases());
+    ASSIGN_OR_RETURN(result.files, repository.ListFiles());
     Index oldest = UINT64_MAX;
-    for (const Base& base : found.listed_bases) {
+    for (const Base& base : result.listed_bases) {
       ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckBase(base)));
-      if (usable) oldest = std::min(oldest, found.bases.emplace_back(base).at.index);
+      if (!usable) continue;
+      result.bases.push_back(base);
+      oldest = std::min(oldest, base.at.index);
     }
-    std::ranges::reverse(found.damaged);  // Newest first, because the list is truncated below.
+    std::ranges::reverse(result.damaged);  // Newest first, because the list is truncated below.
     for (const Verification& one : verifications) {
-      if (std::ranges::none_of(found.bases, std::bind_front(&Verification::IsOf, one))) continue;
+      if (std::ranges::none_of(result.bases, std::bind_front(&Verification::IsOf, one))) continue;
       ASSIGN_OR_RETURN(const bool usable, IsUsable(repository.Authenticate(one.Name())));
-      if (usable) found.verifications.push_back(one);
+      if (usable) result.verifications.push_back(one);
     }
-    if (!found.bases.empty()) RETURN_IF_ERROR(AddSegments(oldest));
-    found.damaged.resize(std::min(found.damaged.size(), kDamagedNamesMax));
-    return std::move(found);
+    if (!result.bases.empty()) RETURN_IF_ERROR(AddSegments(oldest));
+    result.damaged.resize(std::min(result.damaged.size(), kDamagedNamesMax));
+    return std::move(result);
   }
 
   const Repository& repository;
   const InventoryOptions& options;
-  Inventory found = {};
+  Inventory result = {};
 };
 
 }  // namespace

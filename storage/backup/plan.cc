@@ -81,27 +81,28 @@ uint64_t Plan::stored_bytes() const {
 absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   Planner planner(repository);
   // Read the `head` object first, so that the listings include every object that `head` covers.
-  ASSIGN_OR_RETURN(planner.found_, repository.ReadHead());
+  ASSIGN_OR_RETURN(planner.head_result_, repository.ReadHead());
   ASSIGN_OR_RETURN(planner.bases_, repository.ListBases());
   ASSIGN_OR_RETURN(planner.segments_, repository.ListSegments(0));
   // If the keys decrypt a base but do not authenticate `head`, discard `head`: it may be forged.
-  Index vouched = planner.found_.authentic.ok() ? planner.found_.head->last.index : 0;
-  const auto opens = [&](const Base& base) {
-    vouched = base.at.index;
-    return repository.ReadManifest(base).ok();
-  };
-  planner.has_key_ = planner.found_.authentic.ok() ||
-                     std::ranges::any_of(planner.bases_ | std::views::reverse, opens);
-  if (planner.has_key_ && !planner.found_.authentic.ok()) planner.found_.head.reset();
-  if (planner.has_key_) planner.IgnoreForged(vouched);
+  Index authenticated_through =
+      planner.head_result_.authentic.ok() ? planner.head_result_.head->last.index : 0;
+  planner.has_key_ = planner.head_result_.authentic.ok();
+  for (const Base& base : planner.bases_ | std::views::reverse) {
+    if (planner.has_key_) break;
+    authenticated_through = base.at.index;
+    planner.has_key_ = repository.ReadManifest(base).ok();
+  }
+  if (planner.has_key_ && !planner.head_result_.authentic.ok()) planner.head_result_.head.reset();
+  if (planner.has_key_) planner.IgnoreForged(authenticated_through);
   return planner;
 }
 
 // Drops possibly forged objects that fail authentication. It checks the objects beyond
 // `authenticated_through`, the last authenticated log index, and each segment that the next segment
 // makes redundant.
-void Planner::IgnoreForged(Index vouched) {
-  const auto ignores = [this](const auto& object) {
+void Planner::IgnoreForged(Index authenticated_through) {
+  const auto fails_authentication = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());
     if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed) {
       ignored_.push_back(
@@ -109,18 +110,26 @@ void Planner::IgnoreForged(Index vouched) {
     }
     return IsUnreadable(read);
   };
-  std::erase_if(segments_,
-                [&](const Segment& one) { return one.to.index > vouched && ignores(one); });
-  std::erase_if(bases_, [&](const Base& one) { return one.at.index > vouched && ignores(one); });
-  for (auto one = segments_.begin(); segments_.end() - one > 1;) {
-    const Index from = std::max(one->from.index, one == segments_.begin() ? 0 : one[-1].to.index);
-    one = one[1].from.index <= from && ignores(*one) ? segments_.erase(one) : one + 1;
+  std::erase_if(segments_, [&](const Segment& one) {
+    return one.to.index > authenticated_through && fails_authentication(one);
+  });
+  std::erase_if(bases_, [&](const Base& one) {
+    return one.at.index > authenticated_through && fails_authentication(one);
+  });
+  for (auto it = segments_.begin(); segments_.end() - it > 1;) {
+    const Index previous_end = it == segments_.begin() ? 0 : (it - 1)->to.index;
+    const bool redundant = (it + 1)->from.index <= std::max(it->from.index, previous_end);
+    if (redundant && fails_authentication(*it)) {
+      it = segments_.erase(it);
+    } else {
+      ++it;
+    }
   }
 }
 
 absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
   ASSIGN_OR_RETURN(Inventory inventory,
-                   TakeInventory(repository_, {.head = found_.head.value_or(BackupHead()),
+                   TakeInventory(repository_, {.head = head_result_.head.value_or(BackupHead()),
                                                .scrub_from = has_key_ ? scrub_from : 0,
                                                .without_key = !has_key_}));
   bases_ = inventory.bases;
@@ -130,7 +139,7 @@ absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
 }
 
 std::vector<Chain> Planner::Chains() const {
-  return FindChains(bases_, segments_, found_.head ? found_.head->last : Point());
+  return FindChains(bases_, segments_, head_result_.head ? head_result_.head->last : Point());
 }
 
 absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
@@ -151,9 +160,9 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
   if (!ignored_.empty()) parts.push_back(ignored_.front());
   if (!why_no_base_.empty()) parts.push_back(why_no_base_);
   if (!why.empty()) parts.push_back(why);
-  if (!found_.head) {
+  if (!head_result_.head) {
     parts.push_back(
-        fmt::format("{}, so the end of the backup is unknown", Message(found_.authentic)));
+        fmt::format("{}, so the end of the backup is unknown", Message(head_result_.authentic)));
   }
   const std::vector<Chain> chains = Chains();
   std::vector<std::string> ranges;
@@ -166,7 +175,8 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
                       ? fmt::format("{} has no usable base, so nothing can be restored",
                                     repository_.UrlOf(kBasesFolder))
                       : fmt::format("the backup is good {}", fmt::join(ranges, ", and ")));
-  if (!chains.empty() && (!found_.head || chains.back().end.index < found_.head->last.index)) {
+  if (!chains.empty() &&
+      (!head_result_.head || chains.back().end.index < head_result_.head->last.index)) {
     parts.push_back(fmt::format("to restore its newest good state, use --to-revision={}",
                                 chains.back().end.revision));
   }
@@ -175,9 +185,9 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
 
 absl::Status Planner::CheckComplete() const {
   const std::vector<Chain> chains = Chains();
-  if (chains.empty() || !found_.head) return OutOfRange("");
+  if (chains.empty() || !head_result_.head) return OutOfRange("");
   const Index end = chains.back().end.index;
-  Index missing = found_.head->last.index;
+  Index missing = head_result_.head->last.index;
   if (end >= missing) return absl::OkStatus();
   if (!damage_.empty()) return OutOfRange("");
   for (const Segment& segment : segments_) {
@@ -210,7 +220,7 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
       ASSIGN_OR_RETURN(
           point, Search(*segment, start, [time](const Point& at) { return at.time <= time; }));
     } else if (time > start.time) {
-      RETURN_IF_ERROR(found_.authentic);  // Only an authentic `head` rules out later writes.
+      RETURN_IF_ERROR(head_result_.authentic);  // Only an authentic `head` rules out later writes.
     }
     // Skip a second match with the same revision, because it does not make the time ambiguous.
     if (places.size() == 1 && points.front().revision == point.revision) continue;
@@ -255,7 +265,7 @@ absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
     ASSIGN_OR_RETURN(plan.end, FindRevision(chains, *target.revision));
   } else {
     RETURN_IF_ERROR(CheckComplete());
-    RETURN_IF_ERROR(found_.authentic);
+    RETURN_IF_ERROR(head_result_.authentic);
     plan.end = chains.back().end;
   }
   const Chain& chain = *std::ranges::find_if(
@@ -272,7 +282,7 @@ absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
     plan.segments.push_back(segment);
     at = segment.to.index;
   }
-  const RecordedHash hash = found_.authentic.ok() ? found_.head->hash : RecordedHash();
+  const RecordedHash hash = head_result_.authentic.ok() ? head_result_.head->hash : RecordedHash();
   if (hash.index > plan.base.at.index && hash.index <= plan.end.index) plan.hash = hash;
   return plan;
 }

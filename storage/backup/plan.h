@@ -42,7 +42,7 @@ class Planner {
   // damage(). If the key is missing, it checks only names and sizes.
   absl::StatusOr<Inventory> Inspect(Index scrub_from = 0);
 
-  const std::optional<BackupHead>& head() const { return found_.head; }
+  const std::optional<BackupHead>& head() const { return head_result_.head; }
   bool has_key() const { return has_key_; }
   const Repository& repository() const { return repository_; }
   std::vector<Chain> Chains() const;
@@ -63,7 +63,7 @@ class Planner {
  private:
   explicit Planner(const Repository& repository) : repository_(repository) {}
 
-  void IgnoreForged(Index vouched);
+  void IgnoreForged(Index authenticated_through);
   absl::StatusOr<Plan> TryToChoose(const Target& target);
   absl::StatusOr<Point> FindTime(const std::vector<Chain>& chains, absl::Time time);
   absl::StatusOr<Point> FindRevision(const std::vector<Chain>& chains, Revision revision);
@@ -73,7 +73,7 @@ class Planner {
   absl::Status OutOfRange(const std::string& why) const;
 
   Repository repository_;
-  Repository::FoundHead found_;
+  Repository::FoundHead head_result_;
   bool has_key_ = false;  // Whether the keyring authenticates the `head` object or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;

@@ -59,7 +59,13 @@ void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repositor
   if (!warn || !keys.encrypts() || ids.size() == 1) return;
   std::vector<uint64_t> forged;
   std::vector<uint64_t> kept;
-  for (const uint64_t id : ids) (is_forged(id) ? forged : kept).push_back(id);
+  for (const uint64_t id : ids) {
+    if (is_forged(id)) {
+      forged.push_back(id);
+    } else {
+      kept.push_back(id);
+    }
+  }
   if (kept.empty()) return;
   for (const uint64_t id : forged)
     warn(fmt::format("ignoring {}: it is forged, renamed or destroyed", store.UrlOf(FolderOf(id))));
@@ -91,14 +97,15 @@ Repository::Repository(ObjectStore* store, uint64_t cluster_id, Keyring keys, Wa
       warn_(std::move(warn)) {}
 
 absl::StatusOr<Repository> Repository::Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
-                                            Warn warn, uint64_t usual) {
+                                            Warn warn, uint64_t default_id) {
   ASSIGN_OR_RETURN(std::vector<uint64_t> ids, ListClusters(*store));
-  DropForgedClusters(*store, keys, warn, ids, cluster_id != 0 ? cluster_id : usual);
-  const uint64_t wanted = cluster_id != 0 ? cluster_id : usual != 0 ? usual : ids.front();
+  const uint64_t requested = cluster_id != 0 ? cluster_id : default_id;
+  DropForgedClusters(*store, keys, warn, ids, requested);
+  const uint64_t wanted = requested != 0 ? requested : ids.front();
   std::vector<uint64_t> timelines = ids;
   std::erase_if(timelines, [wanted](uint64_t id) { return !IsSameCluster(id, wanted); });
   if (timelines.size() > 1 && warn) warn(DescribeFork(timelines));
-  if (cluster_id == 0 && usual != 0 && timelines.size() == 1) cluster_id = timelines.front();
+  if (cluster_id == 0 && default_id != 0 && timelines.size() == 1) cluster_id = timelines.front();
   if (cluster_id == 0 && ids.size() == 1) cluster_id = ids.front();
   if (std::ranges::count(ids, cluster_id) > 0) {
     return Repository(store, cluster_id, std::move(keys), std::move(warn));
@@ -134,8 +141,8 @@ absl::Status Repository::Get(const std::string& name, const ObjectStore::Sink& c
                     std::bind_front(&Repository::GetStored, this, name), content);
 }
 
-ObjectStore::Sink Repository::Into(std::string& bytes, size_t bytes_max,
-                                   const std::string& name) const {
+ObjectStore::Sink Repository::AppendTo(std::string& bytes, size_t bytes_max,
+                                       const std::string& name) const {
   return [this, &bytes, bytes_max, name](std::string_view piece) {
     if (bytes.size() + piece.size() > bytes_max) return DamagedObject(UrlOf(name), "is too large");
     bytes += piece;
@@ -156,7 +163,7 @@ absl::Status Repository::WriteHead(const BackupHead& head) const {
 
 absl::StatusOr<Repository::FoundHead> Repository::ReadHead() const {
   std::string bytes;
-  const absl::Status read = GetStored(kHeadObject, Into(bytes, kHeadBytesMax, kHeadObject));
+  const absl::Status read = GetStored(kHeadObject, AppendTo(bytes, kHeadBytesMax, kHeadObject));
   if (absl::IsDataLoss(read)) return FoundHead{std::nullopt, read};
   RETURN_IF_ERROR(read);
   const std::string url = UrlOf(kHeadObject);
@@ -189,7 +196,7 @@ absl::Status Repository::WriteSegment(const Segment& segment, std::string_view e
 absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) const {
   const std::string name = segment.Name();
   std::string packed;
-  RETURN_IF_ERROR(Get(name, Into(packed, kSegmentBytesMax, name)));
+  RETURN_IF_ERROR(Get(name, AppendTo(packed, kSegmentBytesMax, name)));
   // zstd's error codes are sizes above kSegmentBytesMax, so they fail the check below.
   const uint64_t bytes = ZSTD_getFrameContentSize(packed.data(), packed.size());
   std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
@@ -203,7 +210,7 @@ absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) cons
 absl::StatusOr<BaseManifest> Repository::ReadManifest(const Base& base) const {
   const std::string name = base.Name();
   std::string bytes;
-  RETURN_IF_ERROR(Get(name, Into(bytes, kManifestBytesMax, name)));
+  RETURN_IF_ERROR(Get(name, AppendTo(bytes, kManifestBytesMax, name)));
   std::optional<BaseManifest> manifest = BaseManifest::Decode(bytes);
   if (!manifest) {
     return DamagedObject(UrlOf(name),
@@ -237,10 +244,11 @@ absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   std::vector<Base> bases;
   for (const Base& base : listed) {
     const bool skips = base.serial > (bases.empty() ? 0 : bases.back().serial) + kSerialStepMax;
-    const absl::Status read =
-        skips && keys_.encrypts() ? ReadManifest(base).status() : absl::OkStatus();
-    if (IsUnreadable(read)) continue;
-    RETURN_IF_ERROR(read);
+    if (skips && keys_.encrypts()) {
+      const absl::Status read = ReadManifest(base).status();
+      if (IsUnreadable(read)) continue;
+      RETURN_IF_ERROR(read);
+    }
     bases.push_back(base);
   }
   return bases;

@@ -31,7 +31,7 @@ class Repository {
   // Opens an existing backup. `cluster_id` may be 0 if the store has only one backup, or if the
   // cluster `default_id` has exactly one timeline.
   static absl::StatusOr<Repository> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
-                                         Warn warn, uint64_t usual = 0);
+                                         Warn warn, uint64_t default_id = 0);
 
   uint64_t cluster_id() const { return cluster_id_; }
   const Keyring& keys() const { return keys_; }
@@ -74,7 +74,7 @@ class Repository {
 
  private:
   absl::Status GetStored(const std::string& name, const ObjectStore::Sink& sink) const;
-  ObjectStore::Sink Into(std::string& bytes, size_t bytes_max, const std::string& name) const;
+  ObjectStore::Sink AppendTo(std::string& bytes, size_t bytes_max, const std::string& name) const;
   template <typename Object>
   absl::StatusOr<std::vector<Object>> ListAs(const std::string& folder,
                                              const std::string& after) const;

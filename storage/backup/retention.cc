@@ -19,8 +19,9 @@ uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retenti
   absl::Duration age;
   absl::Time later = now;
   for (const Base& base : bases | std::views::reverse) {
-    age += std::clamp(later - base.created, absl::ZeroDuration(),
-                      2 * BaseInterval(retention) + std::exchange(watched, {}));
+    const absl::Duration gap_max = 2 * BaseInterval(retention) + watched;
+    age += std::clamp(later - base.created, absl::ZeroDuration(), gap_max);
+    watched = absl::ZeroDuration();  // It applies only to the newest base.
     later = std::min(later, base.created);
     if (age >= retention) return base.serial;
   }

@@ -98,7 +98,8 @@ ObjectStore::Source Keyring::Seal(std::string name, ObjectStore::Source content)
   return [state, header = EncodeRecord({.kind = std::string(kSealKind), .body = id()}) + nonce,
           name = std::move(name), content = std::move(content), waiting = std::string(),
           ended = false]() mutable -> absl::StatusOr<std::string> {
-    if (!header.empty() || ended) return std::exchange(header, {});
+    if (!header.empty()) return std::exchange(header, {});
+    if (ended) return std::string();
     while (waiting.size() < kBlockBytes && !ended) {
       ASSIGN_OR_RETURN(const std::string piece, content());
       waiting += piece;

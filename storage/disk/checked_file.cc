@@ -62,11 +62,12 @@ absl::StatusOr<std::string> CheckedFile::Next() {
   const size_t bytes = std::min<uint64_t>(kCheckedPieceBytes, file_.bytes - offset_);
   if (bytes == 0) return std::string();
   absl::StatusOr<std::string> piece = ReadUnchecked(offset_, bytes);
-  if (!piece.ok() && !absl::IsDataLoss(piece.status()) && std::exchange(direct_, false)) {
-    open_.reset();
+  if (direct_ && !piece.ok() && !absl::IsDataLoss(piece.status())) {
+    direct_ = false;  // The file system may not support direct I/O.
+    handle_.reset();
     piece = ReadUnchecked(offset_, bytes);
   }
-  if (from_ == ReadFrom::kDisk) open_.reset();
+  if (from_ == ReadFrom::kDisk) handle_.reset();
   RETURN_IF_ERROR(piece.status());
   offset_ += bytes;
   crc32c_ = Crc32c(*piece, crc32c_);
@@ -83,21 +84,21 @@ absl::StatusOr<uint32_t> CheckedFile::ReadAll() {
 }
 
 absl::StatusOr<std::string> CheckedFile::ReadUnchecked(uint64_t offset, size_t bytes) {
-  if (open_ == nullptr) {
+  if (handle_ == nullptr) {
     rocksdb::FileOptions options;
     options.use_direct_reads = direct_;
     std::unique_ptr<rocksdb::FSRandomAccessFile> file;
     RETURN_IF_ERROR(ReadFailed(
         path_, env_->GetFileSystem()->NewRandomAccessFile(path_, options, &file, nullptr)));
-    open_ = std::move(file);
+    handle_ = std::move(file);
   }
   // Direct I/O needs an address and a length that are multiples of the sector size.
-  const size_t unit = direct_ ? open_->GetRequiredBufferAlignment() : 1;
+  const size_t unit = direct_ ? handle_->GetRequiredBufferAlignment() : 1;
   std::string buffer(bytes + 2 * unit, '\0');
   char* const start = buffer.data() + -reinterpret_cast<uintptr_t>(buffer.data()) % unit;
   rocksdb::Slice read;
   RETURN_IF_ERROR(ReadFailed(
-      path_, open_->Read(offset, (bytes + unit - 1) / unit * unit, {}, &read, start, nullptr)));
+      path_, handle_->Read(offset, (bytes + unit - 1) / unit * unit, {}, &read, start, nullptr)));
   if (read.size() < bytes) {
     return DamagedFile(path_, fmt::format("it has fewer than {} bytes", offset + bytes));
   }

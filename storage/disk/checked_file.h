@@ -64,7 +64,7 @@ class CheckedFile {
   const std::string path_;
   const ReadFrom from_;
   bool direct_;
-  std::shared_ptr<rocksdb::FSRandomAccessFile> open_;
+  std::shared_ptr<rocksdb::FSRandomAccessFile> handle_;
   uint64_t offset_ = 0;
   uint32_t crc32c_ = 0;
 };

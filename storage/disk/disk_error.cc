@@ -54,11 +54,11 @@ DiskErrorType TypeOfDiskError(const absl::Status& status) {
   return type;
 }
 
-bool DiskFinding::SaysMoreThan(const DiskFinding& known) const {
-  if (known.empty()) return true;
+bool DiskFinding::SaysMoreThan(const DiskFinding& previous) const {
+  if (previous.empty()) return true;
   if (transient()) return false;
-  return known.transient() ||
-         (known.type == DiskErrorType::kBadValue && type != DiskErrorType::kBadValue);
+  return previous.transient() ||
+         (previous.type == DiskErrorType::kBadValue && type != DiskErrorType::kBadValue);
 }
 
 }  // namespace kv

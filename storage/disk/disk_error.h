@@ -67,7 +67,7 @@ struct DiskFinding {
   bool transient() const { return type == DiskErrorType::kTransient; }
   // Whether this error should replace `previous`. A transient error says the least about the data,
   // and a bad value says less than a corrupt file.
-  bool SaysMoreThan(const DiskFinding& known) const;
+  bool SaysMoreThan(const DiskFinding& previous) const;
   friend bool operator==(const DiskFinding&, const DiskFinding&) = default;
 };
 

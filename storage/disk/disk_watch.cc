@@ -29,7 +29,7 @@ using rocksdb::Slice;
 
 using WatchClock = std::chrono::steady_clock;
 
-constexpr std::chrono::seconds kHangs{5};
+constexpr std::chrono::seconds kHangThreshold{5};
 
 // A thread's running disk operation. FindDiskHang may read fields of two different operations. That
 // is harmless, because `action` and `object` point to string literals.
@@ -50,27 +50,27 @@ Operations& AllOperations() {
   return *operations;
 }
 
-struct OwnOperation : CurrentOperation {
-  OwnOperation() {
+struct ThreadOperation : CurrentOperation {
+  ThreadOperation() {
     const MutexLock lock(AllOperations().mutex);
     AllOperations().all.insert(this);
   }
-  ~OwnOperation() {
+  ~ThreadOperation() {
     const MutexLock lock(AllOperations().mutex);
     AllOperations().all.erase(this);
   }
 };
-thread_local OwnOperation own_operation;
+thread_local ThreadOperation thread_operation;
 
 class Watched {
  public:
   Watched(const char* action, const char* object) {
-    own_operation.action.store(action, std::memory_order_relaxed);
-    own_operation.object.store(object, std::memory_order_relaxed);
-    own_operation.since.store(WatchClock::now().time_since_epoch().count(),
-                              std::memory_order_release);
+    thread_operation.action.store(action, std::memory_order_relaxed);
+    thread_operation.object.store(object, std::memory_order_relaxed);
+    thread_operation.since.store(WatchClock::now().time_since_epoch().count(),
+                                 std::memory_order_release);
   }
-  ~Watched() { own_operation.since.store(0, std::memory_order_relaxed); }
+  ~Watched() { thread_operation.since.store(0, std::memory_order_relaxed); }
   Watched(const Watched&) = delete;
   Watched& operator=(const Watched&) = delete;
 };
@@ -82,30 +82,30 @@ const char* ObjectOf(const std::string& path) {
 }
 
 // The reserve of file descriptors. They all refer to /dev/null.
-struct KeptDescriptors {
+struct DescriptorReserve {
   Mutex mutex;
   std::vector<int> all ABSL_GUARDED_BY(mutex);
 };
 
-KeptDescriptors& Kept() {
-  static KeptDescriptors* const kept = new KeptDescriptors;
-  return *kept;
+DescriptorReserve& TheReserve() {
+  static DescriptorReserve* const reserve = new DescriptorReserve;
+  return *reserve;
 }
 
 // Calls `open`, and if the process is out of descriptors, releases a reserved one and retries. This
 // needs a loop because another thread may take the released descriptor first.
 template <typename Open>
-IOStatus OpenWithKept(const Open& open) {
+IOStatus OpenWithReserve(const Open& open) {
   while (true) {
     IOStatus status = open();
     if (status.ok() || status.ToString().find(std::strerror(EMFILE)) == std::string::npos) {
       return status;
     }
-    KeptDescriptors& kept = Kept();
-    const MutexLock lock(kept.mutex);
-    if (kept.all.empty()) return status;
-    close(kept.all.back());
-    kept.all.pop_back();
+    DescriptorReserve& reserve = TheReserve();
+    const MutexLock lock(reserve.mutex);
+    if (reserve.all.empty()) return status;
+    close(reserve.all.back());
+    reserve.all.pop_back();
   }
 }
 
@@ -232,7 +232,7 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
   IOStatus NewSequentialFile(const std::string& path, const rocksdb::FileOptions& options,
                              std::unique_ptr<rocksdb::FSSequentialFile>* file,
                              IODebugContext* debug) override {
-    return OpenWithKept([&] { return target()->NewSequentialFile(path, options, file, debug); });
+    return OpenWithReserve([&] { return target()->NewSequentialFile(path, options, file, debug); });
   }
   IOStatus NewDirectory(const std::string& path, const IOOptions& options,
                         std::unique_ptr<rocksdb::FSDirectory>* directory,
@@ -254,7 +254,7 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
  private:
   template <typename Wrapper, typename File, typename Open>
   static IOStatus Wrap(const std::string& path, std::unique_ptr<File>* file, const Open& open) {
-    const IOStatus status = OpenWithKept(open);
+    const IOStatus status = OpenWithReserve(open);
     if (status.ok()) *file = std::make_unique<Wrapper>(std::move(*file), ObjectOf(path));
     return status;
   }
@@ -272,12 +272,12 @@ rocksdb::Env* WatchedDisk() {
 
 void KeepDescriptors() {
   const auto wanted = static_cast<size_t>(ShareDescriptors().kept);
-  KeptDescriptors& kept = Kept();
-  const MutexLock lock(kept.mutex);
-  while (kept.all.size() < wanted) {
+  DescriptorReserve& reserve = TheReserve();
+  const MutexLock lock(reserve.mutex);
+  while (reserve.all.size() < wanted) {
     const int descriptor = open("/dev/null", O_RDONLY | O_CLOEXEC);
     if (descriptor < 0) return;
-    kept.all.push_back(descriptor);
+    reserve.all.push_back(descriptor);
   }
 }
 
@@ -295,7 +295,7 @@ std::optional<DiskHang> FindDiskHang() {
   }
   const auto took =
       std::chrono::duration_cast<std::chrono::seconds>(WatchClock::duration(now - since));
-  if (longest == nullptr || took < kHangs) return std::nullopt;
+  if (longest == nullptr || took < kHangThreshold) return std::nullopt;
   return DiskHang{.took = took,
                   .text = fmt::format("{} {} has taken {} s so far", longest->action.load(),
                                       longest->object.load(), took.count())};

@@ -62,16 +62,17 @@ absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
 bool ShowsDamage(const rocksdb::Status& status) {
   if (status.ok()) return false;
   const std::string text = status.ToString();
-  const auto says = [&text](const char* words) { return text.find(words) != text.npos; };
-  const auto has = [&says](int error) { return says(std::strerror(error)); };
-  if (std::ranges::any_of(std::array{EMFILE, ENFILE, ENOMEM, EACCES, EPERM, ENOSPC}, has)) {
+  const auto contains = [&text](const char* words) { return text.find(words) != text.npos; };
+  const auto has_errno = [&contains](int error) { return contains(std::strerror(error)); };
+  if (std::ranges::any_of(std::array{EMFILE, ENFILE, ENOMEM, EACCES, EPERM, ENOSPC}, has_errno)) {
     return false;
   }
   if (status.IsCorruption() || status.IsPathNotFound() || status.IsNotFound()) return true;
-  constexpr std::array kReads = {"While pread",     "While reading",        "Req failed",
-                                 "for random read", "sequentially reading", "while stat"};
+  constexpr std::array kReadErrors = {"While pread",     "While reading",        "Req failed",
+                                      "for random read", "sequentially reading", "while stat"};
   // Failed reads count as damage. EBADMSG and EUCLEAN are the file system's checksum errors.
-  return std::ranges::any_of(kReads, says) && (has(EIO) || has(EBADMSG) || has(EUCLEAN));
+  return std::ranges::any_of(kReadErrors, contains) &&
+         (has_errno(EIO) || has_errno(EBADMSG) || has_errno(EUCLEAN));
 }
 
 void DropFromPageCache(rocksdb::Env* env, const std::string& directory) {

@@ -53,9 +53,9 @@ std::optional<PinnedDirectory::Held> PinnedDirectory::Hold(const std::string& pa
   // Closing an O_PATH descriptor does not release the process's lock on the file.
   Descriptor descriptor(open(path.c_str(), O_PATH | O_CLOEXEC | flags));
   if (descriptor.get() < 0) return errno == ENOENT ? std::optional(Held{}) : std::nullopt;
-  struct stat about{};
-  if (fstat(descriptor.get(), &about) != 0) return std::nullopt;
-  return Held{std::make_shared<const Descriptor>(std::move(descriptor)), about};
+  struct stat info{};
+  if (fstat(descriptor.get(), &info) != 0) return std::nullopt;
+  return Held{std::make_shared<const Descriptor>(std::move(descriptor)), info};
 }
 
 bool PinnedDirectory::Pin(std::string root, std::string data_dir, OnChange on_change) {
@@ -104,9 +104,9 @@ std::optional<std::string> PinnedDirectory::FindChange() {
       if (is_missing && !held.IsGone()) return path + " was moved or unmounted";
     } else if (held.descriptor == nullptr) {
       return path + " was created by another process or a mount";
-    } else if (!IsSameFile(named, held.about)) {
+    } else if (!IsSameFile(named, held.info)) {
       // Ignore `rm -rf` plus `mkdir`: a restart would close the last copy and find no data.
-      if (S_ISDIR(held.about.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
+      if (S_ISDIR(held.info.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
       // Stat again, because overlayfs may renumber a directory when it is first written to.
       struct stat now{};
       if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now))

@@ -125,7 +125,7 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
  private:
   struct Held {
     std::shared_ptr<const Descriptor> descriptor = nullptr;  // Null if nothing was at the path.
-    struct stat about = {};
+    struct stat info = {};
 
     bool IsGone() const;  // Whether it never existed or was deleted.
   };

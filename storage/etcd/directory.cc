@@ -71,9 +71,9 @@ absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& 
 // Returns the --initial-cluster value, or fails unless the database has all of its cluster's data.
 absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::string& dir,
                                              const std::string& wal_dir) {
-  ASSIGN_OR_RETURN(const int of_kvd,
+  ASSIGN_OR_RETURN(const int kvd_files,
                    CountFiles(env, dir, {kKvdFiles, "/member/log", kEtcdSnapAside}));
-  if (of_kvd > 0) {
+  if (kvd_files > 0) {
     return AlreadyExists(
         "{0}/member has files of both etcd and kvd, and either may have writes that the other "
         "lacks. To keep kvd's data, move snap and wal out of it. To keep etcd's data, move "
@@ -178,8 +178,9 @@ absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir) 
 }
 
 absl::StatusOr<bool> HasEtcdLayout(rocksdb::Env* env, const std::string& dir) {
-  ASSIGN_OR_RETURN(const bool of_etcd, NeedsConversion(env, dir));
-  return of_etcd ? false : FileExists(env, dir + kEtcdSnap);
+  ASSIGN_OR_RETURN(const bool needs_conversion, NeedsConversion(env, dir));
+  if (needs_conversion) return false;
+  return FileExists(env, dir + kEtcdSnap);
 }
 
 absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,

@@ -85,8 +85,9 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
     const bool deleted = row.size() == kChangeIdBytes + 1 && row.back() == kDeleted;
     if (deleted) row.remove_suffix(1);
     const std::optional<ChangeId> at = DecodeChangeId(row);
-    if (!at || at->revision < 2 ||
-        (before && before->revision == at->revision && before->sub == at->sub)) {
+    const bool duplicate =
+        at && before && before->revision == at->revision && before->sub == at->sub;
+    if (!at || at->revision < 2 || duplicate) {
       return bolt_.Damaged("the key of a row is no valid revision");
     }
     const Revision expected = std::max(last_row_, compacted_) + 1;

@@ -100,7 +100,8 @@ class EtcdPages {
   absl::Status AddHistory() {
     ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
                      view_.History(next_, kStepEvents, kStepBytes));
-    if (revisions.empty()) return ended_.empty() ? AddMetadata() : AddDeletions();
+    if (revisions.empty() && !ended_.empty()) return AddDeletions();
+    if (revisions.empty()) return AddMetadata();
     for (const RevisionEvents& revision : revisions) {
       for (const KeyEvent& event : revision.events) writer_.Add(event.key, ViewOf(*event.record));
     }

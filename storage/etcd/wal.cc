@@ -31,7 +31,7 @@ class WalReader {
       ASSIGN_OR_RETURN(const std::string head, file.Take(sizeof(uint64_t)));
       const uint64_t frame = ByteReader(head).U64();
       if (frame == 0) return absl::OkStatus();  // etcd preallocates the file.
-      const uint64_t size = frame << 8 >> 8;
+      const uint64_t size = frame << 8 >> 8;    // The low 56 bits. The next three are the padding.
       const uint64_t padded = size + (frame >> 56 & 7);
       ASSIGN_OR_RETURN(const std::string bytes, file.Take(std::min(padded, kWalRecordBytesMax)));
       etcdwal::Record record;

@@ -30,13 +30,13 @@ constexpr std::chrono::seconds kRetryPeriod(5);  // Retries stop this long after
 constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 
-struct Refusal {
+struct ErrorMapping {
   std::string_view causes;  // Error codes and HTTP statuses.
   absl::StatusCode code;
   std::string_view reason, step;
 };
 // Maps S3 and STS errors to statuses. The first matching row wins. CallAws retries kUnavailable.
-constexpr Refusal kRefusals[] = {
+constexpr ErrorMapping kErrorMappings[] = {
     {"NoSuchKey", kNotFound, "the object does not exist", "check the URL"},
     {"NoSuchBucket", kFailedPrecondition, "the bucket does not exist",
      "create it, or correct the URL"},
@@ -64,8 +64,8 @@ constexpr Refusal kRefusals[] = {
     {"BadDigest,RequestTimeout,200,408,429,500,502,503,504", kUnavailable,
      "the server has failed or is overloaded", "if this lasts, check its log and its free space"},
 };
-constexpr Refusal kOtherRefusal = {"", kFailedPrecondition, "the server refused the request",
-                                   "check the endpoint, the style and the server's log"};
+constexpr ErrorMapping kDefaultMapping = {"", kFailedPrecondition, "the server refused the request",
+                                          "check the endpoint, the style and the server's log"};
 
 // Converts an error response to a status. Quotes only the error code and the region, because the
 // server's message may echo credentials in any encoding.
@@ -82,16 +82,16 @@ absl::Status Explain(HttpClient::Response& response, const Credentials& hidden) 
       XmlText(response.body, "Error/Code") + XmlText(response.body, "ErrorResponse/Error/Code");
   std::string region = XmlText(response.body, "Error/Region");
   if (region.empty()) region = response.headers["x-amz-bucket-region"];
-  const Refusal* refusal = std::ranges::find_if(kRefusals, [&](const Refusal& known) {
-    return std::ranges::any_of(Split(known.causes, ','), [&](const std::string& cause) {
+  const ErrorMapping* mapping = std::ranges::find_if(kErrorMappings, [&](const ErrorMapping& row) {
+    return std::ranges::any_of(Split(row.causes, ','), [&](const std::string& cause) {
       return cause == code || cause == http_status;
     });
   });
-  if (refusal == std::end(kRefusals)) refusal = &kOtherRefusal;
+  if (mapping == std::end(kErrorMappings)) mapping = &kDefaultMapping;
   const absl::Status error =
-      MakeStatus(refusal->code, "{} (HTTP {}{}{}); {}", refusal->reason, http_status,
+      MakeStatus(mapping->code, "{} (HTTP {}{}{}); {}", mapping->reason, http_status,
                  may_show(code) ? " " + code : "", may_show(region) ? ", region " + region : "",
-                 refusal->step);
+                 mapping->step);
   return code == "InvalidObjectState" ? kColdStorageTag.AddTo(error) : error;
 }
 
@@ -268,7 +268,7 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
                 none + ", or give the pod or machine a role. Instance metadata");
 }
 
-void CredentialSource::Refused() {
+void CredentialSource::Invalidate() {
   const MutexLock lock(mutex_);
   renew_at_ = role_.expires_at = absl::InfinitePast();
 }
@@ -320,8 +320,8 @@ absl::StatusOr<Credentials> CredentialSource::FromWebIdentity() const {
   return RoleCredentials(field, "SessionToken");
 }
 
-absl::StatusOr<std::string> CredentialSource::AskDirectly(const HttpClient::Request& request,
-                                                          const std::string& token) const {
+absl::StatusOr<std::string> CredentialSource::SendWithoutProxy(const HttpClient::Request& request,
+                                                               const std::string& token) const {
   if (token.find_first_of("\r\n") != std::string::npos) {
     return absl::UnauthenticatedError("the token has more than one line");
   }
@@ -351,7 +351,7 @@ absl::StatusOr<Credentials> CredentialSource::FromContainer() const {
     token = Trim(text);
   }
   if (!token.empty()) request.headers = {"Authorization: " + token};
-  return JsonCredentials(AskDirectly(request, token));
+  return JsonCredentials(SendWithoutProxy(request, token));
 }
 
 absl::StatusOr<Credentials> CredentialSource::FromInstance() const {
@@ -365,12 +365,12 @@ absl::StatusOr<Credentials> CredentialSource::FromInstance() const {
   HttpClient::Request request{.method = "PUT",
                               .url = url + "/latest/api/token",
                               .headers = {"X-aws-ec2-metadata-token-ttl-seconds: 300"}};
-  ASSIGN_OR_RETURN(const std::string token, AskDirectly(request, ""));
+  ASSIGN_OR_RETURN(const std::string token, SendWithoutProxy(request, ""));
   request = {.url = url + "/latest/meta-data/iam/security-credentials/",
              .headers = {"X-aws-ec2-metadata-token: " + token}};
-  ASSIGN_OR_RETURN(const std::string role, AskDirectly(request, token));
+  ASSIGN_OR_RETURN(const std::string role, SendWithoutProxy(request, token));
   request.url += role;
-  return JsonCredentials(AskDirectly(request, token));
+  return JsonCredentials(SendWithoutProxy(request, token));
 }
 
 absl::StatusOr<Credentials> CredentialSource::Cached(Fetch fetch, const std::string& failure) {

@@ -47,7 +47,7 @@ class CredentialSource {
  public:
   CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);
   absl::StatusOr<Credentials> Get();
-  void Refused();  // Drops the cached role credentials. Call it when the server rejects them.
+  void Invalidate();  // Drops the cached role credentials. Call it when the server rejects them.
 
  private:
   std::string Variable(const char* name) const { return FirstVariable(environment_, {name}); }
@@ -59,8 +59,8 @@ class CredentialSource {
   absl::StatusOr<Credentials> FromContainer() const;
   absl::StatusOr<Credentials> FromInstance() const;
   // Sends the request and returns the trimmed body. Bypasses proxies, which would see credentials.
-  absl::StatusOr<std::string> AskDirectly(const HttpClient::Request& request,
-                                          const std::string& token) const;
+  absl::StatusOr<std::string> SendWithoutProxy(const HttpClient::Request& request,
+                                               const std::string& token) const;
 
   const Variables environment_;
   const std::string sts_url_;

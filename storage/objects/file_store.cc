@@ -67,7 +67,7 @@ class FileStore final : public ObjectStore {
       status = Failed("write", name);
     }
     if (!status.ok()) OwnedPath(temporary).Call(unlink);
-    if (struct stat about{}; status.ok() && stat(path.c_str(), &about) == 0) Remember(name, about);
+    if (struct stat info{}; status.ok() && stat(path.c_str(), &info) == 0) Remember(name, info);
     return status;
   }
 
@@ -78,7 +78,7 @@ class FileStore final : public ObjectStore {
       return NotFound("cannot read {}: the object does not exist; check the URL", UrlOf(name));
     }
     if (file.get() < 0) return Failed("read", name);
-    if (struct stat about{}; fstat(file.get(), &about) == 0) Remember(name, about);
+    if (struct stat info{}; fstat(file.get(), &info) == 0) Remember(name, info);
     std::string piece(kFilePieceBytes, 0);
     while (!Cancelled()) {
       const ssize_t bytes = read(file.get(), piece.data(), piece.size());
@@ -143,7 +143,7 @@ class FileStore final : public ObjectStore {
   // must contain the newest known object, as it does after a remount or a move. Otherwise it is an
   // empty mount point, another store or an old copy, and the call fails.
   absl::StatusOr<Root> OpenRoot(const char* verb, const std::string& name, bool create = false) {
-    const auto [known, newest] = [this] {
+    const auto [last_directory, newest] = [this] {
       const MutexLock lock(mutex_);
       return std::pair(directory_, newest_);
     }();
@@ -159,7 +159,8 @@ class FileStore final : public ObjectStore {
       return Root{Descriptor(-1), root_};  // The operation itself reports the error.
     }
     struct stat object{};
-    if (!newest.name.empty() && !(known && IsSameFile(*known, directory)) &&
+    const bool same_directory = last_directory && IsSameFile(*last_directory, directory);
+    if (!newest.name.empty() && !same_directory &&
         (fstatat(held.get(), newest.name.c_str(), &object, 0) != 0 ||
          absl::TimeFromTimespec(object.st_mtim) < newest.modified)) {
       return Unavailable(
@@ -173,8 +174,8 @@ class FileStore final : public ObjectStore {
     return Root{std::move(held), std::move(path)};
   }
 
-  void Remember(const std::string& name, const struct stat& about) {
-    const absl::Time modified = absl::TimeFromTimespec(about.st_mtim);
+  void Remember(const std::string& name, const struct stat& info) {
+    const absl::Time modified = absl::TimeFromTimespec(info.st_mtim);
     const MutexLock lock(mutex_);
     if (modified >= newest_.modified) newest_ = {name, modified};
   }

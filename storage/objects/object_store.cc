@@ -80,7 +80,8 @@ absl::StatusOr<Variables> EncryptionHeaders(Variables& settings) {
   const bool kms = method == "aws:kms" || method == "aws:kms:dsse";
   Variables headers = {{"x-amz-server-side-encryption", method}};
   if (has_key) headers["x-amz-server-side-encryption-aws-kms-key-id"] = key;
-  if (has_key ? kms && IsPlain(key, ":/._-") : kms || method == "AES256") return headers;
+  if (has_key && kms && IsPlain(key, ":/._-")) return headers;
+  if (!has_key && (kms || method == "AES256")) return headers;
   return absl::InvalidArgumentError(
       "the encryption in the URL is not valid; write sse=AES256, sse=aws:kms or sse=aws:kms:dsse. "
       "Only the last two take sse-kms-key-id, with an ID, an alias or an ARN");
@@ -88,9 +89,10 @@ absl::StatusOr<Variables> EncryptionHeaders(Variables& settings) {
 
 absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variables& environment) {
   std::string path(text.substr(0, text.find('?')));
-  objects::S3Location at;
-  at.bucket = path.substr(0, path.find('/'));
-  const bool has_bucket = IsPlain(at.bucket, "._-") && at.bucket != "." && at.bucket != "..";
+  objects::S3Location location;
+  location.bucket = path.substr(0, path.find('/'));
+  const bool has_bucket =
+      IsPlain(location.bucket, "._-") && location.bucket != "." && location.bucket != "..";
   if (text.find('@', has_bucket ? path.size() : 0) != std::string::npos) {
     return absl::InvalidArgumentError(
         "the URL must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
@@ -106,26 +108,27 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
         "the bucket or prefix of the URL is not valid; write s3://BUCKET/PREFIX in UTF-8 without "
         "control characters, and name a server with ?endpoint=URL");
   }
-  ASSIGN_OR_RETURN(at.encryption, EncryptionHeaders(settings));
-  at.prefix = (path + "/").substr(at.bucket.size() + 1);
-  at.region = FirstVariable(settings, {"region", "AWS_REGION", "AWS_DEFAULT_REGION"});
-  if (at.region.empty()) at.region = "us-east-1";
-  if (!IsPlain(at.region, "._-")) {
+  ASSIGN_OR_RETURN(location.encryption, EncryptionHeaders(settings));
+  location.prefix = (path + "/").substr(location.bucket.size() + 1);
+  location.region = FirstVariable(settings, {"region", "AWS_REGION", "AWS_DEFAULT_REGION"});
+  if (location.region.empty()) location.region = "us-east-1";
+  if (!IsPlain(location.region, "._-")) {
     return absl::InvalidArgumentError("the region is not valid; give a name such as eu-west-1");
   }
   const auto s3 = FirstVariable(settings, {"endpoint", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"});
   const auto sts = FirstVariable(settings, {"AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"});
-  ASSIGN_OR_RETURN(at.bucket_url, ServiceEndpoint(s3, "s3", at.region));
-  ASSIGN_OR_RETURN(at.sts_url, ServiceEndpoint(sts, "sts", at.region));
+  ASSIGN_OR_RETURN(location.bucket_url, ServiceEndpoint(s3, "s3", location.region));
+  ASSIGN_OR_RETURN(location.sts_url, ServiceEndpoint(sts, "sts", location.region));
   // Default to virtual-hosted style only for a single DNS label, as AWS's certificate requires.
-  const bool is_label = IsPlain(at.bucket, "-") && at.bucket == absl::AsciiStrToLower(at.bucket);
+  const bool is_label =
+      IsPlain(location.bucket, "-") && location.bucket == absl::AsciiStrToLower(location.bucket);
   const std::string& style = settings["style"];
   if (style == "host" || (style.empty() && s3.empty() && is_label)) {
-    at.bucket_url.insert(at.bucket_url.find("//") + 2, at.bucket + ".");
+    location.bucket_url.insert(location.bucket_url.find("//") + 2, location.bucket + ".");
   } else {
-    at.bucket_url += "/" + at.bucket;
+    location.bucket_url += "/" + location.bucket;
   }
-  return at;
+  return location;
 }
 
 }  // namespace

@@ -165,7 +165,7 @@ class S3Store final : public ObjectStore {
     if (!keys.ok()) return Failed(verb, name, keys.status());
     auto response = CallAws(http_, request, *keys, cancelled_);
     if (response.ok()) return response;
-    if (absl::IsUnauthenticated(response.status())) credentials_.Refused();
+    if (absl::IsUnauthenticated(response.status())) credentials_.Invalidate();
     return Failed(verb, name, response.status());
   }
 

@@ -25,7 +25,7 @@ std::string UnfinishedIn(const std::string& data_dir) {
 std::string WantedIn(const std::string& data_dir) {
   return fmt::format("{}/{}", data_dir, kWanted);
 }
-std::string OrderIn(const std::string& restore) { return restore + "/ORDER"; }
+std::string OptionsFileIn(const std::string& restore) { return restore + "/ORDER"; }
 std::string SnapshotIn(const std::string& restore) { return restore + "/snapshot"; }
 
 Record Encode(const RestoreOptions& options) {
@@ -85,8 +85,8 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
         revision, options.BumpFor(revision), kRevisionMax);
   }
   // The files of an interrupted restore are removed first, so that their space counts as free.
-  ASSIGN_OR_RETURN(const bool remains, FileExists(env, UnfinishedIn(data_dir)));
-  if (remains) RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
+  ASSIGN_OR_RETURN(const bool has_leftovers, FileExists(env, UnfinishedIn(data_dir)));
+  if (has_leftovers) RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   RETURN_IF_ERROR(CheckFreeSpace(env, data_dir, verified.extracted_bytes));
   RETURN_IF_ERROR(CreateDirectories(env, data_dir));
   ASSIGN_OR_RETURN(const std::string snapshot, BeginRestore(env, data_dir));
@@ -167,9 +167,11 @@ absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExt
   // Check again, because a kvd may have started in `data_dir` during Unpack.
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   const std::string list = fmt::format("{}/{}", data_dir, kInitialClusterFile);
-  RETURN_IF_ERROR(initial_cluster.empty()
-                      ? RemoveFile(env, list)
-                      : WriteFileAtomically(env, list, fmt::format("{}\n", initial_cluster)));
+  if (initial_cluster.empty()) {
+    RETURN_IF_ERROR(RemoveFile(env, list));
+  } else {
+    RETURN_IF_ERROR(WriteFileAtomically(env, list, fmt::format("{}\n", initial_cluster)));
+  }
   RETURN_IF_ERROR(FinishRestore(env, data_dir, options));
   return info;
 }
@@ -193,7 +195,7 @@ absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options) {
   const std::string unfinished = UnfinishedIn(data_dir);
   const std::string restore = DirectoryIn(data_dir);
-  RETURN_IF_ERROR(WriteRecord(env, OrderIn(unfinished), Encode(options)));
+  RETURN_IF_ERROR(WriteRecord(env, OptionsFileIn(unfinished), Encode(options)));
   return Rename(env, unfinished, restore);
 }
 
@@ -204,7 +206,7 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   if (!exists) return std::nullopt;
   // Make FinishRestore's rename durable, in case that process crashed before its sync.
   RETURN_IF_ERROR(SyncDirectory(env, data_dir));
-  const std::string path = OrderIn(restore);
+  const std::string path = OptionsFileIn(restore);
   ASSIGN_OR_RETURN(const std::optional<Record> record, ReadRecord(env, path, kRestoreKind));
   if (!record) {
     return DataLoss(

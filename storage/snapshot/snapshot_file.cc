@@ -34,7 +34,7 @@ absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   return piece;
 }
 
-absl::Status RefusePackedFile(rocksdb::Env* env, const std::string& path) {
+absl::Status RejectCompressedFile(rocksdb::Env* env, const std::string& path) {
   constexpr std::tuple<std::string_view, size_t, std::string_view> kSignatures[] = {
       {"gzip", 0, "\x1f\x8b"},         {"zip", 0, "PK\3\4"}, {"xz", 1, "7zXZ"}, {"bzip2", 0, "BZh"},
       {"zstd", 0, "\x28\xb5\x2f\xfd"}, {"tar", 257, "ustar"}};
@@ -51,7 +51,7 @@ absl::Status RefusePackedFile(rocksdb::Env* env, const std::string& path) {
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size == 0) return NotASnapshotFile(path, "it is empty");
-  RETURN_IF_ERROR(RefusePackedFile(env, path));
+  RETURN_IF_ERROR(RejectCompressedFile(env, path));
   if (size % kSnapshotFileBlockBytes != Sha256::kBytes) {
     return NotASnapshotFile(path,
                             fmt::format("its size of {} bytes is impossible for a backup", size));
@@ -111,23 +111,23 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
   if (!target.empty()) {
     ASSIGN_OR_RETURN(copy, OutputFile::Create(env, target + "/" + file.name));
   }
-  uint32_t own = 0;
+  uint32_t file_crc32c = 0;
   for (uint64_t left = file.bytes; left > 0;) {
     ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
-    own = Crc32c(part, own);
+    file_crc32c = Crc32c(part, file_crc32c);
     crc32c = Crc32c(part, crc32c);
     if (copy) RETURN_IF_ERROR(copy->Append(part));
     left -= part.size();
   }
-  if (own == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
+  if (file_crc32c == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
   return DamagedSnapshotFile(
       input.path(), fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
-                                file.name, own, file.crc32c));
+                                file.name, file_crc32c, file.crc32c));
 }
 
 // Fails if RocksDB recorded no checksum for one of the extracted files. At cluster version 1, this
 // is the only way to tell a snapshot of an unsupported release from one written by 0.3.0.
-absl::Status RefuseUncheckedFiles(rocksdb::Env* env, const std::string& path,
+absl::Status RequireFileChecksums(rocksdb::Env* env, const std::string& path,
                                   const std::string& target, const SnapshotManifest& manifest) {
   std::vector<std::string> names;
   for (const ManifestEntry& file : manifest.files) names.push_back(file.name);
@@ -194,7 +194,11 @@ SnapshotFileSource::~SnapshotFileSource() {
 }
 
 absl::StatusOr<SnapshotFileSource::Piece> SnapshotFileSource::Next() {
-  if (left_ == 0) return Piece{.bytes = std::exchange(ended_, true) ? "" : sum_.Finish()};
+  if (left_ == 0) {
+    if (ended_) return Piece{.bytes = ""};
+    ended_ = true;
+    return Piece{.bytes = sum_.Finish()};
+  }
   std::string bytes = std::exchange(header_, {});
   if (bytes.empty()) {
     ASSIGN_OR_RETURN(bytes, body_());
@@ -253,7 +257,7 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
   }
   if (target.empty()) return info;
   if (info.header.machine_version == 1)
-    RETURN_IF_ERROR(RefuseUncheckedFiles(env, path, target, info.header.manifest));
+    RETURN_IF_ERROR(RequireFileChecksums(env, path, target, info.header.manifest));
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
                                       EncodeManifest(info.header.manifest)));
   return info;

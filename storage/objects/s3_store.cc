@@ -9,7 +9,7 @@
 namespace kv::objects {
 namespace {
 
-constexpr size_t kPartBytes = size_t{8} << 20;
+constexpr size_t kPartBytes = size_t{8} << 20;  // S3 allows 10,000 parts, so 78 GiB per object.
 constexpr absl::Duration kStallTimeout = absl::Seconds(12);
 constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // For CompleteMultipartUpload.
 

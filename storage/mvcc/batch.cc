@@ -38,13 +38,13 @@ void WriteLeases(const std::map<int64_t, std::optional<Lease>>& leases, WriteSet
   }
 }
 
-// The bytes of a key in the rows of its deletion: in the tables k, h and v, and with a lease in a.
-// Table v has two bytes for each zero.
+// Returns the bytes that a key takes in the rows that delete it: once each in tables k, h and v,
+// and in table a if it has a lease. Table v escapes each zero byte as two bytes.
 size_t KeyBytesInRows(std::string_view key, int64_t lease) {
   return (lease == 0 ? 3 : 4) * key.size() + static_cast<size_t>(std::ranges::count(key, '\0'));
 }
 
-// Reserves the memory for large values and for deletions, because growing would double it.
+// Reserves memory for large values and deletions up front, because regrowing would double the peak.
 template <typename Change>
 void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
   size_t large = 0;
@@ -59,9 +59,8 @@ void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
 
 }  // namespace
 
-// The rows exist three times: in the WriteSet, in RocksDB's batch and in its memtable. Key and
-// value are also in the pending change and in its event. A value that is stored apart is not
-// copied.
+// Each row exists three times: in the WriteSet, in RocksDB's batch and in the memtable. The key and
+// value are also in the pending change and in its event. An out-of-line value is not copied.
 uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
   constexpr uint64_t kOverheadBytes = 1300;
   const uint64_t value = record.value_bytes() < kApartBytesMin ? record.value_bytes() : 0;
@@ -297,7 +296,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
       if (key->first < from || (stopped && key->first > KeyOfAttached(rows->key()))) continue;
-      // If max == 1, copy only a smaller key. Permission checks make such a call for every put.
+      // Permission checks call this with max == 1 on every put, so copy a key only if it's smaller.
       if (max == 1 && !keys.empty() && key->first >= keys.back()) continue;
       if (has_lease(key->second)) keys.push_back(key->first);
     }
@@ -436,7 +435,7 @@ void Batch::EncodeChanges(Rows& rows) const {
     if (record.apart) rows.Put(ValueKey(record.mod, record.sub), record.value);
   }
   for (const Change& change : changes_) {
-    // For a change without a history row, delete the replaced large value now. No compaction will.
+    // This change has no history row, so no compaction would delete the value that it replaced.
     if (change.in_history || change.previous == nullptr || !change.previous->apart) continue;
     row = ValueKey(change.previous->mod, change.previous->sub);
     rows.writes.Delete(row);

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// A step ends once it has read this much. It holds a few copies of each key.
+// A step stops after reading this many bytes, because it holds a few copies of each key.
 constexpr size_t kStepBytesMax = size_t{1} << 20;
 
 // The rows that a step deletes, and how many bytes that frees.
@@ -27,7 +27,7 @@ struct Deletions {
     if (!replaced.apart) return;
     Delete(ValueKey(replaced.mod, replaced.sub), replaced.apart.bytes);
   }
-  // Keeps the row `history` without the value of the version that the change replaced.
+  // Rewrites the row at the cursor without the value of the replaced version.
   void StripValue(const Cursor& history, HistoryRow row) {
     DeleteValueOf(row.previous);
     row.previous.value = {};

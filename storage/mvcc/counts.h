@@ -1,8 +1,8 @@
-// Counts live keys without scanning them all. The key space is divided into buckets of neighbouring
-// keys, and each bucket knows its number of keys. A count of a range adds up whole buckets, and
-// CountPart scans the at most two buckets that the range covers in part. The result is exact.
+// Counts live keys without scanning them all. The key space is divided into buckets of adjacent
+// keys, and each bucket stores its key count. To count a range exactly, add up the buckets that it
+// covers fully, and scan the partly covered bucket at either end with CountPart.
 //
-// Not thread-safe. It takes one small map node for a few hundred keys.
+// Not thread-safe. Uses one small map node per few hundred keys.
 #pragma once
 
 #include <cstdint>
@@ -35,10 +35,10 @@ class Counts {
   // Returns false if a bucket's count would become negative, which means that the counts are wrong.
   bool Add(std::string_view key, int64_t delta);
 
-  // From now on, no Part has a `rest`, which could hold long keys or their tombstones.
+  // Stops setting Part::rest, because scanning it could hit long keys or their tombstones.
   void NoteLongKey() { had_long_key_ = true; }
 
-  // A part of a bucket.
+  // The part of a bucket that a range covers.
   struct Part {
     KeyRange range;
     std::optional<KeyRange> rest;  // The rest of the bucket, if that is one range.
@@ -50,16 +50,16 @@ class Counts {
   };
   Sum SumOf(const KeyRange& range) const;
 
-  // Divides a range into at most `most` + 1 strata of similar size, for a stratified sample of its
-  // keys. A stratum ends where the next one begins.
+  // Divides a range into at most `most` + 1 subranges with similar key counts, for stratified
+  // sampling. Each stratum ends where the next one begins.
   struct Stratum {
     std::string first;
-    int64_t keys = 0;  // A bucket that the range covers in part counts half.
+    int64_t keys = 0;  // A partly covered bucket contributes half of its keys.
   };
   std::vector<Stratum> Strata(const KeyRange& range, int64_t most) const;
 
-  // A bucket with more than kBucketKeysMax keys. Split moves its last `right` keys, which begin at
-  // `middle`, to a new bucket.
+  // A bucket with more than kBucketKeysMax keys. Split divides the bucket that starts at `first` at
+  // the key `middle`; `right` is the number of keys from `middle` on.
   struct Oversized {
     KeyRange range;
     int64_t keys = 0;
@@ -90,16 +90,16 @@ class Counts {
   std::set<std::string> dirty_;  // First keys of buckets to write, or to delete if they are gone.
 };
 
-// The number of live keys in a part of a bucket. `data` must have the same revision as the counts.
-// Scans the part or the rest of the bucket, whichever has fewer keys. Tells `on_key` each key that
-// it has read in the part.
+// Returns the number of live keys in `part`. `data` must be at the same revision as the counts.
+// Scans the part and the rest of its bucket in lockstep until either ends, and calls `on_key` for
+// each key that it reads in the part.
 absl::StatusOr<int64_t> CountPart(
     const DatabaseView& data, const Counts::Part& part,
     absl::FunctionRef<void(std::string_view)> on_key = [](std::string_view) {});
 
-// A cache of recent counts at old revisions. Each page of a list counts the rest of its range,
-// always at the same revision. With an earlier page's count, only the keys in between need a scan,
-// instead of all changes since the list began. Thread-safe.
+// Caches recent range counts at old revisions, for paginated lists. Every page counts the rest of
+// the range at the same revision, so the previous page's count minus the keys in between gives the
+// answer without replaying all changes since the list began. Thread-safe.
 class PastCounts {
  public:
   struct Count {

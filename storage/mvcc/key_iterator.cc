@@ -10,10 +10,10 @@
 namespace kv {
 namespace {
 
-// One read of the past and one seek take about as long as scanning so many rows.
+// The cost of reading an old version and of a seek, in equivalent scanned rows.
 constexpr uint64_t kPastRows = 19;
 constexpr uint64_t kSeekRows = 6;
-// A seek or a Get copies and compares its keys many times. So many of their bytes count as a row.
+// A seek or Get copies and compares its keys many times, so this many key bytes count as one row.
 constexpr uint64_t kSearchedBytesPerRow = 64;
 
 }  // namespace
@@ -157,6 +157,7 @@ void KeyIterator::SkipKey() {
   ReadMilestone();
 }
 
+// Sets record_ to the version of key_ at revision at_. Returns false if the key was not live then.
 bool KeyIterator::Resolve() {
   if (in_pending_ != nullptr) {
     for (auto at = in_pending_->versions.rbegin(); at != in_pending_->versions.rend(); ++at) {

@@ -11,11 +11,11 @@
 
 namespace kv {
 
-// A value of at least this size is stored apart (out of line): it has its own row in table `w`, and
-// the record refers to it. So neither an update of the key nor a RocksDB compaction copies it.
+// A value of at least this size is stored out of line, in its own row of table `w`, and the record
+// only refers to it. This way, neither updating the key nor a RocksDB compaction copies the value.
 inline constexpr size_t kApartBytesMin = 1024;
 
-// Describes a value that is stored apart from its record. Both fields are 0 for an inline value.
+// A reference to an out-of-line value. Both fields are 0 for an inline value.
 struct ApartValue {
   uint32_t bytes = 0;
   uint32_t checksum = 0;  // The CRC-32C of the value.
@@ -27,12 +27,12 @@ template <typename Value>
 struct VersionOf {
   Revision create = 0;  // Revision of the put that created the key.
   Revision mod = 0;     // Revision that wrote this version.
-  uint32_t sub = 0;     // Number of the change within that revision.
+  uint32_t sub = 0;     // Position of the change within that revision.
   int64_t version = 0;  // Number of puts since the key was created; 0 in a tombstone.
   int64_t lease = 0;    // The attached lease, or 0 if there is none.
   bool tombstone = false;
   ApartValue apart = {};
-  Value value = {};  // Empty if the value is stored apart and was not read.
+  Value value = {};  // Empty if the value is out of line and has not been loaded.
 
   uint64_t value_bytes() const { return apart ? apart.bytes : value.size(); }
   bool has_value() const { return value.size() == value_bytes(); }
@@ -43,15 +43,15 @@ using KeyRecordPtr = std::shared_ptr<const KeyRecord>;
 using RecordView = VersionOf<std::string_view>;
 
 RecordView ViewOf(const KeyRecord& record);
-// Encodes a live version. If the value is stored apart, the record has its size and checksum.
+// Encodes a live version. An out-of-line value is encoded as its size and checksum.
 void AppendKeyRecord(std::string& out, const RecordView& record);
 bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // Returns false if malformed.
 KeyRecordPtr CopyKeyRecord(const RecordView& view);
 size_t EncodedBytes(const RecordView& record);  // The number of bytes that AppendKeyRecord writes.
 
-// A row of the history: one change of one key, with the version that it replaced. No other row has
-// that version. The version that the change wrote is the `previous` of the key's next change, or
-// the key's current record. Valid as long as the bytes that it was decoded from.
+// A history row: one change to one key, with the only copy of the version that it replaced. The
+// version that the change wrote is found in the key's next history row, or else in its current
+// record. `key` and `previous` point into the bytes that the row was decoded from.
 struct HistoryRow {
   bool was_live = false;
   bool is_live = false;
@@ -60,7 +60,8 @@ struct HistoryRow {
   std::string_view key;
   RecordView previous;  // The replaced version. It is meaningful only if was_live.
 };
-// Deletions and every 32nd version of a key have a milestone, which bounds the steps of past.h.
+// A milestone is an index entry that leads from a key to one of its history rows. Every deletion
+// and every 32nd version has one, which bounds how far HistoryReader has to walk.
 inline constexpr int64_t kMilestoneVersions = 32;
 inline bool IsMilestone(const KeyRecord& record) {
   return record.tombstone || record.version % kMilestoneVersions == 0;
@@ -74,17 +75,17 @@ inline constexpr size_t kLeasesMax = size_t{1} << 20;
 
 // A lease. When it expires or is revoked, the keys that are attached to it are deleted.
 struct Lease {
-  // The value of `remaining` for a lease that was revoked or has expired, but has too many keys to
-  // delete in one command. Clients see it as gone, but its ID is taken until its keys are deleted.
+  // The value of `remaining` for an expired or revoked lease with too many keys to delete in one
+  // command. Clients see the lease as gone, but its ID stays in use until all its keys are deleted.
   static constexpr int64_t kEnded = -1;
   bool ended() const { return remaining == kEnded; }
 
   int64_t id = 0;
   int64_t ttl = 0;        // Granted time to live, in seconds.
   int64_t remaining = 0;  // The seconds left at the latest checkpoint, or 0 for the whole TTL.
-  uint64_t granted = 0;   // The log index of the grant. It tells apart leases with the same id.
-  // The user who asked for the lease. Empty if the lease was granted without authentication, before
-  // machine version 2, or by etcd.
+  uint64_t granted = 0;   // The grant's log index, which distinguishes reuses of an ID.
+  // The user who requested the lease. Empty if the lease was granted without authentication, before
+  // cluster version 2, or by etcd.
   std::string owner = {};
   friend bool operator==(const Lease&, const Lease&) = default;
 };

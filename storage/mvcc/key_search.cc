@@ -18,7 +18,7 @@ constexpr size_t kGapEndBytesMax = 4096;
 
 using NewRows = absl::FunctionRef<rocksdb::Iterator*()>;
 
-// Seeks with a new iterator. Hazard: a reused one can repeat an old error for an intact block.
+// Seeks with a new iterator, because a reused one can repeat an old error for an intact block.
 std::unique_ptr<rocksdb::Iterator> RowsFrom(NewRows file, const std::string& from) {
   std::unique_ptr<rocksdb::Iterator> rows(file());
   rows->Seek(from);

@@ -1,8 +1,9 @@
-// Finds the first keys of a range in a database that may be damaged.
+// Finds the first keys of a range in a database that may be corrupt.
 //
-// A cursor merges all files, so one damaged block also hides the keys that other files have in its
-// range. This search reads each file by itself. It finds only names, and some may be deleted. A Get
-// then returns the true value, or fails if that may be in the damaged block.
+// A cursor merges all SST files, so one corrupt block also hides the keys that other files have in
+// the block's range. This search reads each file separately instead. It yields only candidate key
+// names, some of which may be deleted, so the caller must Get each one. That Get returns the
+// correct value, or fails if the value could be in the corrupt block.
 #pragma once
 
 #include <cstddef>
@@ -23,7 +24,7 @@ struct KeySearch {
   // Adds the keys and gaps of the memtables and of all files. Retry if it returns Unavailable.
   absl::Status AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& view);
 
-  // The range to search. Its end is lowered to limit work and memory, but it never becomes empty.
+  // The range to search. Its end shrinks to bound time and memory, but it never becomes empty.
   KeyRange range;
   std::set<std::string> keys = {};
   // Unreadable ranges, which may hide more keys. `keys` and `gaps` may extend beyond `range`.

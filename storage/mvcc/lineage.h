@@ -1,9 +1,11 @@
-// The lineage of a state: the digests at the log entries where its history may have forked.
+// A state's lineage: its digests at the log entries where the log could have forked.
 //
-// A cloned disk has the original's ids. But it needs an election before it can write, and its next
-// command has a different timestamp, hence a different digest. So the entries from an election
-// through the next command are recorded as "landmarks". Two logs with the same last landmark before
-// an entry agree up to that entry. The state stores the newest landmarks, so they outlast the log.
+// A cluster started from cloned disks has the same IDs as the original, so IDs can't detect a fork.
+// However, the clone must hold an election before it can write, and its next command has a
+// different timestamp and therefore a different digest. Lineage records each entry from an election
+// through the next command as a "landmark". If two logs have the same last landmark before an
+// entry, they agree up to that entry. The newest landmarks are kept in the state, so they outlive
+// the log.
 #pragma once
 
 #include <cstdint>
@@ -20,15 +22,15 @@ class View;
 
 inline constexpr std::string_view kLineageRow = "lineage";
 
-// Each history of a cluster has its own backup, a timeline. Timeline 0 has the id of the cluster.
-// The ids of later timelines differ from it in the first four hexadecimal digits.
+// Each fork of a cluster is backed up as a separate timeline. Timeline 0 uses the cluster ID, and
+// the IDs of later timelines differ from it in the top 16 bits.
 inline uint64_t TimelineId(uint64_t cluster_id, uint64_t number) {
   return cluster_id ^ (number << 48);
 }
 inline uint64_t TimelineNumber(uint64_t cluster_id, uint64_t id) { return (cluster_id ^ id) >> 48; }
 inline bool IsSameCluster(uint64_t id, uint64_t other_id) { return (id ^ other_id) << 16 == 0; }
 
-// What a backup says about one log entry. A field that is 0 is not known.
+// What a backup recorded about one log entry. 0 means that a field is unknown.
 struct EntryClaim {
   Index index = 0;
   Term term = 0;
@@ -42,10 +44,10 @@ class Lineage {
   static absl::StatusOr<Lineage> Read(const View& view);
   std::string Encode() const;
 
-  // Advances to the next entry, and returns whether that is a landmark. `force` makes it one.
+  // Advances to the next entry, and returns whether it is a landmark. `force` makes it one.
   bool Advance(const Entry& entry, uint64_t digest, bool force);
 
-  // The digest of the last landmark up to this entry, or 0 if that is not known.
+  // Returns the digest of the last landmark at or before `index`, or 0 if it is unknown.
   uint64_t LandmarkAt(Index index) const;
 
   enum class Match { kSame, kDiverged, kNotAppliedYet, kUnknown };

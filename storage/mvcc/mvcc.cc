@@ -457,7 +457,7 @@ absl::Status Mvcc::SplitOversized() {
   return absl::OkStatus();
 }
 
-// Writes the counts of keys, and the use of quotas.
+// Writes the key counts and the quota usage.
 absl::Status Mvcc::PersistCounts() {
   changes_since_persisted_ = 0;
   WriteSet writes;
@@ -511,7 +511,7 @@ absl::Status Mvcc::Flush() {
 absl::StatusOr<View> Mvcc::Checkpoint(const std::string& path) {
   RETURN_IF_ERROR(Flush());
   ASSIGN_OR_RETURN(std::shared_ptr<const DatabaseView> copy, database_->Checkpoint(path));
-  // The database may have flushed more by itself meanwhile, so read the position from the copy.
+  // RocksDB may have flushed newer writes in the meantime, so read the position from the copy.
   ASSIGN_OR_RETURN(const AppliedState state, ReadAppliedState(*copy));
   return View(shared_from_this(), std::move(copy), state, state.revision);
 }

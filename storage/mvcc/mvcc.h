@@ -1,9 +1,9 @@
-// The versioned key-value map: every key at every revision that is not compacted, in one Database.
+// The multi-version key-value store: every key at every uncompacted revision, in one Database.
 //
-// Mvcc owns the database, the record cache and the key counts. Only one thread at a time, the apply
-// loop, writes commands with Batch and Commit. Any thread may read through a View, a consistent
-// read at one revision. Compaction and flushes may run on other threads, because Mvcc serializes
-// the writes to the database. keys.h lists the tables, and storage/README.md has their format.
+// Mvcc owns the database, the record cache and the key counts. The apply loop is the only thread
+// that writes commands, using Batch and Commit. Any thread may read through a View. Compactions and
+// flushes may also run on other threads, because Mvcc serializes all database writes. The tables
+// are listed in keys.h, and storage/README.md describes their format.
 #pragma once
 
 #include <atomic>
@@ -36,14 +36,14 @@ namespace kv {
 
 class Mvcc;
 
-// Errors for reads at a revision that is compacted or not reached yet.
+// Errors for a read at a revision that has been compacted or does not exist yet.
 absl::Status CompactedError();
 absl::Status FutureRevisionError();
 
-// Returns the error for a damaged state database. `what` continues the sentence "it …".
+// Returns the error for a corrupt state database. `what` is a phrase like "has a malformed lease".
 absl::Status DamagedStateError(std::string_view what);
 
-// A summary of the map after the last applied entry. It is written in that entry's batch.
+// A summary of the store after the last applied entry, written atomically with that entry.
 struct AppliedState {
   Position applied;
   Revision revision = 1;    // The revision of the last command that changed a key.
@@ -54,7 +54,7 @@ struct AppliedState {
 
   friend bool operator==(const AppliedState&, const AppliedState&) = default;
 };
-// The metadata rows (keys.h) of Mvcc itself.
+// Names of the metadata rows (keys.h) that Mvcc maintains.
 inline constexpr std::string_view kAppliedStateRow = "head";
 inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
 inline constexpr std::string_view kCompactionRow = "compaction";
@@ -65,14 +65,14 @@ absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data);
 
 enum class Direction { kAscending, kDescending };
 
-// The changes of one key in the current batch. It has none if the key was only read.
+// A key that the current batch has read or written. `versions` is empty if it was only read.
 struct PendingKey {
   KeyRecordPtr base;  // The record in the database, or null if the key is not there.
   std::vector<KeyRecordPtr> versions;  // The batch's versions and tombstones, oldest first.
 };
 using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 
-// Counts the work of a batch's reads, in rows.
+// Measures and limits the cost of a batch's reads, in rows.
 struct RowMeter {
   static constexpr uint64_t kBytesPerRow = 256;  // Long keys and large values count as more rows.
   static uint64_t RowsOf(std::string_view key) { return 1 + key.size() / kBytesPerRow; }
@@ -89,15 +89,15 @@ class KeyIterator {
   // record are valid until the next call, or until the iterator is moved.
   bool Next();
   std::string_view key() const { return key_; }
-  const RecordView& record() const { return record_; }  // May lack a value that is stored apart.
-  bool ReadValue();  // Completes record() with its value. Returns false after an error.
+  const RecordView& record() const { return record_; }  // An out-of-line value is not loaded yet.
+  bool ReadValue();  // Loads the value into record(). Returns false on error.
   const absl::Status& status() const { return status_; }
 
  private:
   friend class View;
   friend class Batch;
-  // `view` shows the database at revision `latest`. The iterator returns the keys that were live at
-  // `at`. If `pending` is given, its changes are applied on top, and it must outlive the iterator.
+  // Iterates over the keys that were live at revision `at`, in a `view` whose newest revision is
+  // `latest`. `pending`, if not null, is overlaid on the view and must outlive the iterator.
   KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
               Revision at, Revision latest, const PendingKeys* pending);
 
@@ -128,13 +128,13 @@ class KeyIterator {
 
   bool started_ = false;
   std::string_view key_;
-  // Which of the three sources are at key_.
+  // Which of the three merged sources are positioned at key_.
   bool in_current_ = false;
   bool in_milestones_ = false;
   const PendingKey* in_pending_ = nullptr;
   RecordView record_;
-  PastReader past_;    // Owner of the data of record_, if that is an old version.
-  std::string value_;  // The value of record_, if ReadValue had to read it.
+  PastReader past_;    // Backs record_ if it is an old version.
+  std::string value_;  // Backs record_.value if ReadValue had to load it.
   absl::Status status_;
 };
 
@@ -143,7 +143,7 @@ struct KeyEvent {
   std::string key;
   KeyRecordPtr record;  // The new version; a tombstone for a deletion.
   // The version before this revision, or null if the key did not exist or that version is
-  // compacted. It may lack a large value beyond the limit kPreviousBytesMax (values.h).
+  // compacted. Large values are omitted once a revision exceeds kPreviousBytesMax (values.h).
   KeyRecordPtr previous;
 };
 size_t BytesOf(const KeyEvent& event);  // Size of keys and values.
@@ -156,23 +156,24 @@ struct RevisionEvents {
 
 struct KeySearch;
 
-// A consistent read of the map at one revision. Cheap to copy. May be used by any thread. It keeps
-// old files on the disk, so do not hold one for long.
+// A consistent, read-only view of the store at one revision. It is cheap to copy and may be used by
+// any thread. A view keeps obsolete files on disk, so don't hold one for long. "The snapshot" below
+// means the database contents at the time when the view was created.
 class View {
  public:
   Revision revision() const { return revision_; }  // The revision at which the view reads.
-  // The newest state at the time when the view was made.
+  // The snapshot's state, which may be newer than revision().
   const AppliedState& applied_state() const { return state_; }
 
-  // A view of the same moment at an earlier revision, which must not be compacted.
+  // Returns a view of the same snapshot at an earlier revision, which must not be compacted.
   View AtRevision(Revision revision) const;
-  // The same view with a scan cache (db/scan_cache.h). Only one thread at a time may use it.
+  // Returns a copy with a scan cache (storage/db/scan_cache.h). The copy is not thread-safe.
   View ForManyRanges() const;
-  // The same view with a way to cancel long reads: `wanted` is called every few thousand rows. When
-  // it returns false, the read fails with Cancelled. An empty function never cancels.
+  // Returns a copy whose long reads can be cancelled. They poll `wanted` every few thousand rows
+  // and fail with Cancelled if it returns false. An empty function never cancels.
   View WithCancel(std::function<bool()> wanted) const;
-  // The same view with a way to count the memory of a result. Whoever builds one from this view
-  // calls Charge as it grows. That fails with Cancelled if `meter` returns false.
+  // Returns a copy that accounts for the memory of results. Code that builds a result from the view
+  // calls Charge as the result grows, and Charge fails with Cancelled if `meter` returns false.
   using Meter = std::function<bool(uint64_t more_bytes)>;
   View WithMeter(Meter meter) const;
   absl::Status Charge(uint64_t more_bytes) const;
@@ -182,48 +183,49 @@ class View {
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   ValueReader NewValueReader(ValueReader::Visit visit) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
-  // Finds the names of the first keys in `range`, even if files are damaged (key_search.h).
+  // Finds the names of the first keys in `range`, even if files are corrupt (key_search.h).
   absl::StatusOr<KeySearch> SearchKeys(const KeyRange& range) const;
-  // Visits the newest milestone (past.h) up to the view's revision of each key in `range` that has
-  // one, in key order. If the key does not exist in the view, that milestone is its deletion. It
-  // may be compacted. Stops when `visit` returns false or an error.
+  // For each key in `range`, in order, visits its newest milestone (key_record.h) at or before the
+  // view's revision, if any. For a key that does not exist in the view, this milestone is its
+  // deletion, which may already be compacted. Stops when `visit` returns false or an error.
   absl::Status VisitMilestones(
       const KeyRange& range,
       const std::function<absl::StatusOr<bool>(const MilestoneId&)>& visit) const;
 
-  // Calls `visit` for the live keys that were attached to a lease when the view was made, in order.
-  // Stops at its first error, and returns that.
+  // Calls `visit`, in key order, for the keys that are attached to `lease` in the snapshot. Stops
+  // at the first error and returns it.
   absl::Status VisitAttached(int64_t lease,
                              const std::function<absl::Status(std::string_view key)>& visit) const;
   // Returns the first key at or after `from` that is attached to the lease, if there is one.
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;
 
-  // The quotas of a view from Mvcc::Latest, or null if there are none.
+  // Null if there are no quotas, or if the view does not come from Mvcc::Latest.
   const std::shared_ptr<const Quotas>& quotas() const { return quotas_; }
-  // Returns quotas(), which must not be null, with their true use. Reads the whole history, and the
-  // keys of each quota that was never measured, but no large value.
+  // Returns quotas(), which must not be null, with their actual usage. Scans the whole history and
+  // the keys of each quota that has never been measured, but reads no out-of-line values.
   absl::StatusOr<Quotas> MeasureQuotas() const;
 
-  // Reads all leases as they were when the view was made.
+  // Returns all leases in the snapshot.
   absl::StatusOr<std::map<int64_t, Lease>> Leases() const;
-  // Returns a metadata row (Batch::SetMetadata) as it was when the view was made.
+  // Returns a metadata row (Batch::SetMetadata) from the snapshot.
   absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
 
-  // The changes from revision `first` to the view's revision. Stops after whole revisions as soon
-  // as they have `events_max` events or `bytes_max` bytes; the last revision may go beyond the
-  // limits. Empty if there are no changes. If `wanted` is set, the events of other keys are left
-  // out, and their values are not read. So a revision in the result may have no events. For
-  // `events_max`, kSkippedPerEvent such events count as one.
+  // Returns the changes from revision `first` through the view's revision. Stops once the result
+  // has `events_max` events or `bytes_max` bytes, but never splits a revision, so it may exceed
+  // both. If `wanted` is set, events for the keys that it rejects are skipped without reading their
+  // values, which can leave a revision without events. Every kSkippedPerEvent skipped events count
+  // as one toward `events_max`.
   static constexpr size_t kSkippedPerEvent = 16;
   absl::StatusOr<std::vector<RevisionEvents>> History(
       Revision first, size_t events_max, size_t bytes_max = SIZE_MAX,
       const std::function<bool(std::string_view key)>& wanted = nullptr) const;
 
-  // Reads and hashes all keys at the view's revision. Compactions up to it do not change the hash.
+  // Hashes all keys at the view's revision. Compacting up to that revision does not change the
+  // hash.
   absl::StatusOr<uint32_t> HashKeys() const;
-  // Like HashKeys, but includes all versions between the compacted revision and the view's. The
-  // result is equal on all members, even if their compactions have deleted different amounts.
+  // Like HashKeys, but includes all versions between the compacted revision and the view's. All
+  // members get the same result, no matter how far their background compaction has progressed.
   absl::StatusOr<uint32_t> Hash() const;
   // Like Hash, but includes the leases, users and roles. The view must be at the newest revision.
   // Backups store this hash, so its definition must not change.
@@ -232,8 +234,8 @@ class View {
   absl::StatusOr<uint32_t> HashLeasesAndUsers(uint32_t hash) const;
   // Extends `hash` with the index of the keys that are attached to leases.
   absl::StatusOr<uint32_t> HashAttached(uint32_t hash) const;
-  // Verifies the values that are stored apart, because the hashes cover only their checksums. kNew
-  // skips those that passed since Mvcc::Open. The view must come from Mvcc::Latest.
+  // Verifies the out-of-line values, since the hashes cover only their checksums. kNew skips values
+  // that have already been verified since Mvcc::Open. The view must come from Mvcc::Latest.
   enum class Values { kNew, kAll };
   absl::Status CheckValues(Values which) const;
 
@@ -243,7 +245,7 @@ class View {
        AppliedState state, Revision revision)
       : store_(std::move(store)), data_(std::move(data)), state_(state), revision_(revision) {}
 
-  // Adds the new versions to events from the history. The last revision must be complete.
+  // Sets KeyEvent::record in events read from the history. The last revision must be complete.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
   absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, int64_t most = INT64_MAX) const;
   absl::StatusOr<int64_t> CountAnew(const KeyRange& range) const;
@@ -263,14 +265,15 @@ class View {
   Meter meter_;
 };
 
-// A run of commands. Each command reads the changes of those before it. Commit writes them all at
-// once. After a failed read, its results are wrong: status() has the error, and Commit refuses it.
+// A sequence of commands that Mvcc::Commit writes atomically. Each command sees the changes of the
+// earlier ones. Read errors are sticky: after one, the batch's results are meaningless, status()
+// returns the error, and Commit fails. Not thread-safe.
 class Batch {
  public:
   explicit Batch(Mvcc& store);
 
   const absl::Status& status() const { return status_; }
-  // Returns whether `read` is OK. If it is an error, the whole batch fails with it.
+  // Returns read.ok(). An error is saved in status(), which fails the whole batch.
   bool Require(const absl::Status& read) const {
     status_.Update(read);
     return read.ok();
@@ -281,46 +284,47 @@ class Batch {
   const AppliedState& applied_state() const { return state_; }
   size_t changes() const { return changes_.size(); }  // The number of key changes so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
-  // Loads the records of these keys into the processor's cache, because the next commands use them.
+  // Loads the cached records for these keys into the CPU cache, ahead of the commands that use
+  // them.
   void Prefetch(std::span<const std::string_view> keys) const;
   // The revision at which the current command reads.
   Revision read_revision() const { return state_.revision + (changed() ? 1 : 0); }
-  // The cost of the commands so far, in bytes: for each change its key, the new and the replaced
-  // value, and one KiB. The batch needs a few times as much memory until it is written. Scanned
-  // rows count too, and AddCost counts other work that changes nothing.
+  // The cost of the commands so far, in bytes. A change costs 1 KiB plus the size of its key and
+  // its old and new values, a scanned row costs kRowCost, and AddCost accounts for any other work.
+  // Until it is committed, the batch uses a small multiple of this much memory.
   static constexpr uint64_t kRowCost = 64;
   uint64_t cost() const { return cost_ + kRowCost * meter_.rows; }
   void AddCost(uint64_t bytes) { cost_ += bytes; }
 
-  // Returns the record at read_revision(), or null. It may lack a value that is stored apart.
+  // Returns the record at read_revision(), or null. An out-of-line value may not be loaded.
   KeyRecordPtr Get(std::string_view key);
-  KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
+  KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Loads the value, if necessary.
   KeyIterator NewIterator(const KeyRange& range, Direction direction, Revision at) const;
   int64_t Count(const KeyRange& range, Revision at) const;
-  // Limits how many rows later reads may scan, including rows of keys that are not live. A large
-  // value counts as several rows. When `*left` is 0, iterators fail with ResourceExhausted, and
-  // counts are too small. A null pointer removes the limit.
+  // Makes later reads subtract the rows that they scan from `*left`, including rows of keys that
+  // are not live. A large value counts as several rows. Once `*left` is 0, iterators fail with
+  // ResourceExhausted and Count may undercount. A null pointer removes the limit.
   void LimitRows(uint64_t* left) { meter_.left = left; }
 
   // A command that changes a key twice makes two events, as in etcd.
   void Put(std::string_view key, std::string value, int64_t lease);
   struct Deleted {
     std::string key;
-    KeyRecordPtr record;  // The deleted version. It may lack a value that is stored apart.
+    KeyRecordPtr record;  // The deleted version. An out-of-line value may not be loaded.
   };
   // Returns the deleted keys in order. Their events have the same order.
   std::vector<Deleted> DeleteRange(const KeyRange& range);
   // Deletes keys that the caller has just read from an ascending iterator at read_revision().
   void DeleteAll(std::span<const Deleted> keys);
-  // These functions manage only the leases. Put and DeleteRange attach and detach the keys.
+  // These functions only change the lease table. Keys are attached by Put and detached on deletion.
   std::optional<Lease> FindLease(int64_t id) const;
-  bool HasLease(int64_t id) const;  // Whether the lease exists and has not ended.
+  bool HasLease(int64_t id) const;  // Whether the lease exists and is not being revoked.
   size_t leases() const { return lease_count_; }
   int64_t CountLeasesOf(const std::string& owner) const;
   void SetLease(const Lease& lease);
   void EraseLease(int64_t id);
-  // Returns, in order, up to `max` keys of the lease at read_revision(), starting at `from`.
-  // It may end earlier, if the keys before its last one have more than `bytes_max`.
+  // Returns up to `max` keys that are attached to the lease at read_revision(), in order, starting
+  // at `from`. May stop early once the keys, not counting the last one, exceed `bytes_max`.
   std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {},
                                     size_t bytes_max = SIZE_MAX) const;
 
@@ -332,13 +336,13 @@ class Batch {
   void SetTime(int64_t time_ms) { state_.time_ms = time_ms; }
   void SetMetadata(std::string_view name, std::string value);
   bool changes_metadata() const { return !metadata_.empty(); }
-  // Ends the current command. If it changed a key, it gets one revision.
+  // Ends the current command, and increments the revision if the command changed a key.
   void Finish();
 
-  // Import writes a version as another store has recorded it, with its own revisions, `sub` and
-  // version number. Versions must come in order, and a batch may end between any two. Versions
-  // below compacted() leave no history. `is_new` promises that this store never had the key, which
-  // saves a read. RaiseRevision skips revisions without a change.
+  // Import writes a version from another store, keeping its revisions, `sub` and version number.
+  // Versions must be imported in order, but may be split across batches anywhere. Versions below
+  // compacted() leave no history. Set `is_new` to save a read if this store has never had the key.
+  // RaiseRevision skips over revisions that have no changes.
   void Import(std::string_view key, KeyRecord record, bool is_new);
   void RaiseRevision(Revision revision);
 
@@ -357,11 +361,11 @@ class Batch {
 
   struct Rows {
     WriteSet writes;
-    int64_t grown = 0;      // The change of Mvcc::data_bytes.
+    int64_t grown = 0;      // How much Mvcc::data_bytes changes.
     uint64_t replaced = 0;  // Bytes of the rows that this batch overwrites or deletes.
 
     void Put(std::string_view key, std::string_view value);
-    void Replace(size_t bytes);  // Counts a row of this size as gone.
+    void Replace(size_t bytes);  // Accounts for an overwritten or deleted row.
   };
 
   KeyRecordPtr ReadBase(std::string_view key) const;
@@ -382,17 +386,17 @@ class Batch {
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::shared_ptr<Quotas> quotas_;
-  bool changes_quotas_ = false;  // The history does not show this change, so Commit writes the row.
+  bool changes_quotas_ = false;  // The history can't replay this, so Commit writes the row.
   std::map<std::string, std::string, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
   size_t lease_count_ = 0;
-  std::map<std::string, int64_t> lease_owners_;  // The differences to Mvcc::lease_owners_.
+  std::map<std::string, int64_t> lease_owners_;  // Deltas for Mvcc::lease_owners_.
   // Keys that this batch attached to a lease. Later commands may have detached them again.
   std::map<int64_t, std::vector<const PendingKeys::value_type*>> attached_;
 };
 
-// Returns the bytes of memory that a Batch and its Commit need to delete this key. The result of
-// commands depends on it, so a change needs a new machine version.
+// Returns the bytes of memory that a Batch and its Commit need to delete this key. Command results
+// depend on this formula, so changing it requires a new cluster version.
 uint64_t MemoryToDelete(std::string_view key, const RecordView& record);
 
 // The size of a range of keys.
@@ -404,18 +408,18 @@ struct Footprint {
 
 struct MvccOptions {
   size_t cache_bytes = size_t{32} << 20;
-  KeyedHash cache_hash = KeyedHash();  // It needs a random secret, because clients choose the keys.
+  KeyedHash cache_hash = KeyedHash();  // Seed it randomly, because clients choose the keys.
 };
 
 class Mvcc : public std::enable_shared_from_this<Mvcc> {
  public:
-  // Initializes an empty database with an empty map at position `applied`. Durable when it returns.
+  // Initializes an empty database as an empty store at log position `applied`. Durable on return.
   static absl::Status Create(Database& database, Position applied,
                              const std::map<std::string, std::string, std::less<>>& metadata);
-  // Makes the state of one cluster the initial state of another one, whose log begins at `applied`.
-  // Keys and leases stay, `metadata` replaces the old rows, and the revision grows by `bump`. With
-  // `mark_compacted`, all older revisions read as compacted. Durable when it returns. After an
-  // error or a crash the database is unusable.
+  // Turns one cluster's state into the initial state of a new cluster whose log begins at
+  // `applied`. Keys and leases are kept, `metadata` overwrites the rows with the same names, and
+  // the revision increases by `bump`. `mark_compacted` compacts all older revisions. The result is
+  // durable on return, but an error or a crash leaves the database unusable.
   struct NewCluster {
     Position applied;
     uint64_t bump = 0;
@@ -423,14 +427,13 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
     std::map<std::string, std::string, std::less<>> metadata;
   };
   static absl::Status ConvertForNewCluster(Database& database, const NewCluster& cluster);
-  // Opens the map in `database`. Refuses a database that Create or Commit did not write, and a
-  // newer format.
+  // Opens the store in `database`. Fails if Create did not initialize it or its format is too new.
   static absl::StatusOr<std::shared_ptr<Mvcc>> Open(std::shared_ptr<Database> database,
                                                     const MvccOptions& options);
 
   // These functions may be called from any thread.
   AppliedState applied_state() const;
-  // Returns a view of the newest state. The view can count the range `counted` without a full scan.
+  // Returns a view of the newest state, which can count the range `counted` without a full scan.
   View Latest(const KeyRange* counted = nullptr) const;
   // A view at `revision`; 0 means the newest. Fails with CompactedError or FutureRevisionError.
   absl::StatusOr<View> At(Revision revision, const KeyRange* counted = nullptr) const;
@@ -441,7 +444,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::StatusOr<Current> GetCurrent(std::string_view key) const;
   // Like GetCurrent, but never waits for the disk. Returns nullopt if the answer is not in memory.
   std::optional<Current> FindCurrent(std::string_view key) const;
-  // Counts the live keys in the range from memory. It may miss up to two buckets (counts.h).
+  // Returns a lower bound on the live keys in `range` without I/O. It omits two buckets at most.
   int64_t CountAtLeast(const KeyRange& range) const;
   // Returns the key count and byte size of `range`. Samples a few thousand rows at most.
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
@@ -476,10 +479,9 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // whether there is more to delete.
   absl::StatusOr<bool> CompactStep(size_t rows_max);
   Revision compaction_finished() const;  // All history below this revision is deleted.
-  // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may
-  // wait for a flush and for the compaction of one file per family. If the disk is short of space,
-  // it begins earlier and does more work for each freed byte. Otherwise it also merges the files
-  // that slow down reads.
+  // Reclaims disk space if deleted data takes up much of it. Call it about once a second. It may
+  // block for a flush and for the compaction of one file per column family. With kShort, it starts
+  // earlier and spends more I/O per freed byte; with kEnough, it also calls CompactForReads.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
   // Returns a pass that removes the history below compaction_finished() from the files.
@@ -500,7 +502,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static std::string EncodeCompaction(const Compaction& compaction);
   static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
 
-  // The content of the database when it was opened.
+  // What Open loads from the database.
   struct Found {
     std::shared_ptr<const DatabaseView> data;
     AppliedState state;
@@ -514,7 +516,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static absl::StatusOr<bool> LoadCounts(Found& found);
   static absl::Status RebuildCounts(Found& found);
   static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
-  // Rewrites the next large values. Returns the number of bytes written, or 0 if none was left.
+  // Rewrites the next out-of-line values. Returns the bytes written, or 0 if no values were left.
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // Searches only the record cache.
   void Publish(const Batch& batch);
@@ -527,16 +529,16 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   const size_t cache_bytes_;
   mutable RecordCache cache_;
   mutable PastCounts past_counts_;
-  mutable std::atomic<Revision> values_checked_{0};  // View::CheckValues has passed up to here.
+  mutable std::atomic<Revision> values_checked_{0};  // CheckValues has verified up to here.
 
-  // Held for a whole step of a compaction or of Reclaim. Lock it before write_mutex_.
+  // Held throughout CompactStep and Reclaim. Acquire it before write_mutex_.
   Mutex cleaning_mutex_;
-  // Calls of Database::Reclaim per round. Each call pushes tombstones down one of RocksDB's levels.
-  // reclaims_left_ starts with a full round, because the last process may have left work.
+  // A round calls Database::Reclaim this many times, each pushing tombstones down one LSM level.
+  // reclaims_left_ starts at a full round, because the previous process may have left work undone.
   static constexpr int kReclaimLevels = 6;
   int reclaims_left_ ABSL_GUARDED_BY(cleaning_mutex_) = kReclaimLevels;
-  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // reclaims_left_ has just reached 0.
-  // Whether Reclaim is rewriting large values. It stops once enough is free or all are rewritten.
+  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // A round has just finished.
+  // True while Reclaim rewrites out-of-line values, until enough space is free or all are done.
   bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
   bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Data was deleted since the last pass.
   ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to rewrite.
@@ -545,18 +547,18 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // Held while writing the database and the fields that must match it. Lock it before state_mutex_.
   Mutex write_mutex_;
-  bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False once SplitOversized finds damage.
+  bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False once a split hits corruption.
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
   uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Reclaim resets this counter.
 
-  // Guards what readers copy. Invariant: data_ and the next four fields have the same position.
+  // Guards the state that readers copy. data_ and the next four fields are always at one log index.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
   AppliedState state_ ABSL_GUARDED_BY(state_mutex_);
   Counts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::shared_ptr<const Quotas> quotas_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
-  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Counts leases_.
+  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Per owner.
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
   std::atomic<Revision> revision_{0};  // A copy of state_.revision that needs no lock.
   // The parts of data_bytes(): tables k, h, v, w and a (written under write_mutex_), and leases.

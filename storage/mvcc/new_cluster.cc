@@ -11,7 +11,7 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   const Revision before = state.revision;
   state.applied = cluster.applied;
   state.digest = 0;
-  state.time_ms = 0;  // The backup of the new cluster must not cover times of the old one.
+  state.time_ms = 0;  // The new cluster's backup must not claim to cover earlier times.
   state.revision += static_cast<Revision>(cluster.bump);
   if (cluster.mark_compacted) state.compacted = state.revision;
 

@@ -8,7 +8,7 @@ namespace {
 
 // A reader follows this many history rows before it seeks a milestone, which costs about as much.
 constexpr int kStepsUnguided = 4;
-// A cursor takes over after this many consecutive changes, because its seek costs several Gets.
+// Switch from Gets to a cursor after this many consecutive changes; its seek costs several Gets.
 constexpr int64_t kRunMin = 16;
 
 absl::Status Malformed(Revision revision) {
@@ -65,6 +65,7 @@ absl::StatusOr<std::string_view> PastReader::GetRow(ChangeId change) {
   return row_;
 }
 
+// Like GetRow, but uses a cursor when successive reads start at consecutive changes.
 absl::StatusOr<std::string_view> PastReader::GetFirstRow(ChangeId change) {
   const bool follows = change.sub == 0
                            ? change.revision == last_.revision + 1
@@ -79,7 +80,7 @@ absl::StatusOr<std::string_view> PastReader::GetFirstRow(ChangeId change) {
     history_->Next();
   }
   if (history_->Valid() && history_->key() == wanted) return history_->value();
-  // The previous revision has more changes, or the cursor has failed. A Get reports its own error.
+  // The previous revision had more changes, or the cursor failed. Get will report any error again.
   run_ = 0;
   return GetRow(change);
 }

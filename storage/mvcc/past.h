@@ -1,9 +1,9 @@
 // Reads old versions of a key.
 //
-// Each change of a key has a row in the history. The row contains the version that the change
-// replaced, and that version names the change before it. A reader follows this chain back, with one
-// Get for each step. Milestones shorten the way: even if the key has changed a million times since,
-// a read costs one search and a few dozen steps.
+// Every change to a key has a history row with the version that it replaced, and that version's
+// revision identifies the previous change. The reader follows this chain backward, one Get per
+// step. Milestones (key_record.h) let it skip ahead, so a read costs one seek and a few dozen steps
+// even if the key has changed a million times since.
 #pragma once
 
 #include <memory>
@@ -25,12 +25,12 @@ class PastReader {
  public:
   PastReader(const DatabaseView& data, Revision at) : data_(&data), at_(at) {}
 
-  // Returns the record of `key`, if the key existed then. It is valid until the next call. `later`
-  // is a change of the key after `at`. It may be empty only if the key is missing now, or was
-  // created after `at`.
+  // Returns the record that `key` had at revision `at`, if it existed. The result is valid until
+  // the next call. `later` is any change to the key after `at`, where the walk starts. It may be
+  // nullopt only if the key does not exist now or was created after `at`.
   absl::StatusOr<std::optional<RecordView>> Read(std::string_view key,
                                                  std::optional<ChangeId> later);
-  uint64_t reads() const { return reads_; }  // The database reads of the last call.
+  uint64_t reads() const { return reads_; }  // The number of reads in the last call.
 
  private:
   absl::StatusOr<std::string_view> GetRow(ChangeId change);  // Empty if there is none.
@@ -40,9 +40,9 @@ class PastReader {
   Revision at_;
   uint64_t reads_ = 0;
   std::string row_;
-  // The deletion of a range or an import changes keys in their order. A cursor then reads the rows.
+  // Range deletions and imports change keys in key order, so a cursor can read their rows faster.
   ChangeId last_;
-  int64_t run_ = 0;  // So many calls in a row began with the change that follows `last_`.
+  int64_t run_ = 0;  // The number of successive reads that started at consecutive changes.
   std::unique_ptr<Cursor> history_;
 };
 

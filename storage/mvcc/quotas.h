@@ -1,12 +1,12 @@
-// The quotas of prefixes, and their use. Both are replicated state: all members have the same
-// numbers after the same entry, so they refuse the same writes.
+// Per-prefix quotas and their usage. Both are replicated state, so all members have the same
+// numbers at the same log index and reject the same writes.
 //
-// A Batch counts each change of a key. It cannot count the data from before a quota, or the history
-// that a compaction frees, because that takes long. The leader measures these in a View, and
-// proposes the difference (server/api/limits/quota_keeper.h).
+// A Batch updates the usage on every key change. Counting the data that predates a quota, or the
+// history that a compaction frees, would take too long there, so the leader measures both in a View
+// and proposes a correction (server/api/limits/quota_keeper.h).
 //
-// The row kQuotasRow has the numbers of some revision that is not compacted. ReadQuotas adds the
-// later changes from the history, so a put writes no row for its quota.
+// kQuotasRow stores the usage as of some uncompacted revision, and ReadQuotas replays the later
+// changes from the history. A put therefore doesn't have to write a quota row.
 #pragma once
 
 #include <cstddef>
@@ -27,7 +27,7 @@ inline constexpr size_t kQuotasMax = 1000;
 inline constexpr size_t kQuotaPrefixBytesMax = 256;
 inline constexpr std::string_view kQuotasRow = "quotas";
 
-// The bytes that one version of a key counts as. A deletion is a version without a value.
+// The bytes that one version of a key is charged. A deletion counts as a version without a value.
 inline int64_t VersionBytes(std::string_view key, uint64_t value_bytes) {
   return static_cast<int64_t>(key.size() + value_bytes) + 64;
 }
@@ -43,8 +43,8 @@ struct Quota {
 
 struct QuotaUse {
   int64_t keys = 0;
-  // Until the first measurement, these two have only the changes since the quota was created. Their
-  // sum is then a lower bound, but live_bytes may be negative.
+  // Until the first measurement, these two fields count only changes since the quota was created.
+  // Their sum is then a lower bound, and live_bytes may be negative.
   int64_t live_bytes = 0;
   int64_t history_bytes = 0;
   int64_t writes = 0;  // The puts since the quota was created.
@@ -54,13 +54,13 @@ struct QuotaUse {
   friend bool operator==(const QuotaUse&, const QuotaUse&) = default;
 };
 
-// A table of quotas, sorted by prefix. No prefix begins with another one. Copies share the entries,
-// which seldom change, so a copy costs 32 bytes for each quota.
+// A table of quotas, sorted by prefix. Prefixes never nest. The entries rarely change and are
+// copy-on-write, so copying the table costs only 32 bytes per quota.
 class Quotas {
  public:
   struct Entry : Quota {
-    bool declared = false;  // The members' settings own the quota.
-    // The log index of the creation or of the last correction. It makes a correction count once.
+    bool declared = false;  // The quota comes from the member configuration, not from the API.
+    // The log index of the creation or last correction. Keeps a correction from applying twice.
     uint64_t stamp = 0;
     // The compacted revision at the last measurement. Unset before the first one.
     std::optional<Revision> measured = {};
@@ -71,17 +71,17 @@ class Quotas {
   const QuotaUse& use(size_t index) const { return use_[index]; }
   QuotaUse& use(size_t index) { return use_[index]; }
 
-  // These return the index of the quota that has the key, that has exactly the prefix, or that is
-  // the first with a key of the range.
+  // These return the index of the quota that covers `key`, the quota with exactly this `prefix`,
+  // and the first quota that overlaps `range`.
   std::optional<size_t> Find(std::string_view key) const;
   std::optional<size_t> FindPrefix(std::string_view prefix) const;
   std::optional<size_t> FindOverlap(const KeyRange& range) const;
 
-  Entry& Change(size_t index) { return OwnEntries()[index]; }  // The prefix must stay.
-  size_t Insert(std::string prefix);  // The prefix must overlap no other. Returns its index.
+  Entry& Change(size_t index) { return OwnEntries()[index]; }  // Don't change the prefix.
+  size_t Insert(std::string prefix);  // Returns the index. Prefixes must not overlap.
   void Erase(size_t index);
 
-  // Returns the row kQuotasRow. `revision` is the last one that the use includes.
+  // Encodes kQuotasRow. `revision` is the last revision that the usage includes.
   std::string Encode(Revision revision) const;
 
  private:

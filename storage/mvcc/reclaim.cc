@@ -1,9 +1,9 @@
 // Frees the disk space of deleted data, in two ways:
 //
-// "Merges" are forced RocksDB compactions, which drop deleted rows from SST files. RocksDB compacts
-// by itself only as it grows, and a full or idle store does not grow.
+// Forced RocksDB compactions drop deleted rows from SST files. They are needed because RocksDB
+// compacts on its own only as it grows, and a full or idle store does not grow.
 //
-// "Moves" rewrite live large values. Blob files are never compacted, only deleted when
+// MoveValues rewrites live out-of-line values. Blob files are never compacted, only deleted once
 // unreferenced, so one live value can pin a file with thousands of deleted ones.
 #include <algorithm>
 #include <utility>
@@ -31,8 +31,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->MergeForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  // Stop if the overhead is acceptable. The factor for a short disk is 1.25 = 50% / 40%: a member
-  // refuses writes when its files take 50% of the disk, and its data may take 40%.
+  // Stop if the overhead is acceptable. When space is short, the factor is 1.25 = 50% / 40%: a
+  // member rejects writes when its files take 50% of the disk, and its data may take 40%.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();
@@ -70,7 +70,7 @@ absl::Status Mvcc::Reclaim(Space space) {
 
 absl::StatusOr<std::unique_ptr<PurgePass>> Mvcc::Purge() {
   const MutexLock lock(write_mutex_);
-  RETURN_IF_ERROR(WriteAndRenewView({}));  // On an idle member, the pass would wait for data_.
+  RETURN_IF_ERROR(WriteAndRenewView({}));  // Release the old view, or the pass may wait forever.
   return database_->Purge();
 }
 

@@ -15,7 +15,7 @@ constexpr size_t kSlotsMin = 16;
 
 }  // namespace
 
-// The key and the encoded record follow the entry in memory.
+// A variable-size entry: the key and the encoded record follow this header in memory.
 class RecordCache::Entry {
  public:
   static std::unique_ptr<Entry> Make(std::string_view key, KeyRecordPtr record, Revision since) {
@@ -136,7 +136,7 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   const size_t place = PlaceOf(shard, hash, key);
   By by = By::kWriter;
   if (shard.slots[place].entry == nullptr) {
-    // Deleted keys and large values that nobody reads would flush the cache.
+    // Don't let deletions and large values that nobody reads evict useful entries.
     if (record == nullptr || record->apart) return;
     if (record->version == 1) by = By::kCreator;
   }
@@ -149,8 +149,8 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
   std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
-  // Ignore the offer if the shard was written after `as_of`. Hazard: the key may have been set and
-  // evicted since then, and the stale record would come back.
+  // Ignore the offer if the shard was written after `as_of`. The key may have been set and evicted
+  // since then, and the offer would bring back a stale record.
   if (shard.changed > as_of) return;
   const size_t place = PlaceOf(shard, hash, key);
   if (shard.slots[place].entry == nullptr) Keep(shard, hash, place, std::move(entry), by);

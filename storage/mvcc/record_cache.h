@@ -1,18 +1,17 @@
-// A cache of current key records, bounded in bytes. It also remembers that a key does not exist.
+// A size-bounded cache of current key records, including negative entries for missing keys.
 //
-// The apply loop calls Set for each key that it changed. Readers on any thread call Find, and Offer
-// after they read a key from the database. Revisions keep the cache coherent: an entry knows since
-// which revision it is valid, and an offer from a view older than the latest Set in its shard is
-// ignored. Each call locks the mutex of one shard for a short time.
+// The apply loop calls Set for each key that it changes. Readers on any thread call Find, and call
+// Offer after reading a key from the database. Revisions keep the cache coherent: each entry stores
+// the revision from which it is valid, and an offer is ignored if it comes from a view older than
+// the shard's latest Set. Each call briefly locks one shard.
 //
-// Writes make the cache grow to half of its limit at most. Only reads fill the rest, so a member
-// that nobody reads from takes less memory. New keys make it grow only to an eighth, because many
-// are never used again, such as the events of Kubernetes.
+// Only reads can grow the cache to its full size, so a member that serves no reads uses less
+// memory. Updates grow it to 50% at most, and newly created keys to 12.5%, because many of those
+// (such as Kubernetes events) are never used again.
 //
-// In a large cache most of the time of a lookup is spent waiting for memory. Therefore the table is
-// flat, and an entry is one block of memory with the key and the encoded record. Find returns a
-// copy of a small record, and shares a large one. A caller that knows its keys in advance can call
-// Prefetch.
+// Lookups in a large cache are dominated by CPU cache misses, so the hash table is flat and an
+// entry holds its key and encoded record in one allocation. Find copies a small record and shares a
+// large one. Callers that know their keys in advance can call Prefetch.
 #pragma once
 
 #include <cstdint>
@@ -40,14 +39,14 @@ class RecordCache {
     Revision since = 0;   // The record is valid from this revision on.
   };
   std::optional<Found> Find(std::string_view key);
-  // Loads the entries of these keys into the processor's cache. Does not change the record cache.
+  // Loads the entries for these keys into the CPU cache. Does not change the record cache.
   void Prefetch(std::span<const std::string_view> keys) const;
 
-  // Stores the record that a command wrote at revision `since`. An oversized record only removes
-  // the key's old entry. A deletion, or a record whose value is stored apart, is kept only if its
-  // key has an entry already. One thread calls it, in revision order.
+  // Stores the record that a command wrote at revision `since`. Must be called from one thread, in
+  // revision order. A record that is too big to cache only removes the key's old entry. A deletion
+  // or a record with an out-of-line value is stored only if the key is already cached.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
-  enum class By { kReader, kWriter, kCreator };
+  enum class By { kReader, kWriter, kCreator };  // Determines how far the cache may grow.
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
   void Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by = By::kReader);
 
@@ -75,13 +74,13 @@ class RecordCache {
     Revision changed ABSL_GUARDED_BY(mutex) = 0;  // Revision of the latest Set.
   };
 
-  // The slot of the key, or the free slot where it would go.
+  // Returns the index of the key's slot, or of the free slot where the key would go.
   static size_t PlaceOf(const Shard& shard, uint64_t hash, std::string_view key)
       ABSL_SHARED_LOCKS_REQUIRED(shard.mutex);
   static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
-  // Inserts or replaces `entry`, evicting others as needed. `place` is PlaceOf the entry's key.
+  // Inserts or replaces `entry`, evicting others as needed. `place` is FindSlot for its key.
   static void Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry, By by)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);

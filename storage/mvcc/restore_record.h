@@ -1,9 +1,9 @@
 // Records where the data of a restored cluster came from.
 //
-// Every way to start a cluster from existing data writes this record into the new state, and it
-// never changes afterwards. The monitor reports it as an event, and the continuous backup uses it
-// to tell which cluster continues which (storage/backup/succession.h). It is not part of any hash,
-// because founders that restore the same backup do so at different times.
+// Whenever a cluster is started from existing data, this record is written to the new state, and it
+// never changes afterwards. The monitor reports it as an event, and continuous backup uses it to
+// tell which cluster succeeded which (storage/backup/succession.h). It is excluded from all hashes,
+// because the initial members restore the same backup at different times.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +21,7 @@ class View;
 
 inline constexpr std::string_view kRestoreRecordRow = "restored";
 
-// A cluster whose data was taken over, up to `revision`. The ID is 0 for data from etcd.
+// A cluster whose data was restored, up to `revision`. The ID is 0 for data from etcd.
 struct SourceCluster {
   uint64_t cluster_id = 0;
   Revision revision = 0;
@@ -46,7 +46,7 @@ struct RestoreRecord {
 
   std::string Encode() const;
   // Returns the record of `cluster_id`, or nullopt if that cluster started empty, was restored by
-  // 0.3.0, or its state cannot be read. 0.3.0 copies the row without updating it, hence the ID.
+  // 0.3.0, or has an unreadable state. The ID is checked because 0.3.0 copies the row unchanged.
   static std::optional<RestoreRecord> Read(const View& view, uint64_t cluster_id);
 };
 

@@ -1,5 +1,5 @@
-// Users, roles and the key for tokens, as the state stores them. Value types. They are all in one
-// metadata row. Each change writes that row again, so its size is limited.
+// Value types for the stored users, roles and token signing key. They share a single metadata row
+// that is rewritten on every change, which is why their total size is limited.
 #pragma once
 
 #include <cstddef>
@@ -31,12 +31,12 @@ struct Permission {
 
 struct Role {
   std::vector<Permission> permissions;  // The permissions are sorted by key.
-  // The permissions as sorted ranges that neither overlap nor touch.
+  // Derived from `permissions`: sorted ranges that neither overlap nor touch.
   std::vector<KeyRange> readable;
   std::vector<KeyRange> writable;
 };
 
-void UpdateRanges(Role& role);  // Call it after a change of the permissions.
+void UpdateRanges(Role& role);  // Call it after changing role.permissions.
 
 struct User {
   std::string password_hash;  // A bcrypt hash. If it is empty, no password matches.
@@ -50,7 +50,7 @@ struct SigningKey {
   std::string secret = {};
   uint64_t cluster_id = 0;  // The only cluster in which the key is valid, or 0 if there is no key.
   int64_t created = 0;      // The creation time in Unix milliseconds.
-  uint64_t removed_members = 0;  // The sum of the removed members' ids when the key was made.
+  uint64_t removed_members = 0;  // The sum of the removed members' IDs at key creation.
 };
 
 struct Users {

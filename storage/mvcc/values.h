@@ -1,4 +1,4 @@
-// Reads values that are stored apart from their keys (key_record.h).
+// Reads out-of-line values (key_record.h).
 #pragma once
 
 #include <cstdint>
@@ -19,8 +19,8 @@ absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView
 // Returns the record with its value. A null or already complete record is returned unchanged.
 absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr record);
 
-// Completes an iterator's records with their values. It reads several values at a time, which takes
-// a third less processor time than ReadValue for each. The caller bounds the bytes that it adds.
+// Loads the values for an iterator's records. It batches the reads, which uses about 33% less CPU
+// than calling ReadValue for each. The caller must limit the total size of the records it adds.
 class ValueReader {
  public:
   // Called for each added key with its complete record, in the order of the Add calls.
@@ -38,8 +38,8 @@ class ValueReader {
   std::vector<std::pair<std::string, RecordView>> waiting_;
 };
 
-// A short command can replace gigabytes of values. So the events of one revision include large
-// previous values only up to this many bytes.
+// A small command can replace gigabytes of values, so the events of one revision include
+// out-of-line previous values only up to this total size.
 inline constexpr uint64_t kPreviousBytesMax = uint64_t{32} << 20;
 // Like WithValue, but skips the read once `bytes` reaches kPreviousBytesMax. `bytes` is the running
 // total for the KeyEvent::previous values of one revision, and begins at 0.

@@ -38,7 +38,7 @@ class CancelCheck {
   static absl::Status Error() { return absl::CancelledError("the read was cancelled"); }
 
  private:
-  // An atomic addition for each row would be slow. If threads race, a check only comes later.
+  // An atomic increment per row would be slow, and a lost update only delays the next check.
   size_t Add(size_t moves) {
     moves += moves_.load(std::memory_order_relaxed);
     moves_.store(moves, std::memory_order_relaxed);
@@ -163,7 +163,7 @@ View View::WithCancel(std::function<bool()> wanted) const {
 }
 
 View View::ForManyRanges() const {
-  // This is less than a batch has, because many reads run at a time.
+  // Smaller than a batch's scan cache, because many reads run concurrently.
   constexpr size_t kScanCacheBytes = size_t{1} << 20;
   View view = *this;
   view.data_ = WithScanCache(data_, kScanCacheBytes);
@@ -416,7 +416,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
 
 absl::Status View::CheckValues(Values which) const {
   const Revision after = which == Values::kAll ? 0 : store_->values_checked_.load();
-  // A value can still change in a memtable. Only in a file does a checksum protect it.
+  // Only flushed values stay verified, because no checksum protects a value in a memtable.
   ASSIGN_OR_RETURN(const AppliedState flushed, store_->DurableState());
   const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
   absl::Status status = values->status();
@@ -424,7 +424,7 @@ absl::Status View::CheckValues(Values which) const {
     if (status.ok() && record.apart && record.mod > after)
       status = ReadValue(*data_, record).status();
   };
-  // The history names the changed keys, unless it is compacted.
+  // The history tells which keys changed since the last check, unless it has been compacted.
   const bool scans_keys = after == 0 || after < state_.compacted;
   const auto check_change = [&](ChangeId at, const HistoryRow& row) {
     check(row.previous);

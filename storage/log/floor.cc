@@ -16,7 +16,7 @@ namespace {
 constexpr std::string_view kFloorKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // The size of a frame and eight integers.
-// Format 1 is refused, because its `commit` could cover entries about to be overwritten.
+// Format 1 is rejected, because its `commit` could cover entries about to be overwritten.
 constexpr uint32_t kFloorFormat = 2;
 
 struct Slot {
@@ -185,11 +185,11 @@ absl::Status Floor::Check(const LogStore::Contents& contents) const {
 }
 
 absl::Status Floor::Write(const Mark& mark) {
-  if (file_ == nullptr) return absl::OkStatus();  // The floor is read-only.
+  if (file_ == nullptr) return absl::OkStatus();  // Opened read-only.
   const uint64_t sequence = sequence_ + 1;
   const std::string slot = EncodeSlot(mark, sequence);
   const std::string what = fmt::format("cannot write {}", path_);
-  // Alternate between the two slots, so that a torn write damages only the older one.
+  // Alternate between the two slots, so that a torn write corrupts only the older one.
   RETURN_IF_ERROR(FromRocks(file_->Write((sequence % 2) * kSlotBytes, slot), what));
   RETURN_IF_ERROR(FromRocks(file_->Fsync(), what));
   sequence_ = sequence;

@@ -1,16 +1,15 @@
-// The log floor: the minimum that the durable Raft log must contain, recorded in a file beside it.
+// The log watermark: a lower bound on what the durable Raft log contains, kept in a separate file.
 //
-// It detects a damaged log. When RocksDB recovers its write-ahead log, it stops at the first bad
-// checksum and reports no error, even if the records after it had been synced and acknowledged. The
-// floor records a term, a commit index and a last position that were durable in the log. A log that
-// contains less has lost data. After a restart, a member applies its log up to the floor's commit
-// index without waiting for a leader.
+// Its purpose is to detect log corruption. RocksDB's WAL recovery silently stops at the first bad
+// checksum, even if later records had been synced and acknowledged. The watermark records a term, a
+// commit index and a last position that were once durable, so a log that falls short of it has lost
+// data. It also lets a restarted member apply the log up to that commit index without a leader.
 //
-// A power loss alone never makes the check fail: the floor is raised only to what a sync of the log
-// has covered, and it is lowered before the log is cut below it.
+// A power loss alone never fails the check, because the watermark is raised only to what the log
+// has synced, and is lowered before the log is truncated below it.
 //
 // Not thread-safe: call Open before the loops start, and everything else on the log loop. After a
-// failed write the caller must end the process. Format: storage/README.md.
+// failed write, the caller must terminate the process. Format: storage/README.md.
 #pragma once
 
 #include <cstdint>
@@ -33,7 +32,7 @@ namespace kv {
 
 class Floor {
  public:
-  // The member that the log belongs to. The floor of another member is refused.
+  // The member that the log belongs to. Open rejects another member's watermark.
   struct Owner {
     uint64_t cluster_id = 0;
     MemberId member_id = 0;
@@ -47,28 +46,28 @@ class Floor {
     friend bool operator==(const Mark&, const Mark&) = default;
   };
 
-  // Reads the floor from the file `path` (<data>/member/log/FLOOR in production) and checks the log
-  // against it. If the file is missing, it is created for an empty log; a log with content is
-  // refused. Every error names the file and both positions. Call it with the result
-  // of LogStore::Load, before anything changes the log. With `read_only`, the file never changes.
+  // Reads the watermark from `path` (<data>/member/log/FLOOR in production) and checks the log
+  // against it. `contents` is the result of LogStore::Load, and the log must not have changed
+  // since. A missing file is created if the log is empty, and is an error otherwise. With
+  // `read_only`, the file is never created or modified.
   static absl::StatusOr<std::unique_ptr<Floor>> Open(rocksdb::Env* env, const std::string& path,
                                                      Owner owner,
                                                      const LogStore::Contents& contents,
                                                      bool read_only = false);
-  // Returns the owner that the file names. Fails if the file is missing or damaged.
+  // Returns the owner that is recorded in the file. Fails if the file is missing or corrupt.
   static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
   ~Floor();
 
-  // Raises the floor to the current content of `log`, durably. Its entries up to `commit` must be
-  // committed. Call it every 200 ms while the log changes, and at a clean shutdown. Fewer calls
-  // detect less damage. Does nothing if the floor would not change.
+  // Durably raises the watermark to the current end of `log`, unless it is already there. Entries
+  // up to `commit` must be committed. Call it every 200 ms while the log changes, and on clean
+  // shutdown, because the loss of data written since the last call goes undetected.
   absl::Status Raise(Index commit, const LogStore& log);
 
-  // Call it before LogStore::Commit(updates). If the updates cut the log below the floor, lowers
-  // the floor first, durably. Otherwise does nothing.
+  // Must be called before LogStore::Commit(updates). Durably lowers the watermark if the updates
+  // would truncate the log below it.
   absl::Status LowerFor(std::span<const LogUpdate> updates);
 
-  // Writes and syncs the unchanged floor, to measure an idle disk.
+  // Writes and syncs the unchanged watermark, to measure the latency of an idle disk.
   absl::Status Rewrite() { return Write(mark_); }
 
   const Mark& mark() const { return mark_; }

@@ -34,7 +34,7 @@ std::optional<Index> IndexOf(std::string_view key) {
   return index;
 }
 
-// The bytes before the data of an entry.
+// Encodes the header that precedes an entry's data.
 std::string EncodeHeadOf(const Entry& entry) {
   std::string head;
   PutU64(head, entry.term);
@@ -43,7 +43,7 @@ std::string EncodeHeadOf(const Entry& entry) {
   return head;
 }
 
-// Encodes two integers with a checksum: the hard state, the base or the adopted position.
+// Encodes two integers with a checksum: the hard state, the base or a snapshot's position.
 std::string EncodePair(uint64_t first, uint64_t second) {
   std::string value;
   PutU64(value, first);

@@ -1,9 +1,9 @@
-// The durable Raft log: hard state, entries, and two positions for recovery.
+// The durable Raft log: the hard state, the entries, and the positions that startup needs.
 //
-// Not thread-safe: construct it and call Load before the loops start, then use it on the log loop
-// only. After an error of Commit the caller must end the process, because a failed sync leaves the
-// content of the files unknown. An update that would leave a gap, lower the term or change a vote
-// is a bug in kvd: it ends the process before anything is written. Format: storage/README.md.
+// Not thread-safe: construct it and call Load before the loops start, then use it only on the log
+// loop. If Commit fails, the caller must terminate the process, because the file contents are
+// unknown after a failed sync. An update that would leave a gap, lower the term or change a vote is
+// a bug, and aborts the process before anything is written. Format: storage/README.md.
 #pragma once
 
 #include <memory>
@@ -21,9 +21,9 @@ namespace kv {
 
 class LogStore {
  public:
-  // The verified content of the disk: entries without a gap, terms that never decrease, correct
-  // checksums. `adopting` is the position of the newest snapshot whose adoption had begun. Recovery
-  // uses it only if the state is at exactly that position (storage/README.md, "Recovery").
+  // The verified log: entries are contiguous, terms never decrease, and checksums match.
+  // `installing` is the position of the last snapshot whose installation began. Startup uses it
+  // only if the state is at exactly that position (storage/README.md, "Restart after a crash").
   struct Contents {
     HardState hard_state;
     Position base;  // The log begins after this position.
@@ -40,8 +40,7 @@ class LogStore {
   // `database` must have a write-ahead log.
   explicit LogStore(std::unique_ptr<Database> database);
 
-  // Reads and verifies the log. Call it once, before anything else. An error names the damaged
-  // record and the problem.
+  // Reads and verifies the log. Call it once, first. An error names the corrupt record.
   absl::StatusOr<Contents> Load();
 
   // Applies the updates in order, as one atomic batch with one sync.
@@ -73,7 +72,7 @@ class LogStore {
   DatabaseMemory Memory() const { return database_->Memory(); }  // Thread-safe.
 
  private:
-  // A batch under construction: its writes, and the log as it will be after them.
+  // A pending write batch, and the state that the log will have once it is written.
   struct Draft;
   void Reset(Draft& draft, Position position) const;
   void Append(Draft& draft, std::span<const EntryPtr> entries) const;

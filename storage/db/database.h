@@ -28,11 +28,11 @@ struct ReadOptions;
 
 namespace kv {
 
-// From this size on, a key is long: requests for other keys must avoid reading or comparing it.
+// Keys of at least this size are "long". Requests for other keys must avoid reading them.
 inline constexpr size_t kLongKeyBytes = 4096;
 
-// Changes that take effect atomically. A later change of a key replaces an earlier one. All bytes
-// are in one buffer, so a write of a thousand rows does not allocate per row.
+// A batch of changes that are applied atomically, like rocksdb::WriteBatch. The last change to a
+// key wins. All bytes share one buffer, so adding a row rarely allocates.
 class WriteSet {
  public:
   struct Change {
@@ -99,6 +99,7 @@ class Cursor {
   virtual absl::Status status() const = 0;
 };
 
+// A consistent, read-only snapshot of a Database.
 class DatabaseView {
  public:
   virtual ~DatabaseView() = default;
@@ -128,12 +129,12 @@ class DatabaseView {
     rows->Seek(lower);
     return rows;
   }
-  // Calls the function with the underlying rocksdb::DB, to search damaged files (key_search.h).
+  // Calls the function with the underlying rocksdb::DB, so that KeySearch can read corrupt files.
   using ReadRocks = std::function<absl::Status(rocksdb::DB&, const rocksdb::ReadOptions&)>;
   virtual absl::Status WithRocks(const ReadRocks&) const {
     return absl::UnimplementedError("this view has no files");
   }
-  // Tells DatabaseOptions::on_damage about a wrong row, which the checksums of files do not show.
+  // Passes an invalid row, which file checksums can't detect, to DatabaseOptions::on_corruption.
   virtual void ReportDamage(const absl::Status& /*error*/) const {}
 };
 
@@ -156,28 +157,28 @@ constexpr size_t CacheBytes(size_t configured, CacheSize size) {
 
 enum class Sync { kNo, kYes };
 
-// One pass over the files that a database had when the pass began. It reads each file from the
-// disk, and compares it with the checksums from the time of writing. It skips files that the
-// database has dropped meanwhile. It keeps neither files nor the database alive between its steps,
-// so it may take a day. Not thread-safe.
+// One verification pass over the files that a database had when the pass began. It reads each file
+// from disk and compares it with the checksum recorded when it was written, skipping files that
+// have since been deleted. It pins neither the files nor the database between steps, so a pass can
+// be spread over a day. Not thread-safe.
 class ScrubPass {
  public:
   virtual ~ScrubPass() = default;
   virtual uint64_t bytes_left() const = 0;  // Returns 0 after the pass, or if the database closed.
-  // Checks the next part, usually a MiB. Blocks on the disk. A DataLoss error names the damaged
-  // file. After any error, the next step continues with the next file.
+  // Verifies the next chunk, usually 1 MiB, and blocks on the disk. A DataLoss error names the
+  // corrupt file. After any error, the next step continues with the next file.
   virtual absl::Status Step() = 0;
 };
 
 struct PurgeStep {
   bool done = false;
-  std::string awaited = {};  // If set, pause before the next step. It continues "waiting for".
+  std::string awaited = {};  // If set, what the pass is waiting for. Pause before the next step.
   uint64_t bytes_left = 0;   // The size of the files that the current phase must still rewrite.
 };
 
-// Rewrites the files of a database until none has a value that was deleted or overwritten before
-// the pass began. Names of keys may remain. Reads and writes go on. The pass may be dropped at any
-// time. Its database must be open during each step. Not thread-safe.
+// Rewrites a database's files until none contains a value that was deleted or overwritten before
+// the pass began; key names may remain. Reads and writes continue meanwhile, and the pass may be
+// abandoned at any time. The database must be open during each step. Not thread-safe.
 class PurgePass {
  public:
   virtual ~PurgePass() = default;
@@ -199,8 +200,8 @@ class Database {
   virtual absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const = 0;
   virtual std::shared_ptr<const DatabaseView> View() const = 0;
 
-  // Applies all changes atomically. With a write-ahead log and Sync::kYes they are durable when it
-  // returns. After an error the result is unknown, so the caller must end the process.
+  // Applies all changes atomically. With a write-ahead log and Sync::kYes, they are durable on
+  // return. After an error the outcome is unknown, so the caller must terminate the process.
   virtual absl::Status Write(const WriteSet& writes, Sync sync) = 0;
   // Makes all earlier writes durable. Thread-safe.
   virtual absl::Status Flush() = 0;
@@ -211,31 +212,30 @@ class Database {
   // must have no write-ahead log.
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
-  // Call it when a read of a checkpoint fails. For DataLoss, it verifies this database's own files,
-  // and calls on_damage if one is damaged too. Blocks on the disk. Thread-safe.
+  // Call it when reading a checkpoint fails. If the error is DataLoss, it verifies this database's
+  // own files and calls on_corruption if one is corrupt too. Blocks on the disk. Thread-safe.
   virtual void CheckOriginals(const absl::Status& /*error*/) const {}
   // Frees the disk space of deleted rows: flushes, then compacts in the background, one level
   // further down at each call. May wait for the compaction of one file per family. Does nothing and
   // returns false if a compaction is running. The database must have no write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
-  // The pass waits for all views that are older than the last write. Run one pass at a time.
+  // The pass waits until all views older than the last write are released. Run one at a time.
   virtual std::unique_ptr<PurgePass> Purge() { return std::make_unique<PurgePass>(); }
   virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Thread-safe.
   // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
   // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
-  // Verifies again, from the disk, the files that `finding` may concern: the tables that it names
-  // and all small files, or all files if there is a write-ahead log. If they are sound, it resumes
-  // the compactions that damage has stopped. Thread-safe.
+  // Verifies from disk the files that the error message `finding` may refer to: the data files that
+  // it names and all other kinds of files, or every file if there is a write-ahead log. If they are
+  // intact, resumes any compactions that corruption had stopped. Thread-safe.
   virtual absl::Status Recheck(std::string_view /*finding*/) const { return CheckFilesExist(); }
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // RocksDB's estimate of the pending compaction bytes.
   virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
   virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.
-  // Merges files one level down in the background, if cursors have spent more on searching them
-  // than that costs. Skips the history. Call it about once a second. May wait for the compaction of
-  // one file.
+  // Starts a background compaction once cursor seeks have cost more than compacting would. Skips
+  // the history column family. Call it about once a second. May block while one file is compacted.
   virtual absl::Status MergeForReads() { return absl::OkStatus(); }
 };
 
@@ -249,7 +249,7 @@ struct DatabaseOptions {
 
   bool create_if_missing = true;
   bool read_only = false;  // No file changes. Write succeeds, but discards its changes.
-  // Called once, from any thread, when a background write fails. The owner must end the process.
+  // Called once, from any thread, if a background write fails. The owner must then terminate.
   std::function<void(const absl::Status&)> on_background_error;
   // Called from any thread, whenever an operation or a compaction of the open database finds a
   // damaged, missing or unreadable file. The error is DataLoss and names the file. Must not block.
@@ -262,8 +262,8 @@ struct DatabaseOptions {
 // shows is durable, even if an earlier process died before its sync. Views keep the files open
 // after the Database is destroyed.
 //
-// Damage can make RocksDB open an older state. So no old file is deleted until the owner has
-// accepted the content, by a flush, a synced write or a successful CheckFilesExist.
+// Corruption can make RocksDB open an older state, so no existing file is deleted until the owner
+// has accepted the contents by a flush, a synced write or a successful CheckFilesExist.
 //
 // Errors name the directory and the problem. The code is NotFound if there is no database and none
 // may be created, DataLoss if it is damaged, FailedPrecondition if a newer release wrote it,

@@ -10,7 +10,8 @@ namespace kv {
 namespace {
 
 constexpr size_t kPutsKept = 8192;
-// A snapshot that is this many puts old no longer keeps ranges apart, because each one costs time.
+// Add merges ranges even if that hides them from snapshots more than this many puts old, because
+// every separate range slows down searches.
 constexpr size_t kPutsAwaited = 512;
 constexpr size_t kRangesBytesMax = size_t{4} << 20;
 constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
@@ -32,7 +33,7 @@ void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
 void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   const MutexLock lock(mutex_);
   if (at < forgotten_) return;
-  // Fill only the holes, because older snapshots still use the ranges that are known.
+  // Fill only the gaps, because older snapshots can still use the existing ranges.
   std::string_view hole = range.lower;
   for (auto known = From(hole); known != ranges_.end() && known->first < range.upper; ++known) {
     Insert(hole, known->first, at);
@@ -40,6 +41,7 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   }
   Insert(hole, range.upper, at);
 
+  // Exclude the keys that were put after the snapshot.
   for (size_t age = 1; age <= puts_.size(); ++age) {
     const Put& put = puts_[(put_count_ - age) % kPutsKept];
     if (put.sequence <= at) break;
@@ -48,7 +50,7 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
     Remove(key, key.size() < put.key.size() ? KeyAfter(key) : EndOfPrefix(std::string(key)));
   }
 
-  // Merge neighbours once all snapshots can use both.
+  // Merge adjacent ranges once all snapshots can use both.
   Sequence shared = oldest;
   if (put_count_ > kPutsAwaited)
     shared = std::max(oldest, puts_[(put_count_ - kPutsAwaited) % kPutsKept].sequence);
@@ -68,7 +70,7 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   ClearIfFull();
 }
 
-// A part also ends behind a range that is too new for `at`, so that no call walks all of those.
+// The part also ends after a range that is too new for `at`, so that one call never walks them all.
 EmptyRanges::Range EmptyRanges::FirstPart(Range range, Sequence at) const {
   const MutexLock lock(mutex_);
   auto known = ranges_.upper_bound(range.lower);

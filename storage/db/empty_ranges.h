@@ -1,12 +1,12 @@
-// Remembers which ranges of a database have only deleted rows, so that cursors jump over them.
+// Tracks key ranges that contain only deleted rows, so that cursors can jump over them.
 //
-// RocksDB's iterator steps over each tombstone until a compaction drops it. A queue or a lock makes
-// tombstones much faster than that, and always where the next read begins. So a cursor that has
-// passed many of them adds their range here, and each put takes its key out again.
+// RocksDB's iterator steps over every tombstone until a compaction drops it. Queues and locks
+// create tombstones much faster than that, and exactly where the next read begins. A cursor that
+// has passed many tombstones therefore records their range here, and a put splits the range at its
+// key.
 //
-// A range is empty in every snapshot from a certain sequence number on. Older snapshots do not use
-// it. This is only a cache: it changes no result, takes 5 MiB at most, and is empty after an open.
-// Thread-safe.
+// Each range is empty from some sequence number on, and older snapshots ignore it. This is only an
+// in-memory cache: it never changes a result, and uses 5 MiB at most. Thread-safe.
 #pragma once
 
 #include <array>
@@ -28,14 +28,14 @@ class EmptyRanges {
     std::string upper;  // Excluded.
   };
 
-  // Call it before a snapshot can see the put. `sequence` is that of the batch's first row.
+  // Must be called before any snapshot can see the put. `sequence` is the first one in its batch.
   void OnPut(std::string_view key, Sequence sequence);
-  // Records that the snapshot `at` has no row in `range`. No open snapshot is older than `oldest`.
-  // Does nothing if thousands of puts have followed `at`.
+  // Records that `range` is empty in the snapshot `at`. `oldest` is the oldest open snapshot. Does
+  // nothing if there have been too many puts since `at` to check them against the range.
   void Add(const Range& range, Sequence at, Sequence oldest);
 
-  // These return the part of `range` that a search in the snapshot `at` must read first, forwards
-  // or backwards. If all of `range` is known to be empty, that is an empty part at its far end.
+  // Return the next part of `range` that a forward or backward search in snapshot `at` has to read.
+  // If the whole range is known to be empty, the result is an empty range at its far end.
   Range FirstPart(Range range, Sequence at) const;
   Range LastPart(Range range, Sequence at) const;
 
@@ -48,7 +48,7 @@ class EmptyRanges {
   struct Put {
     Sequence sequence = 0;
     uint8_t size = 0;
-    std::array<char, 119> key;  // A longer key is cut, and then stands for all with this prefix.
+    std::array<char, 119> key;  // A longer key is truncated and treated as a prefix.
   };
 
   // The first range that ends at or after `key`.
@@ -62,10 +62,10 @@ class EmptyRanges {
   mutable Mutex mutex_;
   Ranges ranges_ ABSL_GUARDED_BY(mutex_);
   size_t bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // The memory of `ranges_`.
-  // A ring of the newest puts. A scan takes time, and must not add the keys that came meanwhile.
+  // A ring buffer of recent puts, so that Add can exclude keys that were written during the scan.
   std::vector<Put> puts_ ABSL_GUARDED_BY(mutex_);
   size_t put_count_ ABSL_GUARDED_BY(mutex_) = 0;
-  Sequence forgotten_ ABSL_GUARDED_BY(mutex_) = 0;  // Of the newest put that has left the ring.
+  Sequence forgotten_ ABSL_GUARDED_BY(mutex_) = 0;  // The newest put evicted from the ring.
 };
 
 // The smallest key that is greater than `key`.

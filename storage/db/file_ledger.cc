@@ -21,6 +21,7 @@ using rocksdb::Slice;
 
 constexpr size_t kLedgerTailBytes = 32;
 
+// Records the file's name in FileLedger::LastRead on every read.
 class NamedReader final : public rocksdb::FSRandomAccessFileOwnerWrapper {
  public:
   NamedReader(std::unique_ptr<rocksdb::FSRandomAccessFile> file, std::string name)
@@ -189,7 +190,7 @@ IOStatus FileLedger::RenameFile(const std::string& from, const std::string& to,
 IOStatus FileLedger::LinkFile(const std::string& from, const std::string& to,
                               const IOOptions& options, IODebugContext* debug) {
   IOStatus status = target()->LinkFile(from, to, options, debug);
-  // RocksDB knows only EXDEV and ENOTSUP. Match the text, because it keeps no errno.
+  // RocksDB falls back to copying only for EXDEV and ENOTSUP. Match the text, as errno is lost.
   for (const int error : {EPERM, EACCES, ENOSYS, EINVAL, EMLINK}) {
     if (status.ToString().ends_with(std::strerror(error))) return IOStatus::NotSupported();
   }

@@ -1,6 +1,6 @@
-// The file system of one open database. RocksDB keeps no file checksum for the write-ahead log,
-// MANIFEST, CURRENT and OPTIONS. So this ledger records the size and checksum of their synced
-// bytes. A file leaves the ledger before RocksDB deletes or replaces it. Thread-safe.
+// A file system wrapper for one open database. RocksDB keeps no whole-file checksums for the
+// write-ahead log, MANIFEST, CURRENT and OPTIONS, so the ledger records the size and checksum of
+// their synced bytes. A file is dropped from it before being deleted or replaced. Thread-safe.
 #pragma once
 
 #include <rocksdb/file_system.h>
@@ -30,9 +30,9 @@ class FileLedger final : public rocksdb::FileSystemWrapper {
       : FileSystemWrapper(env->GetFileSystem()), env_(env), directory_(directory) {}
   const char* Name() const override { return "kvd.FileLedger"; }
 
-  // Takes over the files of an earlier process, and postpones their deletion until DeletePostponed.
-  // RocksDB mistakes damage at the end of MANIFEST or in the write-ahead log for a power loss. It
-  // then opens an older state and deletes the newer data, before the owner can refuse that state.
+  // Registers the files left by the previous process, and defers their deletion to DeletePostponed.
+  // RocksDB mistakes corruption at the end of MANIFEST or in the write-ahead log for a power loss,
+  // and would open an older state and delete the newer data before the owner could reject it.
   absl::Status Inherit();
   void DeletePostponed();
 

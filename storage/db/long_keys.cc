@@ -20,7 +20,7 @@ struct BytewiseOrder final : rocksdb::Comparator {
   }
   bool EqualWithoutTimestamp(const Slice& a, const Slice& b) const override { return a == b; }
   void FindShortSuccessor(std::string*) const override {}
-  // A seek reads the block if its target is between the block's last key and the separator.
+  // A seek between a block's last key and its separator reads the block, so keep that gap small.
   void FindShortestSeparator(std::string* last, const Slice& next) const override {
     constexpr size_t kCloseBytes = 256;
     if (last->size() >= kLongKeyBytes) {
@@ -51,7 +51,8 @@ class BlockPolicy final : public rocksdb::FlushBlockPolicy {
  private:
   static constexpr size_t kRowBytesPerIndexByte = 32;
   const std::unique_ptr<FlushBlockPolicy> by_size_;
-  // Enough to keep the first long key alone in its block, where seeks of other keys can end.
+  // The initial budget lets the first long key get its own block, since seeks for other keys can
+  // land on it.
   size_t index_bytes_left_ = size_t{3} << 19;
   std::string last_;
 };

@@ -1,5 +1,5 @@
-// Parts for RocksDB that keep long keys from slowing down the access to other keys. They change
-// neither the order of keys nor the format of files. See storage/README.md, "Long keys".
+// RocksDB plugins that keep long keys from slowing down access to other keys. They change neither
+// the key order nor the file format. See storage/README.md, "Long keys".
 #pragma once
 
 #include <rocksdb/comparator.h>
@@ -9,9 +9,9 @@
 
 namespace kv {
 
-// The bytewise order. In an index, its separator after a long key is close to that key.
+// A bytewise comparator that picks the index separator after a long key close to that key.
 const rocksdb::Comparator* StateComparator();
-// Ends the blocks of an SST file so that its index stays small, and before a large row.
+// Chooses SST block boundaries so that the index stays small and a large row starts a new block.
 std::shared_ptr<rocksdb::FlushBlockPolicyFactory> NewBlockPolicyFactory();
 
 }  // namespace kv

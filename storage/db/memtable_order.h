@@ -1,10 +1,10 @@
-// RocksDB's skip list for memtables, with a cheaper comparison of its rows. The order is the same.
+// RocksDB's skip list memtable with a cheaper key comparator that produces the same order.
 //
-// Debian builds RocksDB with assertions, so one insert compares about 30 pairs of rows. RocksDB's
-// own comparison also updates a thread-local counter, and makes two more calls.
+// Debian builds RocksDB with assertions, so one insert makes about 30 comparisons, and RocksDB's
+// own comparator updates a thread-local counter and makes two more calls for each.
 //
-// The comparison reads the key of a row. rocksdb/memtablerep.h promises that its format is frozen,
-// and memtable_order_test compares both orders. The database must order its keys bytewise.
+// The comparator parses memtable entries, whose format rocksdb/memtablerep.h declares frozen;
+// memtable_order_test checks that both orders agree. The database must use bytewise key order.
 #pragma once
 
 #include <rocksdb/memtablerep.h>

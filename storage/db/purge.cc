@@ -9,7 +9,7 @@
 namespace kv {
 namespace {
 
-// One step copies the live values of blob files of this size, but of at least one file.
+// One step garbage-collects at least one blob file, and more up to this total size.
 constexpr uint64_t kCollectedBytesMax = uint64_t{128} << 20;
 
 PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB's compactions"}; }
@@ -89,7 +89,7 @@ class RocksPurge final : public PurgePass {
     return Rewrite(tables.front(), bytes_left);
   }
 
-  // RocksDB's garbage collection copies the values of a given share of the oldest blob files.
+  // RocksDB's blob garbage collection rewrites the values in a given fraction of the oldest files.
   Result CollectBlobs() {
     std::vector<rocksdb::BlobMetaData> blobs = Blobs();
     const auto all = static_cast<double>(blobs.size());
@@ -120,7 +120,7 @@ class RocksPurge final : public PurgePass {
   // RocksDB deletes a replaced file in the background, and only after its last reader has ended.
   Result ListFiles() {
     if (parts_.write_ahead_log) {
-      // This makes RocksDB scan its directory, and so find the logs that its recovery did not use.
+      // Re-enabling deletions makes RocksDB rescan its directory and find unused WAL files.
       RETURN_IF_ERROR(parts_.convert(db_.DisableFileDeletions()));
       RETURN_IF_ERROR(parts_.convert(db_.EnableFileDeletions()));
     }
@@ -135,7 +135,7 @@ class RocksPurge final : public PurgePass {
     return PurgeStep{.done = true};
   }
 
-  // The result includes the files that a flush or a compaction is writing.
+  // Returns the files on disk that are not live, including those that are still being written.
   absl::StatusOr<std::set<std::string>> ReplacedFiles() const {
     ASSIGN_OR_RETURN(const auto names, ListDirectory(db_.GetEnv(), db_.GetName()));
     std::set<uint64_t> live;

@@ -1,4 +1,4 @@
-// The PurgePass (database.h) of RocksDB. "Erasure" in storage/README.md explains its phases.
+// Implements PurgePass (database.h) for RocksDB. See "Erasure" in storage/README.md for the phases.
 #pragma once
 
 #include <rocksdb/db.h>
@@ -16,9 +16,9 @@ struct PurgeParts {
   rocksdb::DB& db;
   const std::vector<rocksdb::ColumnFamilyHandle*>& families;  // Only the first has blob files.
   bool write_ahead_log = false;
-  // Begins to compact all files of the family one level down.
+  // Starts compacting all files of a column family one level down.
   std::function<absl::Status(rocksdb::ColumnFamilyHandle*)> begin_merge;
-  // Converts an error, and reports damage to the owner of the database.
+  // Converts a RocksDB status, and reports corruption to the database's owner.
   std::function<absl::Status(const rocksdb::Status&)> convert;
 };
 

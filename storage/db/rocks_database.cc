@@ -51,27 +51,27 @@ class NoLog : public rocksdb::Logger {
   void Logv(const char*, va_list) override {}
 };
 
-// The state (a database without a write-ahead log) has a second column family for its history
-// (table `h`, keys.h). Most writes go there, and their keys always ascend. The files of this family
-// therefore do not overlap, and are never merged. RocksDB rewrites each of them once, to clear its
-// sequence numbers.
+// The state (a database without a write-ahead log) keeps its history (table `h`) in a second column
+// family. Most writes go there, with ascending keys, so the family's files never overlap and never
+// need merging. RocksDB rewrites each of them only once, to clear its sequence numbers.
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 
-// RocksDB's min_blob_size: kApartBytesMin plus 64 bytes for a record's other fields. This keeps
+// RocksDB's min_blob_size: kOutOfLineBytesMin plus 64 bytes for a record's other fields. This keeps
 // rows of table `k` out of blob files, where one live row would pin a file of deleted values.
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 constexpr int kOpenFilesMax = 512;
 // The memory of a write batch up to this size is kept for the next write.
 constexpr size_t kBatchBytesKept = size_t{8} << 20;
-// This many files in level 0 of the state start a compaction.
+// The number of level-0 files that triggers a compaction of the state.
 constexpr int kNewFilesMerged = 24;
-// Reads can start it from this many files on. Each of their seeks in a file pays for the merge of
-// kBytesPerSeek, which takes less time than the seek. The idea is LevelDB's `allowed_seeks`.
+// Reads can trigger a compaction with as few level-0 files as this. As with LevelDB's
+// `allowed_seeks`, each seek in a file earns kBytesPerSeek of compaction, which is cheaper than the
+// seek itself.
 constexpr size_t kNewFilesRead = 4;
 constexpr uint64_t kBytesPerSeek = 64;
-// A compaction holds about a dozen copies of the longest keys of each file. So after a key of this
-// size, fewer files in level 0 start one, until the database is closed.
+// A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
+// this size lowers the level-0 compaction trigger until the database is closed.
 constexpr size_t kHugeKeyBytes = size_t{256} << 10;
 // An SST file is marked for compaction if any window of this many rows is half tombstones.
 constexpr size_t kDeletionWindow = 8192;
@@ -87,8 +87,8 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   table.whole_key_filtering = true;
   table.partition_filters = false;
   table.index_type = rocksdb::BlockBasedTableOptions::kBinarySearch;
-  // Hazard: keep the shards few. By default there are dozens, each smaller than the Bloom filter of
-  // one file. Such a filter is never cached, so every Get would read and check it again.
+  // Use few shards. By default there are dozens, each smaller than one file's Bloom filter, so the
+  // filter would never be cached and every Get would read and verify it again.
   table.block_cache = rocksdb::NewLRUCache(options.block_cache_bytes, 2 /* bits: four shards */);
   table.cache_index_and_filter_blocks = true;
   table.cache_index_and_filter_blocks_with_high_priority = true;
@@ -139,7 +139,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.verify_sst_unique_id_in_manifest = true;
   rocks.max_bgerror_resume_count = 0;
   rocks.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
-  // Replay the WAL up to the first bad record. Floor (log/floor.h) detects lost synced records.
+  // Replay the WAL up to the first bad record. LogWatermark detects the loss of synced records.
   rocks.wal_recovery_mode = rocksdb::WALRecoveryMode::kPointInTimeRecovery;
   rocks.recycle_log_file_num = 0;
   rocks.manual_wal_flush = false;
@@ -235,7 +235,7 @@ struct OpenDatabase {
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second family, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
   EmptyRanges empty_ranges;
-  std::atomic<uint64_t> seeks = 0;  // Of cursors in the first family. MergeForReads resets it.
+  std::atomic<uint64_t> seeks = 0;  // Cursor seeks in the default family, for CompactForReads.
 
   static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 
@@ -258,7 +258,7 @@ struct OpenDatabase {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
   }
 
-  // Whether `empty_ranges` covers `key`. In the log and the history, no read meets deleted rows.
+  // Whether `empty_ranges` tracks `key`. Reads of the log and the history never meet tombstones.
   bool HasEmptyRanges(std::string_view key) const {
     return !configured.write_ahead_log && !key.starts_with(kHistoryTable);
   }
@@ -363,8 +363,8 @@ struct OpenDatabase {
   }
 };
 
-// Reports the first failed background write. RocksDB's own retries are off: after a failed sync a
-// successful retry proves nothing, so the process must end.
+// Reports the first failed background write. RocksDB's own retries are disabled, because a
+// successful retry after a failed sync proves nothing; the process must terminate.
 class BackgroundErrors : public rocksdb::EventListener {
  public:
   BackgroundErrors(OpenDatabase& open, std::function<void(const absl::Status&)> report)
@@ -486,8 +486,9 @@ class BoundedIterator {
   std::unique_ptr<rocksdb::Iterator> iterator_;  // Declared last, so that it is destroyed first.
 };
 
-// Its usual iterator gives up after a few dead rows. The cursor then jumps over the ranges that are
-// known to be empty (empty_ranges.h). Elsewhere it searches the next row, and adds what it passed.
+// A cursor that avoids long runs of tombstones. Its main iterator gives up after kDeadRowsMax dead
+// rows. The cursor then jumps over the ranges that are known to be empty (empty_ranges.h), searches
+// the remainder with a second iterator, and records the range that it skipped as empty.
 class RocksCursor final : public Cursor {
  public:
   RocksCursor(std::shared_ptr<const PinnedSnapshot> moment, std::string_view lower,
@@ -526,7 +527,7 @@ class RocksCursor final : public Cursor {
   static constexpr size_t kStepsKept = 10'000;
   // Stepping over this many tombstones and old versions takes about as long as a jump.
   static constexpr uint64_t kDeadRowsMax = 64;
-  // Many puts cut an empty range into small ones. After this many, a search steps over the rest.
+  // Puts can fragment an empty range. After this many jumps, the search steps through the rest.
   static constexpr int kJumpsMax = 64;
 
   rocksdb::ReadOptions Options() const {
@@ -540,7 +541,7 @@ class RocksCursor final : public Cursor {
       options.max_skippable_internal_keys = kDeadRowsMax;
     row_ = usual_.emplace(database_, options, std::move(range)).get();
   }
-  // Counts a step. Returns whether the usual iterator is at the current row.
+  // Counts a step. Returns whether the main iterator is at the current row, so no seek is needed.
   bool CanStep() {
     if (++steps_ != kStepsKept) return row_ == usual_->get();
     Open(usual_->range());
@@ -548,7 +549,7 @@ class RocksCursor final : public Cursor {
   }
 
   void Move(bool forwards, bool steps) {
-    // A step seeks too, if its key has many old versions.
+    // Even a step makes RocksDB seek if the key has many old versions.
     const uint64_t& seeks_of_thread = rocksdb::get_perf_context()->seek_child_seek_count;
     const uint64_t seeks_before = seeks_of_thread;
     row_ = usual_->get();
@@ -609,11 +610,11 @@ class RocksCursor final : public Cursor {
   const OpenDatabase& database_;
   size_t steps_ = 0;
   uint64_t seeks_ = 0;  // A seek counts once for each memtable, file of level 0, and other level.
-  std::string edge_;    // The last move went to the first row from here on, or the last one before.
+  std::string edge_;    // A forward move finds the first row >= this, a backward one the last < it.
   std::optional<BoundedIterator> usual_;
   std::optional<BoundedIterator> search_;
-  rocksdb::Iterator* row_ = nullptr;  // The one of the two that has moved last.
-  // The position of `row_`. Readers ask for it several times, and RocksDB's calls are slow.
+  rocksdb::Iterator* row_ = nullptr;  // Whichever of the two iterators moved last.
+  // The position of `row_`, cached because callers ask repeatedly and RocksDB's accessors are slow.
   bool valid_ = false;
   std::string_view key_;
 };
@@ -713,8 +714,8 @@ class RocksDatabase : public Database {
     options.fill_cache = false;
     const uint64_t before = MetadataReads();
     absl::StatusOr<std::optional<std::string>> value = open_->Get(options, key);
-    // If a filter or index came from the disk, repeat the Get with fill_cache to cache it. Hazard:
-    // without fill_cache, newer RocksDB releases would reread it on every Get.
+    // If a filter or index came from disk, repeat the Get with fill_cache to cache it. Otherwise
+    // newer RocksDB releases would reread it on every Get.
     if (MetadataReads() != before) return open_->Get(VerifiedRead(), key);
     return value;
   }

@@ -11,15 +11,15 @@
 namespace kv {
 namespace {
 
-// Only forward scans bypass the cache, because a step backwards costs ten times as much.
+// This many forward scans bypass the cache. Backward scans never do: their steps cost 10x as much.
 constexpr int kUncachedScans = 4;
 constexpr size_t kNodeBytes = 128;  // The memory of a map's node with two strings.
-// A cursor reads ahead. The amount doubles from each read to the next, until the cursor seeks.
+// The read-ahead size doubles with each read, and a seek resets it.
 constexpr size_t kReadAheadMin = size_t{1} << 10;
 constexpr size_t kReadAheadMax = size_t{256} << 10;
 
 struct ScannedRows {
-  // Records that `rows` is complete from `lower` to `upper`. That must overlap none of `ranges`.
+  // Records that `rows` has every row in [lower, upper), which must not overlap a recorded range.
   void AddRange(std::string lower, std::string upper) {
     bytes += kNodeBytes + lower.size() + upper.size();
     if (auto adjacent = ranges.extract(upper)) upper = std::move(adjacent.mapped());
@@ -36,7 +36,7 @@ struct ScannedRows {
   size_t bytes = 0;
 };
 
-// It keeps a copy of its row, because another cursor may clear the cache.
+// A cursor over the cache. It copies its current row, because another cursor may clear the cache.
 class CachedCursor final : public Cursor {
  public:
   CachedCursor(std::shared_ptr<const DatabaseView> data, std::shared_ptr<ScannedRows> known,
@@ -99,7 +99,7 @@ class CachedCursor final : public Cursor {
     }
   }
 
-  // Adds the first or the last rows of a range that is not known yet.
+  // Caches the first (or, going backward, the last) rows of a range that is not cached yet.
   void Read(std::string lower, std::string upper, bool forwards) {
     if (known_->bytes > bytes_max_) *known_ = {};
     const size_t enough = known_->bytes + read_ahead_;
@@ -112,7 +112,7 @@ class CachedCursor final : public Cursor {
       known_->bytes += kNodeBytes + rows->key().size() + rows->value().size();
       if (known_->bytes >= enough) break;
     }
-    // An error after the first row counts only when a cursor gets that far.
+    // If some rows were read before an error, defer the error until a cursor gets that far.
     const absl::Status status = rows->status();
     if (last == nullptr && !status.ok()) return status_.Update(status);
     if (last != nullptr && (rows->Valid() || !status.ok())) {

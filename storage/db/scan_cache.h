@@ -1,9 +1,9 @@
-// A view that remembers what its cursors have found, so that it scans each part of a table once.
+// A view that caches what its cursors have read, so that it scans each key range only once.
 //
-// RocksDB's iterator steps over every deleted row that no compaction has dropped yet. A transaction
-// can have thousands of ranges, and each would pass the same tombstones again. A limit cannot count
-// them, because they differ between members. With this view, a repeated range costs only its live
-// rows. Nothing in it becomes stale, because a view never changes.
+// RocksDB's iterator steps over every tombstone that compaction has not dropped yet, and a
+// transaction with thousands of ranges could pass the same tombstones each time. They can't count
+// toward a deterministic limit, because they differ between members. With this cache, a repeated
+// range costs only its live rows. The cache never goes stale, because views are immutable.
 #pragma once
 
 #include <cstddef>
@@ -13,8 +13,8 @@
 
 namespace kv {
 
-// The result reads the same as `data`, but is not thread-safe. It forgets all rows whenever they
-// take more than `bytes_max`. The first few calls of Scan bypass it, which covers usual requests.
+// Returns a view with the same contents as `data` that is not thread-safe. The cache is cleared
+// when it exceeds `bytes_max`. The first few Scan calls bypass it, so typical requests don't pay.
 std::shared_ptr<const DatabaseView> WithScanCache(std::shared_ptr<const DatabaseView> data,
                                                   size_t bytes_max);
 

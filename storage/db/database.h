@@ -110,9 +110,8 @@ class DatabaseView {
   virtual absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const {
     for (const std::string& key : keys) {
       const absl::StatusOr<std::optional<std::string>> value = Get(key);
-      if (absl::Status status = value.ok() ? visit(*value) : value.status(); !status.ok()) {
-        return status;
-      }
+      if (!value.ok()) return value.status();
+      if (absl::Status status = visit(*value); !status.ok()) return status;
     }
     return absl::OkStatus();
   }

@@ -9,10 +9,10 @@
 namespace kv {
 namespace {
 
-constexpr size_t kPutsKept = 8192;
+constexpr size_t kRecentPutsMax = 8192;
 // Add merges ranges even if that hides them from snapshots more than this many puts old, because
 // every separate range slows down searches.
-constexpr size_t kPutsAwaited = 512;
+constexpr size_t kMergeDelayPuts = 512;
 constexpr size_t kRangesBytesMax = size_t{4} << 20;
 constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
 
@@ -20,9 +20,9 @@ constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
 
 void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
   const MutexLock lock(mutex_);
-  if (puts_.size() < kPutsKept) puts_.emplace_back();
-  Put& put = puts_[put_count_++ % kPutsKept];
-  forgotten_ = std::exchange(put.sequence, sequence);
+  if (puts_.size() < kRecentPutsMax) puts_.emplace_back();
+  Put& put = puts_[put_count_++ % kRecentPutsMax];
+  newest_evicted_ = std::exchange(put.sequence, sequence);
   put.size = static_cast<uint8_t>(key.copy(put.key.data(), put.key.size()));
   const auto next = ranges_.upper_bound(key);
   if (next == ranges_.begin() || std::prev(next)->second.upper <= key) return;
@@ -32,18 +32,19 @@ void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
 
 void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   const MutexLock lock(mutex_);
-  if (at < forgotten_) return;
+  if (at < newest_evicted_) return;
   // Fill only the gaps, because older snapshots can still use the existing ranges.
   std::string_view hole = range.lower;
-  for (auto known = From(hole); known != ranges_.end() && known->first < range.upper; ++known) {
-    Insert(hole, known->first, at);
-    hole = known->second.upper;
+  for (auto entry = FirstEndingAtOrAfter(hole);
+       entry != ranges_.end() && entry->first < range.upper; ++entry) {
+    Insert(hole, entry->first, at);
+    hole = entry->second.upper;
   }
   Insert(hole, range.upper, at);
 
   // Exclude the keys that were put after the snapshot.
   for (size_t age = 1; age <= puts_.size(); ++age) {
-    const Put& put = puts_[(put_count_ - age) % kPutsKept];
+    const Put& put = puts_[(put_count_ - age) % kRecentPutsMax];
     if (put.sequence <= at) break;
     const std::string_view key(put.key.data(), put.size);
     if (key >= range.upper || key < std::string_view(range.lower).substr(0, key.size())) continue;
@@ -52,9 +53,10 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
 
   // Merge adjacent ranges once all snapshots can use both.
   Sequence shared = oldest;
-  if (put_count_ > kPutsAwaited)
-    shared = std::max(oldest, puts_[(put_count_ - kPutsAwaited) % kPutsKept].sequence);
-  for (auto left = From(range.lower); left != ranges_.end() && left->first < range.upper;) {
+  if (put_count_ > kMergeDelayPuts)
+    shared = std::max(oldest, puts_[(put_count_ - kMergeDelayPuts) % kRecentPutsMax].sequence);
+  for (auto left = FirstEndingAtOrAfter(range.lower);
+       left != ranges_.end() && left->first < range.upper;) {
     const auto right = std::next(left);
     if (right == ranges_.end()) break;
     const Sequence since = std::max(left->second.since, right->second.since);
@@ -73,12 +75,12 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
 // The part also ends after a range that is too new for `at`, so that one call never walks them all.
 EmptyRanges::Range EmptyRanges::FirstPart(Range range, Sequence at) const {
   const MutexLock lock(mutex_);
-  auto known = ranges_.upper_bound(range.lower);
-  if (known != ranges_.begin() && std::prev(known)->second.upper > range.lower) --known;
-  for (; known != ranges_.end() && known->first < range.upper; ++known) {
-    const std::string& end = std::min(known->second.upper, range.upper);
-    if (known->second.since > at) return {std::move(range.lower), end};
-    if (known->first > range.lower) return {std::move(range.lower), known->first};
+  auto entry = ranges_.upper_bound(range.lower);
+  if (entry != ranges_.begin() && std::prev(entry)->second.upper > range.lower) --entry;
+  for (; entry != ranges_.end() && entry->first < range.upper; ++entry) {
+    const std::string& end = std::min(entry->second.upper, range.upper);
+    if (entry->second.since > at) return {std::move(range.lower), end};
+    if (entry->first > range.lower) return {std::move(range.lower), entry->first};
     range.lower = end;
   }
   return range;
@@ -86,25 +88,26 @@ EmptyRanges::Range EmptyRanges::FirstPart(Range range, Sequence at) const {
 
 EmptyRanges::Range EmptyRanges::LastPart(Range range, Sequence at) const {
   const MutexLock lock(mutex_);
-  auto known = std::make_reverse_iterator(ranges_.lower_bound(range.upper));
-  for (; known != ranges_.rend() && known->second.upper > range.lower; ++known) {
-    const std::string& begin = std::max(known->first, range.lower);
-    if (known->second.since > at) return {begin, std::move(range.upper)};
-    if (known->second.upper < range.upper) return {known->second.upper, std::move(range.upper)};
+  auto entry = std::make_reverse_iterator(ranges_.lower_bound(range.upper));
+  for (; entry != ranges_.rend() && entry->second.upper > range.lower; ++entry) {
+    const std::string& begin = std::max(entry->first, range.lower);
+    if (entry->second.since > at) return {begin, std::move(range.upper)};
+    if (entry->second.upper < range.upper) return {entry->second.upper, std::move(range.upper)};
     range.upper = begin;
   }
   return range;
 }
 
-EmptyRanges::Ranges::iterator EmptyRanges::From(std::string_view key) {
+EmptyRanges::Ranges::iterator EmptyRanges::FirstEndingAtOrAfter(std::string_view key) {
   const auto next = ranges_.lower_bound(key);
-  return next != ranges_.begin() && std::prev(next)->second.upper >= key ? std::prev(next) : next;
+  if (next != ranges_.begin() && std::prev(next)->second.upper >= key) return std::prev(next);
+  return next;
 }
 
 // Does nothing if the range is empty.
 void EmptyRanges::Insert(std::string_view lower, std::string_view upper, Sequence since) {
   if (lower >= upper) return;
-  ranges_.emplace(lower, Known{.upper = std::string(upper), .since = since});
+  ranges_.emplace(lower, RangeEnd{.upper = std::string(upper), .since = since});
   bytes_ += kRangeBytes + lower.size() + upper.size();
 }
 
@@ -114,8 +117,8 @@ EmptyRanges::Ranges::node_type EmptyRanges::Extract(Ranges::iterator range) {
 }
 
 void EmptyRanges::Remove(std::string_view lower, std::string_view upper) {
-  for (auto known = From(lower); known != ranges_.end() && known->first < upper;) {
-    const Ranges::node_type old = Extract(known++);
+  for (auto entry = FirstEndingAtOrAfter(lower); entry != ranges_.end() && entry->first < upper;) {
+    const Ranges::node_type old = Extract(entry++);
     Insert(old.key(), lower, old.mapped().since);
     Insert(upper, old.mapped().upper, old.mapped().since);
   }

@@ -40,11 +40,11 @@ class EmptyRanges {
   Range LastPart(Range range, Sequence at) const;
 
  private:
-  struct Known {
+  struct RangeEnd {
     std::string upper;
     Sequence since = 0;
   };
-  using Ranges = std::map<std::string, Known, std::less<>>;  // By their lower bounds; disjoint.
+  using Ranges = std::map<std::string, RangeEnd, std::less<>>;  // By their lower bounds; disjoint.
   struct Put {
     Sequence sequence = 0;
     uint8_t size = 0;
@@ -52,7 +52,7 @@ class EmptyRanges {
   };
 
   // The first range that ends at or after `key`.
-  Ranges::iterator From(std::string_view key) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  Ranges::iterator FirstEndingAtOrAfter(std::string_view key) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Insert(std::string_view lower, std::string_view upper, Sequence since)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   Ranges::node_type Extract(Ranges::iterator range) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
@@ -65,7 +65,7 @@ class EmptyRanges {
   // A ring buffer of recent puts, so that Add can exclude keys that were written during the scan.
   std::vector<Put> puts_ ABSL_GUARDED_BY(mutex_);
   size_t put_count_ ABSL_GUARDED_BY(mutex_) = 0;
-  Sequence forgotten_ ABSL_GUARDED_BY(mutex_) = 0;  // The newest put evicted from the ring.
+  Sequence newest_evicted_ ABSL_GUARDED_BY(mutex_) = 0;  // The newest put evicted from the ring.
 };
 
 // The smallest key that is greater than `key`.

@@ -39,9 +39,10 @@ class BlockPolicy final : public rocksdb::FlushBlockPolicy {
   // long as the prefix that the row's key shares with the previous one.
   bool Update(const rocksdb::Slice& key, const rocksdb::Slice& value) override {
     const size_t bytes = key.size() + value.size();
-    bool begins = by_size_->Update(key, value) || (bytes >= kLongKeyBytes && !last_.empty());
-    if (begins) StateComparator()->FindShortestSeparator(&last_, Untagged(key));
-    if (last_.size() > index_bytes_left_) begins = false;
+    const bool wants_new_block =
+        by_size_->Update(key, value) || (bytes >= kLongKeyBytes && !last_.empty());
+    if (wants_new_block) StateComparator()->FindShortestSeparator(&last_, Untagged(key));
+    const bool begins = wants_new_block && last_.size() <= index_bytes_left_;
     if (begins) index_bytes_left_ -= last_.size();
     index_bytes_left_ += bytes / kRowBytesPerIndexByte;
     last_ = Untagged(key);

@@ -55,10 +55,10 @@ class RocksPurge final : public PurgePass {
     if (IsCompacting()) return AwaitsCompactions();
     if (const auto blobs = Blobs(); !blobs.empty()) last_old_blob_ = blobs.back().blob_file_number;
     sequence_ = db_.GetLatestSequenceNumber();
-    return Enter(&RocksPurge::MergeDown);
+    return Enter(&RocksPurge::CompactDown);
   }
 
-  Result MergeDown() {
+  Result CompactDown() {
     if (IsCompacting()) return AwaitsCompactions();
     const std::vector<Table> tables = Tables();
     for (const Table& table : tables) {
@@ -68,7 +68,7 @@ class RocksPurge final : public PurgePass {
       if (table.smallest_seqno > sequence_) continue;
       if (table.level > 0 && std::ranges::none_of(tables, is_below)) continue;
       RETURN_IF_ERROR(CheckRoomToCopy(table.size, spare_bytes_));
-      RETURN_IF_ERROR(parts_.begin_merge(FamilyOf(table)));
+      RETURN_IF_ERROR(parts_.start_compaction(FamilyOf(table)));
       return AwaitsCompactions();
     }
     // A table whose sequence numbers are all 0 has one version of each key, and no tombstone.
@@ -111,9 +111,9 @@ class RocksPurge final : public PurgePass {
         std::ranges::find(tables, blobs.front().blob_file_number, &Table::oldest_blob_file_number);
     if (table == tables.end() || table->being_compacted) return AwaitsCompactions();
     RETURN_IF_ERROR(CheckRoomToCopy(bytes + table->size, spare_bytes_));
-    RETURN_IF_ERROR(SetCollectedShare(std::min((count + 0.5) / all, 1.0)));
+    RETURN_IF_ERROR(SetBlobGcCutoff(std::min((count + 0.5) / all, 1.0)));
     Result step = Rewrite(*table, bytes_left);
-    RETURN_IF_ERROR(SetCollectedShare(0));
+    RETURN_IF_ERROR(SetBlobGcCutoff(0));
     return step;
   }
 
@@ -146,8 +146,9 @@ class RocksPurge final : public PurgePass {
     for (const std::string& name : names) {
       const uint64_t number = std::strtoull(name.c_str(), nullptr, 10);
       const bool is_log = parts_.write_ahead_log && name.ends_with(".log");
-      if (is_log ? number < first_log : IsDataFile(name) && !live.contains(number))
-        replaced.insert(name);
+      const bool is_obsolete =
+          is_log ? number < first_log : IsDataFile(name) && !live.contains(number);
+      if (is_obsolete) replaced.insert(name);
     }
     return replaced;
   }
@@ -163,7 +164,7 @@ class RocksPurge final : public PurgePass {
     return PurgeStep{.bytes_left = bytes_left};
   }
 
-  absl::Status SetCollectedShare(double share) {
+  absl::Status SetBlobGcCutoff(double share) {
     return parts_.convert(
         db_.SetOptions({{"enable_blob_garbage_collection", fmt::to_string(share > 0)},
                         {"blob_garbage_collection_age_cutoff", fmt::to_string(share)}}));

@@ -17,7 +17,7 @@ struct PurgeParts {
   const std::vector<rocksdb::ColumnFamilyHandle*>& families;  // Only the first has blob files.
   bool write_ahead_log = false;
   // Starts compacting all files of a column family one level down.
-  std::function<absl::Status(rocksdb::ColumnFamilyHandle*)> begin_merge;
+  std::function<absl::Status(rocksdb::ColumnFamilyHandle*)> start_compaction;
   // Converts a RocksDB status, and reports corruption to the database's owner.
   std::function<absl::Status(const rocksdb::Status&)> convert;
 };

@@ -62,13 +62,13 @@ const std::string kHistoryFamily = "history";
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 constexpr int kOpenFilesMax = 512;
 // The memory of a write batch up to this size is kept for the next write.
-constexpr size_t kBatchBytesKept = size_t{8} << 20;
+constexpr size_t kReusedBatchBytesMax = size_t{8} << 20;
 // The number of level-0 files that triggers a compaction of the state.
-constexpr int kNewFilesMerged = 24;
+constexpr int kLevel0FilesTrigger = 24;
 // Reads can trigger a compaction with as few level-0 files as this. As with LevelDB's
 // `allowed_seeks`, each seek in a file earns kBytesPerSeek of compaction, which is cheaper than the
 // seek itself.
-constexpr size_t kNewFilesRead = 4;
+constexpr size_t kLevel0FilesForReads = 4;
 constexpr uint64_t kBytesPerSeek = 64;
 // A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
 // this size lowers the level-0 compaction trigger until the database is closed.
@@ -96,7 +96,7 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   return table;
 }
 
-void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) {
+void SetStateOptions(const DatabaseOptions& options, rocksdb::Options& rocks) {
   // This limit covers both column families, with two memtables each.
   rocks.db_write_buffer_size = 2 * options.memtable_bytes;
   // Allow 1.5 * memtable_bytes, so that the replica's flush (after about memtable_bytes of log
@@ -117,9 +117,9 @@ void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) 
 
   // Compact level 0 rarely, because each compaction also rewrites the overlapping rows of the base
   // level. Make the base level about as large as a full level 0.
-  rocks.level0_file_num_compaction_trigger = kNewFilesMerged;
-  rocks.max_bytes_for_level_base =
-      std::max<uint64_t>(rocks.max_bytes_for_level_base, kNewFilesMerged * options.memtable_bytes);
+  rocks.level0_file_num_compaction_trigger = kLevel0FilesTrigger;
+  rocks.max_bytes_for_level_base = std::max<uint64_t>(rocks.max_bytes_for_level_base,
+                                                      kLevel0FilesTrigger * options.memtable_bytes);
   rocks.level0_slowdown_writes_trigger = 48;
   rocks.level0_stop_writes_trigger = 72;
   // Compact files with many tombstones early, because tombstones slow down range reads.
@@ -179,7 +179,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
     // Compact early to free space, because most flushed Raft log entries are deleted soon.
     rocks.level0_file_num_compaction_trigger = 2;
   } else {
-    SetOptionsOfState(options, rocks);
+    SetStateOptions(options, rocks);
   }
 
   rocks.allow_data_in_errors = false;
@@ -281,7 +281,7 @@ struct OpenDatabase {
       stopped.swap(stops);
     }
     stopped.clear();  // Waits for the threads of StopCompactions.
-    return Failed(db->EnableAutoCompaction(families), "compact");
+    return ConvertStatus(db->EnableAutoCompaction(families), "compact");
   }
   void Close() {
     closed = true;
@@ -314,7 +314,7 @@ struct OpenDatabase {
 
   // Reports and returns `result`, the outcome of checking `file`. Returns OK instead if the file is
   // no longer live, because RocksDB may have deleted it during the check.
-  absl::Status Confirm(const LiveFile& file, const absl::Status& result) const {
+  absl::Status ReportIfLive(const LiveFile& file, const absl::Status& result) const {
     const auto is_same = [&file](const LiveFile& live) {
       return live.name == file.name && live.serial == file.serial;
     };
@@ -327,22 +327,24 @@ struct OpenDatabase {
                           ReadFrom from = ReadFrom::kPageCache) {
     for (const LiveFile& file : LiveFiles()) {
       if (IsDataFile(file.name) && !wanted(file.name)) continue;
-      RETURN_IF_ERROR(Confirm(file, CheckedFile(&env, path, file, from).ReadAll().status()));
+      RETURN_IF_ERROR(ReportIfLive(file, CheckedFile(&env, path, file, from).ReadAll().status()));
     }
     return absl::OkStatus();
   }
   void CheckOriginals(const absl::Status& error) {
     if (!absl::IsDataLoss(error)) return;
-    const auto says = [&](const auto& name) { return absl::StrContains(error.message(), name); };
-    const bool all = !says(".sst") && !says(".blob");
-    CheckFiles([&](const std::string& name) { return all || says(name); }).IgnoreError();
+    const auto mentions = [&](const auto& name) {
+      return absl::StrContains(error.message(), name);
+    };
+    const bool all = !mentions(".sst") && !mentions(".blob");
+    CheckFiles([&](const std::string& name) { return all || mentions(name); }).IgnoreError();
   }
   absl::Status Report(const absl::Status& error) const {
     if (absl::IsDataLoss(error) && configured.on_damage && !closed) configured.on_damage(error);
     return error;
   }
 
-  absl::Status Failed(const rocksdb::Status& status, std::string_view action) const {
+  absl::Status ConvertStatus(const rocksdb::Status& status, std::string_view action) const {
     if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
     if (ShowsDamage(status)) {
       std::string text = ErrorText(status);
@@ -358,7 +360,7 @@ struct OpenDatabase {
     const rocksdb::Status status = db->Get(options, FamilyOf(key), key, &value);
     if (status.IsNotFound()) return std::nullopt;
     if (status.IsIncomplete()) return absl::UnavailableError("not in memory");
-    RETURN_IF_ERROR(Failed(status, "read"));
+    RETURN_IF_ERROR(ConvertStatus(status, "read"));
     return value;
   }
 };
@@ -379,7 +381,7 @@ class BackgroundErrors : public rocksdb::EventListener {
     if (error->IsShutdownInProgress()) return;
     if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsDamage(*error)) {
       open_.compaction_failed = true;
-      open_.Failed(*error, "compact").IgnoreError();
+      open_.ConvertStatus(*error, "compact").IgnoreError();
       *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
       return;
     }
@@ -491,22 +493,22 @@ class BoundedIterator {
 // the remainder with a second iterator, and records the range that it skipped as empty.
 class RocksCursor final : public Cursor {
  public:
-  RocksCursor(std::shared_ptr<const PinnedSnapshot> moment, std::string_view lower,
+  RocksCursor(std::shared_ptr<const PinnedSnapshot> snapshot, std::string_view lower,
               std::string_view upper)
-      : pinned_(std::move(moment)), database_(*pinned_->database) {
+      : pinned_(std::move(snapshot)), database_(*pinned_->database) {
     Open({std::string(lower), std::string(upper)});
   }
   ~RocksCursor() override {
-    if (!usual_->range().lower.starts_with(kHistoryTable)) pinned_->database->seeks += seeks_;
+    if (!main_->range().lower.starts_with(kHistoryTable)) pinned_->database->seeks += seeks_;
   }
 
   void Seek(std::string_view key) override {
     edge_ = key;
-    Move(/*forwards=*/true, /*steps=*/false);
+    Move(/*forwards=*/true, /*can_step=*/false);
   }
   void SeekForPrev(std::string_view key) override {
     edge_ = KeyAfter(key);
-    Move(/*forwards=*/false, /*steps=*/false);
+    Move(/*forwards=*/false, /*can_step=*/false);
   }
   void Next() override {
     edge_.assign(key()).push_back('\0');
@@ -519,12 +521,12 @@ class RocksCursor final : public Cursor {
   bool Valid() const override { return valid_; }
   std::string_view key() const override { return key_; }
   std::string_view value() const override { return row_->value().ToStringView(); }
-  absl::Status status() const override { return database_.Failed(row_->status(), "walk"); }
+  absl::Status status() const override { return database_.ConvertStatus(row_->status(), "walk"); }
 
  private:
   // After this many steps, a cursor stops filling the block cache, which clients need. Such a long
   // scan is a hash, a compaction or an export, and nobody reads its blocks again soon.
-  static constexpr size_t kStepsKept = 10'000;
+  static constexpr size_t kCachedStepsMax = 10'000;
   // Stepping over this many tombstones and old versions takes about as long as a jump.
   static constexpr uint64_t kDeadRowsMax = 64;
   // Puts can fragment an empty range. After this many jumps, the search steps through the rest.
@@ -532,31 +534,34 @@ class RocksCursor final : public Cursor {
 
   rocksdb::ReadOptions Options() const {
     rocksdb::ReadOptions options = pinned_->ReadOptions();
-    options.fill_cache = steps_ < kStepsKept;
+    options.fill_cache = steps_ < kCachedStepsMax;
     return options;
   }
   void Open(EmptyRanges::Range range) {
     rocksdb::ReadOptions options = Options();
     if (database_.HasEmptyRanges(range.lower) && !range.upper.empty())
       options.max_skippable_internal_keys = kDeadRowsMax;
-    row_ = usual_.emplace(database_, options, std::move(range)).get();
+    row_ = main_.emplace(database_, options, std::move(range)).get();
   }
   // Counts a step. Returns whether the main iterator is at the current row, so no seek is needed.
   bool CanStep() {
-    if (++steps_ != kStepsKept) return row_ == usual_->get();
-    Open(usual_->range());
+    ++steps_;
+    if (steps_ != kCachedStepsMax) return row_ == main_->get();
+    Open(main_->range());
     return false;
   }
 
-  void Move(bool forwards, bool steps) {
+  void Move(bool forwards, bool can_step) {
     // Even a step makes RocksDB seek if the key has many old versions.
     const uint64_t& seeks_of_thread = rocksdb::get_perf_context()->seek_child_seek_count;
     const uint64_t seeks_before = seeks_of_thread;
-    row_ = usual_->get();
-    if (steps) {
-      forwards ? row_->Next() : row_->Prev();
-    } else {
+    row_ = main_->get();
+    if (!can_step) {
       SeekPast(edge_, forwards);
+    } else if (forwards) {
+      row_->Next();
+    } else {
+      row_->Prev();
     }
     valid_ = row_->Valid();
     if (!valid_ && GaveUp()) {
@@ -573,11 +578,13 @@ class RocksCursor final : public Cursor {
   }
   bool GaveUp() const { return !row_->Valid() && row_->status().IsIncomplete(); }
 
+  // Finds the next row after the main iterator gave up, and records the skipped range as empty.
   void Jump(bool forwards) {
     EmptyRanges& empty = pinned_->database->empty_ranges;
     const EmptyRanges::Sequence at = pinned_->snapshot->GetSequenceNumber();
-    EmptyRanges::Range passed = usual_->range();
-    (forwards ? passed.lower : passed.upper) = std::clamp(edge_, passed.lower, passed.upper);
+    EmptyRanges::Range passed = main_->range();
+    std::string& start = forwards ? passed.lower : passed.upper;
+    start = std::clamp(edge_, passed.lower, passed.upper);
     EmptyRanges::Range rest = passed;
     const auto next_part = [&] {
       return forwards ? empty.FirstPart(rest, at) : empty.LastPart(rest, at);
@@ -591,15 +598,24 @@ class RocksCursor final : public Cursor {
     }
     int jumps = 0;
     do {
-      row_ = search_.emplace(database_, Options(), ++jumps < kJumpsMax ? next_part() : rest).get();
+      ++jumps;
+      row_ = search_.emplace(database_, Options(), jumps < kJumpsMax ? next_part() : rest).get();
       const EmptyRanges::Range& part = search_->range();
       SeekPast(start_of(part), forwards);
-      forwards ? rest.lower = part.upper : rest.upper = part.lower;
+      if (forwards) {
+        rest.lower = part.upper;
+      } else {
+        rest.upper = part.lower;
+      }
     } while (!row_->Valid() && row_->status().ok() && rest.lower < rest.upper);
     if (!row_->status().ok()) return;
     if (row_->Valid()) {
       const std::string_view found = row_->key().ToStringView();
-      forwards ? passed.upper = found : passed.lower = KeyAfter(found);
+      if (forwards) {
+        passed.upper = found;
+      } else {
+        passed.lower = KeyAfter(found);
+      }
     }
     uint64_t oldest = 0;
     database_.db->GetIntProperty(rocksdb::DB::Properties::kOldestSnapshotSequence, &oldest);
@@ -611,7 +627,7 @@ class RocksCursor final : public Cursor {
   size_t steps_ = 0;
   uint64_t seeks_ = 0;  // A seek counts once for each memtable, file of level 0, and other level.
   std::string edge_;    // A forward move finds the first row >= this, a backward one the last < it.
-  std::optional<BoundedIterator> usual_;
+  std::optional<BoundedIterator> main_;
   std::optional<BoundedIterator> search_;
   rocksdb::Iterator* row_ = nullptr;  // Whichever of the two iterators moved last.
   // The position of `row_`, cached because callers ask repeatedly and RocksDB's accessors are slow.
@@ -621,7 +637,8 @@ class RocksCursor final : public Cursor {
 
 class RocksView : public DatabaseView {
  public:
-  explicit RocksView(std::shared_ptr<const PinnedSnapshot> moment) : pinned_(std::move(moment)) {}
+  explicit RocksView(std::shared_ptr<const PinnedSnapshot> snapshot)
+      : pinned_(std::move(snapshot)) {}
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
     return pinned_->database->Get(pinned_->ReadOptions(), key);
@@ -638,7 +655,7 @@ class RocksView : public DatabaseView {
       const bool found = !statuses[i].IsNotFound();
       // On corruption, repeat the read with Get, because MultiGet does not reveal the damaged file.
       if (statuses[i].IsCorruption()) RETURN_IF_ERROR(Get(keys[i]).status());
-      if (found) RETURN_IF_ERROR(database.Failed(statuses[i], "read"));
+      if (found) RETURN_IF_ERROR(database.ConvertStatus(statuses[i], "read"));
       RETURN_IF_ERROR(visit(found ? std::optional(values[i].ToStringView()) : std::nullopt));
     }
     return absl::OkStatus();
@@ -689,7 +706,7 @@ class RocksScrubPass : public ScrubPass {
     files_.pop_back();
     bytes_ -= file.bytes;
     const std::shared_ptr<OpenDatabase> open = open_.lock();
-    return open == nullptr ? absl::OkStatus() : open->Confirm(file, status);
+    return open == nullptr ? absl::OkStatus() : open->ReportIfLive(file, status);
   }
 
  private:
@@ -738,11 +755,12 @@ class RocksDatabase : public Database {
     // Reserve the memory of a large batch, because growing would double it.
     constexpr size_t kRowFrameBytes = 12;
     const size_t bytes = writes.bytes() + kRowFrameBytes * writes.size();
-    if (bytes > kBatchBytesKept) batch_ = rocksdb::WriteBatch(bytes);
+    if (bytes > kReusedBatchBytesMax) batch_ = rocksdb::WriteBatch(bytes);
     const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
-      if (change.key.size() >= kHugeKeyBytes && !std::exchange(had_huge_key_, true)) {
-        RETURN_IF_ERROR(open_->Failed(
+      if (change.key.size() >= kHugeKeyBytes && !had_huge_key_) {
+        had_huge_key_ = true;
+        RETURN_IF_ERROR(open_->ConvertStatus(
             open_->db->SetOptions({{"level0_file_num_compaction_trigger", "4"}}), "write to"));
       }
       rocksdb::Status added;
@@ -755,20 +773,21 @@ class RocksDatabase : public Database {
       } else {
         added = batch_.DeleteRange(family, change.key, change.upper);
       }
-      RETURN_IF_ERROR(open_->Failed(added, "write to"));
+      RETURN_IF_ERROR(open_->ConvertStatus(added, "write to"));
     }
     rocksdb::WriteOptions options;
     options.disableWAL = !write_ahead_log_;
     options.sync = sync == Sync::kYes;
     const rocksdb::Status written = open_->db->Write(options, &batch_);
-    if (bytes > kBatchBytesKept) batch_ = rocksdb::WriteBatch();
-    return open_->Failed(written, "write to");
+    if (bytes > kReusedBatchBytesMax) batch_ = rocksdb::WriteBatch();
+    return open_->ConvertStatus(written, "write to");
   }
 
   absl::Status Flush() override {
     open_->ledger->DeletePostponed();
-    if (write_ahead_log_) return open_->Failed(open_->db->SyncWAL(), "sync");
-    return open_->Failed(open_->db->Flush(rocksdb::FlushOptions(), open_->families), "flush");
+    if (write_ahead_log_) return open_->ConvertStatus(open_->db->SyncWAL(), "sync");
+    return open_->ConvertStatus(open_->db->Flush(rocksdb::FlushOptions(), open_->families),
+                                "flush");
   }
 
   absl::Status ReleaseBuffers() override {
@@ -776,13 +795,14 @@ class RocksDatabase : public Database {
     if (Property(rocksdb::DB::Properties::kNumImmutableMemTable) > 0) return absl::OkStatus();
     rocksdb::FlushOptions options;
     options.wait = false;
-    return open_->Failed(open_->db->Flush(options, open_->families), "flush");
+    return open_->ConvertStatus(open_->db->Flush(options, open_->families), "flush");
   }
 
   absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string& path) override {
     KV_CHECK(!write_ahead_log_, "a checkpoint does not contain the write-ahead log");
     rocksdb::Checkpoint* created = nullptr;
-    RETURN_IF_ERROR(open_->Failed(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
+    RETURN_IF_ERROR(
+        open_->ConvertStatus(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
     // The maximum log_size_for_flush keeps CreateCheckpoint from doing an expensive flush.
     constexpr uint64_t kNeverFlush = UINT64_MAX;
@@ -801,16 +821,17 @@ class RocksDatabase : public Database {
       if (const auto original = weak.lock()) original->CheckOriginals(error);
     };
     auto copy = std::make_shared<OpenDatabase>(env_, path, options);
-    RETURN_IF_ERROR(copy->Failed(Open(*copy), "open"));
+    RETURN_IF_ERROR(copy->ConvertStatus(Open(*copy), "open"));
     return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
   }
 
   void CheckOriginals(const absl::Status& error) const override { open_->CheckOriginals(error); }
 
   absl::StatusOr<bool> Reclaim() override {
-    if (!MayMerge()) return false;
+    if (!CanCompact()) return false;
     RETURN_IF_ERROR(Flush());  // Tombstones free no space while they are in a memtable.
-    for (rocksdb::ColumnFamilyHandle* family : open_->families) RETURN_IF_ERROR(BeginMerge(family));
+    for (rocksdb::ColumnFamilyHandle* family : open_->families)
+      RETURN_IF_ERROR(StartCompaction(family));
     return true;
   }
 
@@ -820,18 +841,23 @@ class RocksDatabase : public Database {
         {.db = *open_->db,
          .families = open_->families,
          .write_ahead_log = write_ahead_log_,
-         .begin_merge = std::bind_front(&RocksDatabase::BeginMerge, this),
-         .convert = [this](const auto& status) { return open_->Failed(status, "compact"); }});
+         .start_compaction = std::bind_front(&RocksDatabase::StartCompaction, this),
+         .convert = [this](const auto& status) {
+           return open_->ConvertStatus(status, "compact");
+         }});
   }
 
   absl::Status MergeForReads() override {
     if (open_->seeks == 0) return absl::OkStatus();
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(open_->families.front(), &files);
-    const bool many = files.levels.front().files.size() >= kNewFilesRead;
-    if (many && (open_->seeks * kBytesPerSeek < files.size || !MayMerge())) return absl::OkStatus();
+    if (files.levels.front().files.size() < kLevel0FilesForReads) {
+      open_->seeks = 0;
+      return absl::OkStatus();
+    }
+    if (open_->seeks * kBytesPerSeek < files.size || !CanCompact()) return absl::OkStatus();
     open_->seeks = 0;
-    return many ? BeginMerge(open_->families.front()) : absl::OkStatus();
+    return StartCompaction(open_->families.front());
   }
 
   absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override {
@@ -840,7 +866,7 @@ class RocksDatabase : public Database {
 
   absl::Status CheckFilesExist() const override {
     for (const LiveFile& file : open_->LiveFiles()) {
-      RETURN_IF_ERROR(open_->Confirm(file, CheckEnd(file)));
+      RETURN_IF_ERROR(open_->ReportIfLive(file, CheckTail(file)));
     }
     open_->ledger->DeletePostponed();
     return absl::OkStatus();
@@ -878,11 +904,9 @@ class RocksDatabase : public Database {
     // All families share one cache.
     open_->db->GetIntProperty(rocksdb::DB::Properties::kBlockCacheUsage, &memory.caches);
     // Report 0 for empty memtables, although RocksDB counts their Bloom filter and first block.
-    if (Property(rocksdb::DB::Properties::kNumEntriesActiveMemTable) +
-            Property(rocksdb::DB::Properties::kNumEntriesImmMemTables) >
-        0) {
-      memory.write_buffers = Property(rocksdb::DB::Properties::kCurSizeAllMemTables);
-    }
+    const uint64_t entries = Property(rocksdb::DB::Properties::kNumEntriesActiveMemTable) +
+                             Property(rocksdb::DB::Properties::kNumEntriesImmMemTables);
+    if (entries > 0) memory.write_buffers = Property(rocksdb::DB::Properties::kCurSizeAllMemTables);
     return memory;
   }
 
@@ -891,7 +915,7 @@ class RocksDatabase : public Database {
   }
 
  private:
-  absl::Status CheckEnd(const LiveFile& file) const {
+  absl::Status CheckTail(const LiveFile& file) const {
     RETURN_IF_ERROR(CheckFileSize(env_, open_->path, file));
     if (file.tail.empty()) return absl::OkStatus();
     CheckedFile reader(env_, open_->path, file);
@@ -901,22 +925,22 @@ class RocksDatabase : public Database {
     return DamagedFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
   }
 
-  bool MayMerge() const {
+  bool CanCompact() const {
     return !open_->compaction_failed &&
            Property(rocksdb::DB::Properties::kNumRunningCompactions) == 0;
   }
   // Avoids CompactRange: with atomic_flush and no WAL, it can lose rows of one column family after
   // a power loss (before RocksDB 8.1). It also occupies one thread until it has finished.
-  absl::Status BeginMerge(rocksdb::ColumnFamilyHandle* family) {
-    RETURN_IF_ERROR(BeginLastLevel(family));
-    return open_->Failed(
+  absl::Status StartCompaction(rocksdb::ColumnFamilyHandle* family) {
+    RETURN_IF_ERROR(SeedLastLevel(family));
+    return open_->ConvertStatus(
         rocksdb::experimental::SuggestCompactRange(open_->db.get(), family, nullptr, nullptr),
         "compact");
   }
 
   // SuggestCompactRange leaves out the lowest level that has files. So if all files are in level 0,
   // this compacts the oldest one into the last level.
-  absl::Status BeginLastLevel(rocksdb::ColumnFamilyHandle* family) {
+  absl::Status SeedLastLevel(rocksdb::ColumnFamilyHandle* family) {
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(family, &files);
     const std::vector<rocksdb::SstFileMetaData>& newest_first = files.levels.front().files;
@@ -928,7 +952,7 @@ class RocksDatabase : public Database {
     // Ignore these two errors: they mean that an automatic compaction has taken the file.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
     if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();
-    return open_->Failed(status, "compact");
+    return open_->ConvertStatus(status, "compact");
   }
 
   uint64_t Property(const std::string& name) const {
@@ -961,7 +985,7 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                                  const rocksdb::Status& status) {
   // Correct the file name: RocksDB reports a missing .sst file with LevelDB's suffix .ldb.
   const std::string text = absl::StrReplaceAll(ErrorText(status), {{".ldb", ".sst"}});
-  const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
+  const auto mentions = [&text](std::string_view words) { return text.find(words) != text.npos; };
   const DiskErrorType type = TypeOfRocksError(status);
   if (status.IsNoSpace()) {
     return DiskError(ResourceExhausted("cannot open the database {}: the disk is full; free some "
@@ -970,17 +994,17 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                      type);
   }
   if (status.IsIOError() && type == DiskErrorType::kOther &&
-      (says("lock hold by") || says("While lock file"))) {
+      (mentions("lock hold by") || mentions("While lock file"))) {
     return Unavailable("the database {} is open in another process; stop that process first ({})",
                        path, text);
   }
-  const bool unknown_format = says("format_version") || says("nknown format");
+  const bool unknown_format = mentions("format_version") || mentions("nknown format");
   if (unknown_format && HasNewerTable(env, path)) {
     return FailedPrecondition(
         "the database {} was written by a newer release; start that release, or a newer one ({})",
         path, text);
   }
-  if (ShowsDamage(status) || unknown_format || says("Column family not found")) {
+  if (ShowsDamage(status) || unknown_format || mentions("Column family not found")) {
     return DamagedFile("the database " + path, text, type);
   }
   return FromRocks(
@@ -1041,10 +1065,10 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
   const auto has = [&names](std::string_view name) { return std::ranges::count(names, name) > 0; };
   const bool is_database = has("CURRENT");
   // Checksum CURRENT, MANIFEST etc. before Open validates them, so any later change is detected.
-  std::map<std::string, WrittenFile> known;
+  std::map<std::string, WrittenFile> described;
   for (const std::string& name : names) {
     if (is_database && IsDataFile(name)) continue;
-    ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
+    ASSIGN_OR_RETURN(described[name], MeasureFile(env, path, name));
   }
   if (is_database) {
     OpenDatabase copy(
@@ -1053,17 +1077,17 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
     if (!status.ok()) return DescribeOpenFailure(env, path, status);
     for (const WrittenFile& file : copy.LiveFiles()) {
       RETURN_IF_ERROR(CheckFileSize(env, path, file));
-      known[file.name] = file;
+      described[file.name] = file;
     }
   }
   std::vector<WrittenFile> files;
   for (const std::string& name : names) {
-    if (!known.contains(name)) {
+    if (!described.contains(name)) {
       // Only a closed database, which has IDENTITY, may have obsolete files. A checkpoint may not.
       if (!has("IDENTITY")) return DamagedFile("the MANIFEST of " + path, "it lacks " + name);
-      ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
+      ASSIGN_OR_RETURN(described[name], MeasureFile(env, path, name));
     }
-    files.push_back(known[name]);
+    files.push_back(described[name]);
   }
   return files;
 }

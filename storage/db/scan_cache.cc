@@ -39,10 +39,10 @@ struct ScannedRows {
 // A cursor over the cache. It copies its current row, because another cursor may clear the cache.
 class CachedCursor final : public Cursor {
  public:
-  CachedCursor(std::shared_ptr<const DatabaseView> data, std::shared_ptr<ScannedRows> known,
+  CachedCursor(std::shared_ptr<const DatabaseView> data, std::shared_ptr<ScannedRows> cache,
                size_t bytes_max, std::string_view lower, std::string_view upper)
       : data_(std::move(data)),
-        known_(std::move(known)),
+        cache_(std::move(cache)),
         bytes_max_(bytes_max),
         lower_(lower),
         upper_(upper) {}
@@ -64,8 +64,8 @@ class CachedCursor final : public Cursor {
 
  private:
   void MoveToFirstFrom(std::string from) {
-    const auto& ranges = known_->ranges;
-    const auto& rows = known_->rows;
+    const auto& ranges = cache_->ranges;
+    const auto& rows = cache_->rows;
     for (valid_ = false; !valid_ && status_.ok() && from < upper_;) {
       const auto next = ranges.upper_bound(from);
       if (next == ranges.begin() || std::prev(next)->second <= from) {
@@ -76,14 +76,17 @@ class CachedCursor final : public Cursor {
       const auto row = rows.lower_bound(from);
       const std::string& end = std::prev(next)->second;
       valid_ = row != rows.end() && row->first < end && row->first < upper_;
-      if (valid_) row_ = *row;
-      if (!valid_) from = end;
+      if (valid_) {
+        row_ = *row;
+      } else {
+        from = end;
+      }
     }
   }
 
   void MoveToLastBefore(std::string before) {
-    const auto& ranges = known_->ranges;
-    const auto& rows = known_->rows;
+    const auto& ranges = cache_->ranges;
+    const auto& rows = cache_->rows;
     for (valid_ = false; !valid_ && status_.ok() && lower_ < before;) {
       const auto next = ranges.lower_bound(before);
       if (next == ranges.begin() || std::prev(next)->second < before) {
@@ -91,38 +94,50 @@ class CachedCursor final : public Cursor {
              /*forwards=*/false);
         continue;
       }
-      auto row = rows.lower_bound(before);
+      const auto after = rows.lower_bound(before);
       const std::string& begin = std::prev(next)->first;
-      valid_ = row != rows.begin() && (--row)->first >= begin && row->first >= lower_;
-      if (valid_) row_ = *row;
+      if (after != rows.begin()) {
+        const auto row = std::prev(after);
+        valid_ = row->first >= begin && row->first >= lower_;
+        if (valid_) row_ = *row;
+      }
       if (!valid_) before = begin;
     }
   }
 
   // Caches the first (or, going backward, the last) rows of a range that is not cached yet.
   void Read(std::string lower, std::string upper, bool forwards) {
-    if (known_->bytes > bytes_max_) *known_ = {};
-    const size_t enough = known_->bytes + read_ahead_;
+    if (cache_->bytes > bytes_max_) *cache_ = {};
+    const size_t enough = cache_->bytes + read_ahead_;
     read_ahead_ = std::min(2 * read_ahead_, kReadAheadMax);
     const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, upper);
     const std::string* last = nullptr;
-    forwards ? rows->Seek(lower) : rows->SeekForPrev(upper);
-    for (; rows->Valid(); forwards ? rows->Next() : rows->Prev()) {
-      last = &known_->rows.emplace(rows->key(), rows->value()).first->first;
-      known_->bytes += kNodeBytes + rows->key().size() + rows->value().size();
-      if (known_->bytes >= enough) break;
+    if (forwards) {
+      rows->Seek(lower);
+    } else {
+      rows->SeekForPrev(upper);
+    }
+    while (rows->Valid()) {
+      last = &cache_->rows.emplace(rows->key(), rows->value()).first->first;
+      cache_->bytes += kNodeBytes + rows->key().size() + rows->value().size();
+      if (cache_->bytes >= enough) break;
+      if (forwards) {
+        rows->Next();
+      } else {
+        rows->Prev();
+      }
     }
     // If some rows were read before an error, defer the error until a cursor gets that far.
     const absl::Status status = rows->status();
     if (last == nullptr && !status.ok()) return status_.Update(status);
-    if (last != nullptr && (rows->Valid() || !status.ok())) {
-      forwards ? upper = KeyAfter(*last) : lower = *last;
-    }
-    known_->AddRange(std::move(lower), std::move(upper));
+    const bool stopped_early = last != nullptr && (rows->Valid() || !status.ok());
+    if (stopped_early && forwards) upper = KeyAfter(*last);
+    if (stopped_early && !forwards) lower = *last;
+    cache_->AddRange(std::move(lower), std::move(upper));
   }
 
   const std::shared_ptr<const DatabaseView> data_;
-  const std::shared_ptr<ScannedRows> known_;
+  const std::shared_ptr<ScannedRows> cache_;
   const size_t bytes_max_;
   const std::string lower_;
   const std::string upper_;
@@ -142,12 +157,13 @@ class CachedView final : public DatabaseView {
   }
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
     if (upper.empty()) return data_->NewCursor(lower, upper);
-    if (known_ == nullptr) known_ = std::make_shared<ScannedRows>();
-    return std::make_unique<CachedCursor>(data_, known_, bytes_max_, lower, upper);
+    if (cache_ == nullptr) cache_ = std::make_shared<ScannedRows>();
+    return std::make_unique<CachedCursor>(data_, cache_, bytes_max_, lower, upper);
   }
   std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const override {
-    return ++scans_ <= kUncachedScans ? data_->Scan(lower, upper)
-                                      : DatabaseView::Scan(lower, upper);
+    ++scans_;
+    if (scans_ <= kUncachedScans) return data_->Scan(lower, upper);
+    return DatabaseView::Scan(lower, upper);
   }
   void ReportDamage(const absl::Status& error) const override { data_->ReportDamage(error); }
 
@@ -155,7 +171,7 @@ class CachedView final : public DatabaseView {
   const std::shared_ptr<const DatabaseView> data_;
   const size_t bytes_max_;
   mutable int64_t scans_ = 0;
-  mutable std::shared_ptr<ScannedRows> known_;
+  mutable std::shared_ptr<ScannedRows> cache_;
 };
 
 }  // namespace

@@ -108,7 +108,8 @@ absl::Status Floor::Raise(Index commit, const LogStore& log) {
                   .vote = log.hard_state().vote,
                   .commit = std::max(mark_.commit, std::min(commit, log.last().index)),
                   .last = log.last()};
-  return next == mark_ ? absl::OkStatus() : Write(next);
+  if (next == mark_) return absl::OkStatus();
+  return Write(next);
 }
 
 absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
@@ -127,8 +128,9 @@ absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
       lower_to(update.entries.front()->index - 1);
     }
   }
-  if (next != mark_) MARK("storage.floor_lowered");
-  return next == mark_ ? absl::OkStatus() : Write(next);
+  if (next == mark_) return absl::OkStatus();
+  MARK("storage.floor_lowered");
+  return Write(next);
 }
 
 absl::Status Floor::Read() {

@@ -17,8 +17,8 @@ constexpr std::string_view kBaseKey = "b";
 constexpr std::string_view kAdoptingKey = "a";
 constexpr std::string_view kBaseMembersKey = "m";
 constexpr char kEntryPrefix = 'e';
-constexpr std::string_view kEntriesEnd = "f";  // This key sorts after the keys of all entries.
-constexpr size_t kEntryHeadBytes = 8 + 1 + 4;  // The size of term, kind and checksum.
+constexpr std::string_view kEntriesEnd = "f";    // This key sorts after the keys of all entries.
+constexpr size_t kEntryHeaderBytes = 8 + 1 + 4;  // The size of term, kind and checksum.
 
 // The index is big-endian, so that the keys have the same order as the indexes.
 std::string EntryKey(Index index) {
@@ -35,7 +35,7 @@ std::optional<Index> IndexOf(std::string_view key) {
 }
 
 // Encodes the header that precedes an entry's data.
-std::string EncodeHeadOf(const Entry& entry) {
+std::string EncodeEntryHeader(const Entry& entry) {
   std::string head;
   PutU64(head, entry.term);
   PutU8(head, static_cast<uint8_t>(entry.kind));
@@ -94,7 +94,7 @@ absl::StatusOr<EntryPtr> DecodeEntry(Index index, std::string_view value) {
   return entry;
 }
 
-absl::Status CheckSuccession(Position previous, Position next) {
+absl::Status CheckConsecutive(Position previous, Position next) {
   if (next.index != previous.index + 1) {
     return DamagedLog("entry {} is missing (entry {} of term {} is followed by entry {})",
                       previous.index + 1, previous.index, previous.term, next.index);
@@ -114,7 +114,7 @@ absl::Status LoadEntries(const DatabaseView& view, LogStore::Contents& contents)
     const std::optional<Index> index = IndexOf(cursor->key());
     if (!index) return DamagedLog("it has an unknown key of {} bytes", cursor->key().size());
     ASSIGN_OR_RETURN(EntryPtr entry, DecodeEntry(*index, cursor->value()));
-    RETURN_IF_ERROR(CheckSuccession(previous, entry->position()));
+    RETURN_IF_ERROR(CheckConsecutive(previous, entry->position()));
     previous = entry->position();
     contents.entries.push_back(std::move(entry));
   }
@@ -234,12 +234,12 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
                           ? draft.last
                           : Position{.index = first - 1, .term = draft.base.term};
   size_t bytes = draft.writes.bytes();
-  for (const EntryPtr& entry : entries) bytes += entry->data.size() + kEntryHeadBytes + 16;
+  for (const EntryPtr& entry : entries) bytes += entry->data.size() + kEntryHeaderBytes + 16;
   draft.writes.Reserve(bytes);
   for (const EntryPtr& entry : entries) {
     KV_CHECK(entry->index == previous.index + 1, "the log would have a gap");
     KV_CHECK(entry->term >= previous.term, "the term would decrease");
-    draft.writes.Put(EntryKey(entry->index), EncodeHeadOf(*entry), entry->data);
+    draft.writes.Put(EntryKey(entry->index), EncodeEntryHeader(*entry), entry->data);
     previous = entry->position();
   }
   // Delete the old entries beyond the new last index in the same batch. Otherwise these conflicting

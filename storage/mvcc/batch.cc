@@ -137,8 +137,8 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
     sum = store_.counts_.SumOf(range);
   }
   count = sum.whole;
-  meter_.Take(
-      static_cast<uint64_t>(count / (2 * Counts::kBucketKeysMax)));  // SumOf visits buckets.
+  // Charge for the buckets that SumOf visited.
+  meter_.Take(static_cast<uint64_t>(count / (2 * Counts::kBucketKeysMax)));
   const auto charge = [this](std::string_view key) { meter_.Take(RowMeter::RowsOf(key)); };
   for (const Counts::Part& end : sum.ends) {
     const absl::StatusOr<int64_t> counted = CountPart(*base_, end, charge);
@@ -147,8 +147,8 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
   for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
     meter_.Take(1);
-    count +=
-        (VersionAt(key->second, at) != nullptr ? 1 : 0) - (key->second.base != nullptr ? 1 : 0);
+    if (VersionAt(key->second, at) != nullptr) ++count;
+    if (key->second.base != nullptr) --count;
   }
   return count;
 }
@@ -169,8 +169,9 @@ void Batch::Put(std::string_view key, std::string value, int64_t lease) {
 
 void Batch::Import(std::string_view key, KeyRecord record, bool is_new) {
   RaiseRevision(record.mod);
-  Write(is_new ? *pending_.try_emplace(std::string(key)).first : PendingFor(key),
-        std::make_shared<KeyRecord>(std::move(record)));
+  PendingKeys::value_type& pending =
+      is_new ? *pending_.try_emplace(std::string(key)).first : PendingFor(key);
+  Write(pending, std::make_shared<KeyRecord>(std::move(record)));
   changes_.back().in_history = state_.revision >= state_.compacted;
 }
 
@@ -207,7 +208,8 @@ void Batch::DeleteAll(std::span<const Deleted> keys) {
   for (const Deleted& each : keys) {
     // try_emplace inserts only if the key is not pending. each.record is then the stored record.
     next = pending_.try_emplace(next, each.key, PendingKey{.base = each.record, .versions = {}});
-    Delete(*next++);
+    Delete(*next);
+    ++next;
   }
 }
 

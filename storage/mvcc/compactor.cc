@@ -42,7 +42,7 @@ struct Deletions {
 }  // namespace
 
 absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
-  const MutexLock cleaning(cleaning_mutex_);
+  const MutexLock cleaning(cleanup_mutex_);
   Compaction compaction;
   std::shared_ptr<const DatabaseView> data;
   Revision compacted = -1;

@@ -81,7 +81,7 @@ Counts::Sum Counts::SumOf(const KeyRange& range) const {
       sum.whole += bucket->second;
     } else if (bucket->second > 0) {
       const std::string& first = bucket->first;
-      const std::string& end = (last ? buckets_.begin() : next)->first;  // The first key is empty.
+      const std::string& end = last ? buckets_.begin()->first : next->first;  // "" is unbounded.
       Part part{.range = {.first = begins_inside ? first : range.first,
                           .end = ends_inside ? end : range.end},
                 .rest = std::nullopt,

@@ -20,7 +20,9 @@ constexpr uint64_t kSearchedBytesPerRow = 64;
 
 bool RowMeter::Take(uint64_t more) {
   rows += more;
-  return left == nullptr || (*left -= std::min(*left, more)) > 0;
+  if (left == nullptr) return true;
+  *left -= std::min(*left, more);
+  return *left > 0;
 }
 
 KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range,
@@ -47,7 +49,7 @@ KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange rang
   }
 }
 
-bool KeyIterator::Ahead(std::string_view a, std::string_view b) const {
+bool KeyIterator::Precedes(std::string_view a, std::string_view b) const {
   return direction_ == Direction::kAscending ? a < b : a > b;
 }
 
@@ -62,7 +64,23 @@ void KeyIterator::CheckError(const Cursor& cursor) {
   if (status_.ok() && !cursor.Valid()) status_ = cursor.status();
 }
 
-const PendingKeys::value_type* KeyIterator::PendingKeyHere() const {
+void KeyIterator::Advance(Cursor& cursor) const {
+  if (direction_ == Direction::kAscending) {
+    cursor.Next();
+  } else {
+    cursor.Prev();
+  }
+}
+
+void KeyIterator::AdvancePending() {
+  if (direction_ == Direction::kAscending) {
+    ++pending_begin_;
+  } else {
+    --pending_end_;
+  }
+}
+
+const PendingKeys::value_type* KeyIterator::NextPendingKey() const {
   if (pending_begin_ == pending_end_) return nullptr;
   return direction_ == Direction::kAscending ? &*pending_begin_ : &*std::prev(pending_end_);
 }
@@ -87,7 +105,7 @@ bool KeyIterator::Next() {
     started_ = true;
     Start();
   }
-  for (; status_.ok() && FindKey() && TakeRows(RowMeter::RowsOf(key_)); SkipKey()) {
+  for (; status_.ok() && FindKey() && ChargeRows(RowMeter::RowsOf(key_)); SkipKey()) {
     if (Resolve()) return true;
   }
   return false;
@@ -95,28 +113,33 @@ bool KeyIterator::Next() {
 
 // Sets key_ to the first key of all sources. Returns false if there is none.
 bool KeyIterator::FindKey() {
-  const PendingKeys::value_type* pending = PendingKeyHere();
-  while (pending != nullptr && pending->second.versions.empty() && TakeRows(1)) {  // Only read.
-    direction_ == Direction::kAscending ? ++pending_begin_ : --pending_end_;
-    pending = PendingKeyHere();
+  const PendingKeys::value_type* pending = NextPendingKey();
+  // Skip the keys that the batch has only read.
+  while (pending != nullptr && pending->second.versions.empty() && ChargeRows(1)) {
+    AdvancePending();
+    pending = NextPendingKey();
   }
-  bool found = in_current_ = current_->Valid();
+  in_current_ = current_->Valid();
+  bool found = in_current_;
   if (found) key_ = KeyOfCurrent(current_->key());
-  const auto takes_part = [&](std::string_view key) {
-    if (found && !Ahead(key, key_)) return key == key_;
+  // Makes `key` the new key_ if it comes first. Returns whether its source is now at key_.
+  const auto merge_key = [&](std::string_view key) {
+    if (found && !Precedes(key, key_)) return key == key_;
     key_ = key;
     in_current_ = false;
-    return found = true;
+    found = true;
+    return true;
   };
   // An iterator never has both milestones and pending keys.
-  in_milestones_ = milestones_ != nullptr && milestones_->Valid() && takes_part(milestone_.key);
-  in_pending_ = pending != nullptr && takes_part(pending->first) ? &pending->second : nullptr;
+  in_milestones_ = milestones_ != nullptr && milestones_->Valid() && merge_key(milestone_.key);
+  const bool at_pending = pending != nullptr && merge_key(pending->first);
+  in_pending_ = at_pending ? &pending->second : nullptr;
   return found;
 }
 
 bool KeyIterator::ReadValue() {
   if (record_.has_value()) return true;
-  if (!TakeRows(record_.apart.bytes / RowMeter::kBytesPerRow)) return false;
+  if (!ChargeRows(record_.apart.bytes / RowMeter::kBytesPerRow)) return false;
   absl::StatusOr<std::string> value = kv::ReadValue(*view_, record_);
   if (!value.ok()) {
     status_ = value.status();
@@ -128,28 +151,28 @@ bool KeyIterator::ReadValue() {
 }
 
 // Charges `rows` to the row limit. Returns false if the limit is reached, or after an error.
-bool KeyIterator::TakeRows(uint64_t rows) {
-  if (meter_ == nullptr || !status_.ok() || meter_->Take(rows)) return status_.ok();
+bool KeyIterator::ChargeRows(uint64_t rows) {
+  if (!status_.ok()) return false;
+  if (meter_ == nullptr || meter_->Take(rows)) return true;
   status_ = ResourceExhausted("the read passes too many rows");
   return false;
 }
 
 void KeyIterator::SkipKey() {
-  const bool ascending = direction_ == Direction::kAscending;
-  if (in_pending_ != nullptr) ascending ? ++pending_begin_ : --pending_end_;
+  if (in_pending_ != nullptr) AdvancePending();
   if (in_current_) {
-    ascending ? current_->Next() : current_->Prev();
+    Advance(*current_);
     CheckError(*current_);
   }
   if (!in_milestones_) return;
   const std::string key = std::exchange(milestone_.key, {});
-  ascending ? milestones_->Next() : milestones_->Prev();
+  Advance(*milestones_);
   ReadMilestone();
   // If one cheap step did not get past the key's milestones, skip the rest with a seek.
   if (!milestones_->Valid() || milestone_.key != key) return;
   const size_t searched_bytes = key.size() + range_.first.size() + range_.end.size();
-  if (!TakeRows(kSeekRows + searched_bytes / kSearchedBytesPerRow)) return;
-  if (ascending) {
+  if (!ChargeRows(kSeekRows + searched_bytes / kSearchedBytesPerRow)) return;
+  if (direction_ == Direction::kAscending) {
     milestones_->Seek(MilestonesEnd(key));
   } else {
     milestones_->SeekForPrev(MilestoneLower({.first = key, .end = {}}));
@@ -182,8 +205,11 @@ bool KeyIterator::Resolve() {
     return direction_ == Direction::kDescending && ResolvePast(std::nullopt);
   }
   const std::optional<uint32_t> sub = DecodeMilestone(milestones_->value());
-  if (!sub) status_ = DamagedStateError("has a malformed row in the milestone table");
-  return sub && ResolvePast({{.revision = milestone_.revision, .sub = *sub}});
+  if (!sub) {
+    status_ = DamagedStateError("has a malformed row in the milestone table");
+    return false;
+  }
+  return ResolvePast({{.revision = milestone_.revision, .sub = *sub}});
 }
 
 bool KeyIterator::ResolvePast(std::optional<ChangeId> later) {
@@ -193,7 +219,7 @@ bool KeyIterator::ResolvePast(std::optional<ChangeId> later) {
     return false;
   }
   const uint64_t long_bytes = key_.size() - std::min(key_.size(), RowMeter::kBytesPerRow);
-  if (!TakeRows(kPastRows + past_.reads() * long_bytes / kSearchedBytesPerRow)) return false;
+  if (!ChargeRows(kPastRows + past_.reads() * long_bytes / kSearchedBytesPerRow)) return false;
   if (*found) record_ = **found;
   return found->has_value();
 }

@@ -147,7 +147,8 @@ std::optional<HistoryRow> DecodeHistoryRow(std::string_view bytes) {
   }
   row.key = bytes.substr(0, key_bytes);
   bytes.remove_prefix(key_bytes);
-  if (row.was_live ? !DecodeKeyRecord(bytes, row.previous) : !bytes.empty()) return std::nullopt;
+  const bool valid_tail = row.was_live ? DecodeKeyRecord(bytes, row.previous) : bytes.empty();
+  if (!valid_tail) return std::nullopt;
   return row;
 }
 

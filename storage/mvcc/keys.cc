@@ -24,7 +24,7 @@ constexpr size_t kChangeKeyBytes = 13;  // The size of a key in the history and 
 constexpr char kZero = '\0';
 constexpr char kZeroEscaped = '\xff';
 constexpr char kEnd = '\x01';
-constexpr char kBehindEnd = '\x02';
+constexpr char kAfterEnd = '\x02';
 
 void AppendEscaped(std::string& out, std::string_view key) {
   if (key.find(kZero) == std::string_view::npos) {
@@ -142,9 +142,7 @@ std::string MilestoneLower(const KeyRange& range) { return MilestonePrefix(range
 std::string MilestoneUpper(const KeyRange& range) {
   return range.unbounded() ? AfterTable(kMilestoneTable) : MilestonePrefix(range.end);
 }
-std::string MilestonesEnd(std::string_view key) {
-  return MilestonePrefix(key) + kZero + kBehindEnd;
-}
+std::string MilestonesEnd(std::string_view key) { return MilestonePrefix(key) + kZero + kAfterEnd; }
 
 std::string HistoryLower(Revision first) { return HistoryKey(first, 0); }
 std::string HistoryUpper(Revision last) { return HistoryKey(last + 1, 0); }
@@ -164,12 +162,12 @@ std::string_view KeyOfCurrent(std::string_view bytes) { return bytes.substr(1); 
 
 std::optional<MilestoneId> ParseMilestoneKey(std::string_view bytes) {
   if (bytes.size() < 11 || bytes.front() != kMilestoneTable) return std::nullopt;
-  MilestoneId version;
+  MilestoneId milestone;
   const std::string_view tail = bytes.substr(bytes.size() - 8);
   const std::string_view escaped = bytes.substr(1, bytes.size() - 11);
   if (bytes[bytes.size() - 10] != kZero || bytes[bytes.size() - 9] != kEnd) return std::nullopt;
-  version.key = escaped;
-  char* const key = version.key.data();
+  milestone.key = escaped;
+  char* const key = milestone.key.data();
   size_t size = std::min(escaped.find(kZero), escaped.size());
   for (size_t at = size; at < escaped.size(); ++at) {
     key[size++] = escaped[at];
@@ -177,9 +175,9 @@ std::optional<MilestoneId> ParseMilestoneKey(std::string_view bytes) {
     ++at;
     if (at == escaped.size() || escaped[at] != kZeroEscaped) return std::nullopt;
   }
-  version.key.resize(size);
-  version.revision = static_cast<Revision>(~ReadBigEndian(tail));
-  return version;
+  milestone.key.resize(size);
+  milestone.revision = static_cast<Revision>(~ReadBigEndian(tail));
+  return milestone;
 }
 
 std::optional<ChangeId> ParseHistoryKey(std::string_view bytes) {

@@ -27,9 +27,10 @@ absl::StatusOr<Lineage> Lineage::Read(const View& view) {
 
 std::string Lineage::Encode() const {
   std::string bytes;
-  for (const Landmark& one : landmarks_) {
-    for (const uint64_t number : {one.at.index, one.at.term, one.digest}) PutU64(bytes, number);
-    PutU8(bytes, one.is_command);
+  for (const Landmark& landmark : landmarks_) {
+    for (const uint64_t number : {landmark.at.index, landmark.at.term, landmark.digest})
+      PutU64(bytes, number);
+    PutU8(bytes, landmark.is_command);
   }
   return bytes;
 }
@@ -48,8 +49,9 @@ bool Lineage::Advance(const Entry& entry, uint64_t digest, bool force) {
 
 const Lineage::Landmark* Lineage::Find(Index index) const {
   const auto next = std::ranges::partition_point(
-      landmarks_, [index](const Landmark& one) { return one.at.index <= index; });
-  return next == landmarks_.begin() || index > applied_.index ? nullptr : &next[-1];
+      landmarks_, [index](const Landmark& landmark) { return landmark.at.index <= index; });
+  if (next == landmarks_.begin() || index > applied_.index) return nullptr;
+  return &*(next - 1);
 }
 
 uint64_t Lineage::LandmarkAt(Index index) const { return Find(index) ? Find(index)->digest : 0; }

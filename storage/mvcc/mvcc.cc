@@ -108,91 +108,91 @@ absl::Status Mvcc::Create(Database& database, Position applied,
 
 absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> database,
                                                  const MvccOptions& options) {
-  Found found;
-  found.data = database->View();
+  LoadedState loaded;
+  loaded.data = database->View();
   ASSIGN_OR_RETURN(const std::optional<std::string> format,
-                   found.data->Get(MetadataKey(kFormatRow)));
+                   loaded.data->Get(MetadataKey(kFormatRow)));
   if (!format) return DamagedStateError("is empty, or kvd did not write it");
   RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
-  ASSIGN_OR_RETURN(found.state, ReadAppliedState(*found.data));
+  ASSIGN_OR_RETURN(loaded.state, ReadAppliedState(*loaded.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
-                   found.data->Get(MetadataKey(kCompactionRow)));
+                   loaded.data->Get(MetadataKey(kCompactionRow)));
   if (!compaction) return DamagedStateError("does not contain its compacted position");
-  ASSIGN_OR_RETURN(found.compaction, DecodeCompaction(*compaction));
-  ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
-  if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
-  ASSIGN_OR_RETURN(const auto long_keys, found.data->Get(MetadataKey(kLongKeysRow)));
-  if (long_keys) found.counts.NoteLongKey();
-  ASSIGN_OR_RETURN(found.quotas, ReadQuotas(*found.data, found.state.revision));
-  ASSIGN_OR_RETURN(found.leases, ReadLeases(*found.data));
-  ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(MetadataKey(kSizeRow)));
+  ASSIGN_OR_RETURN(loaded.compaction, DecodeCompaction(*compaction));
+  ASSIGN_OR_RETURN(const bool has_counts, LoadCounts(loaded));
+  if (!has_counts) RETURN_IF_ERROR(RebuildCounts(loaded));
+  ASSIGN_OR_RETURN(const auto long_keys, loaded.data->Get(MetadataKey(kLongKeysRow)));
+  if (long_keys) loaded.counts.NoteLongKey();
+  ASSIGN_OR_RETURN(loaded.quotas, ReadQuotas(*loaded.data, loaded.state.revision));
+  ASSIGN_OR_RETURN(loaded.leases, ReadLeases(*loaded.data));
+  ASSIGN_OR_RETURN(const std::optional<std::string> size, loaded.data->Get(MetadataKey(kSizeRow)));
   if (!size) return DamagedStateError("does not contain its size");
-  found.row_bytes = ByteReader(*size).U64();
+  loaded.row_bytes = ByteReader(*size).U64();
 
   // make_shared cannot call the private constructor.
-  std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(found)));
+  std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(loaded)));
   const MutexLock lock(store->write_mutex_);
   RETURN_IF_ERROR(store->SplitOversized());
   RETURN_IF_ERROR(store->PersistCounts());
   return store;
 }
 
-Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found)
+Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, LoadedState loaded)
     : database_(std::move(database)),
       cache_bytes_(options.cache_bytes),
       cache_(options.cache_bytes, options.cache_hash),
-      data_(std::move(found.data)),
-      state_(found.state),
-      counts_(std::move(found.counts)),
-      quotas_(std::move(found.quotas)),
-      leases_(std::move(found.leases)),
-      compaction_(found.compaction),
-      revision_(found.state.revision),
-      row_bytes_(found.row_bytes),
+      data_(std::move(loaded.data)),
+      state_(loaded.state),
+      counts_(std::move(loaded.counts)),
+      quotas_(std::move(loaded.quotas)),
+      leases_(std::move(loaded.leases)),
+      compaction_(loaded.compaction),
+      revision_(loaded.state.revision),
+      row_bytes_(loaded.row_bytes),
       lease_bytes_(kLeaseBytes * leases_.size()) {
   for (const auto& [id, lease] : leases_) ++lease_owners_[lease.owner];
 }
 
 // Loads the persisted key counts, and replays the later history, because a crash may have left them
 // behind the applied state. Returns false if the counts must be rebuilt.
-absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> row, found.data->Get(MetadataKey(kCountsRow)));
+absl::StatusOr<bool> Mvcc::LoadCounts(LoadedState& loaded) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, loaded.data->Get(MetadataKey(kCountsRow)));
   if (!row) return false;
   ByteReader reader(*row);
   const auto revision = static_cast<Revision>(reader.U64());
-  if (!reader.AtEnd() || revision > found.state.revision || revision < found.state.compacted) {
+  if (!reader.AtEnd() || revision > loaded.state.revision || revision < loaded.state.compacted) {
     return false;
   }
-  const auto rows = found.data->Scan(BucketLower(), BucketUpper());
+  const auto rows = loaded.data->Scan(BucketLower(), BucketUpper());
   for (; rows->Valid(); rows->Next()) {
-    if (!found.counts.Load(rows->key(), rows->value())) return false;
+    if (!loaded.counts.Load(rows->key(), rows->value())) return false;
   }
   RETURN_IF_ERROR(rows->status());
-  bool fits = true;
+  bool consistent = true;
   const auto replay = [&](ChangeId, const HistoryRow& change) {
     const int64_t delta = (change.is_live ? 1 : 0) - (change.was_live ? 1 : 0);
-    if (fits && delta != 0) fits = found.counts.Add(change.key, delta);
+    if (consistent && delta != 0) consistent = loaded.counts.Add(change.key, delta);
   };
-  RETURN_IF_ERROR(VisitHistory(*found.data, revision + 1, found.state.revision, replay));
-  return fits && found.counts.keys() == found.state.keys;
+  RETURN_IF_ERROR(VisitHistory(*loaded.data, revision + 1, loaded.state.revision, replay));
+  return consistent && loaded.counts.keys() == loaded.state.keys;
 }
 
-absl::Status Mvcc::RebuildCounts(Found& found) {
+absl::Status Mvcc::RebuildCounts(LoadedState& loaded) {
   Counts counts;
-  const auto rows = found.data->Scan(BucketLower(), BucketUpper());
+  const auto rows = loaded.data->Scan(BucketLower(), BucketUpper());
   for (; rows->Valid(); rows->Next()) counts.Forget(rows->key());
   RETURN_IF_ERROR(rows->status());
   const KeyRange all = KeyRange::Everything();
-  const auto keys = found.data->Scan(CurrentLower(all), CurrentUpper(all));
+  const auto keys = loaded.data->Scan(CurrentLower(all), CurrentUpper(all));
   for (; keys->Valid(); keys->Next()) {
     counts.Append(KeyOfCurrent(keys->key()));
   }
   RETURN_IF_ERROR(keys->status());
-  if (counts.keys() != found.state.keys) {
+  if (counts.keys() != loaded.state.keys) {
     return DamagedStateError(
-        fmt::format("has {} keys, but its head says {}", counts.keys(), found.state.keys));
+        fmt::format("has {} keys, but its head says {}", counts.keys(), loaded.state.keys));
   }
-  found.counts = std::move(counts);
+  loaded.counts = std::move(counts);
   return absl::OkStatus();
 }
 
@@ -324,7 +324,7 @@ std::optional<Mvcc::Current> Mvcc::FindCached(std::string_view key) const {
 }
 
 std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
-  if (std::optional<Current> known = FindCached(key)) return known;
+  if (std::optional<Current> cached = FindCached(key)) return cached;
   const View view = Latest();
   const absl::StatusOr<std::optional<std::string>> bytes =
       view.data_->GetFromMemory(CurrentKey(key));
@@ -340,7 +340,7 @@ std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
 }
 
 absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
-  if (std::optional<Current> known = FindCached(key)) return *std::move(known);
+  if (std::optional<Current> cached = FindCached(key)) return *std::move(cached);
   const View view = Latest();
   ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(key));
   return Current{.record = std::move(record), .revision = view.revision()};
@@ -388,7 +388,8 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
     const MutexLock state_lock(state_mutex_);
     rows = counts_.dirty();
   }
-  return changes_since_persisted_ < 8 * rows ? absl::OkStatus() : PersistCounts();
+  if (changes_since_persisted_ < 8 * rows) return absl::OkStatus();
+  return PersistCounts();
 }
 
 void Mvcc::Publish(const Batch& batch) {
@@ -418,7 +419,8 @@ void Mvcc::Publish(const Batch& batch) {
     }
   }
   for (const auto& [owner, difference] : batch.lease_owners_) {
-    const int64_t count = lease_owners_[owner] += difference;
+    int64_t& count = lease_owners_[owner];
+    count += difference;
     if (count == 0) lease_owners_.erase(owner);
   }
   lease_bytes_ = kLeaseBytes * leases_.size();

@@ -101,14 +101,16 @@ class KeyIterator {
   KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
               Revision at, Revision latest, const PendingKeys* pending);
 
-  bool Ahead(std::string_view a, std::string_view b) const;  // Whether `a` is visited before `b`.
+  bool Precedes(std::string_view a, std::string_view b) const;  // In iteration order.
   void CheckError(const Cursor& cursor);
+  void Advance(Cursor& cursor) const;
+  void AdvancePending();
   bool FindKey();
   void SkipKey();
   void Start();
-  const PendingKeys::value_type* PendingKeyHere() const;
+  const PendingKeys::value_type* NextPendingKey() const;
   void ReadMilestone();
-  bool TakeRows(uint64_t rows);
+  bool ChargeRows(uint64_t rows);
   bool Resolve();
   bool ResolvePast(std::optional<ChangeId> later);
 
@@ -248,7 +250,7 @@ class View {
   // Sets KeyEvent::record in events read from the history. The last revision must be complete.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
   absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, int64_t most = INT64_MAX) const;
-  absl::StatusOr<int64_t> CountAnew(const KeyRange& range) const;
+  absl::StatusOr<int64_t> CountUncached(const KeyRange& range) const;
 
   // The bucket sums for `range`, captured with the view, so that Count needs no full scan.
   struct PreparedCount {
@@ -503,7 +505,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
 
   // What Open loads from the database.
-  struct Found {
+  struct LoadedState {
     std::shared_ptr<const DatabaseView> data;
     AppliedState state;
     Compaction compaction;
@@ -512,12 +514,12 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
     std::map<int64_t, Lease> leases;
     uint64_t row_bytes = 0;
   };
-  Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found);
-  static absl::StatusOr<bool> LoadCounts(Found& found);
-  static absl::Status RebuildCounts(Found& found);
+  Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, LoadedState loaded);
+  static absl::StatusOr<bool> LoadCounts(LoadedState& loaded);
+  static absl::Status RebuildCounts(LoadedState& loaded);
   static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
   // Rewrites the next out-of-line values. Returns the bytes written, or 0 if no values were left.
-  absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
+  absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleanup_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // Searches only the record cache.
   void Publish(const Batch& batch);
   absl::Status WriteAndRenewView(const WriteSet& writes)
@@ -532,18 +534,18 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   mutable std::atomic<Revision> values_checked_{0};  // CheckValues has verified up to here.
 
   // Held throughout CompactStep and Reclaim. Acquire it before write_mutex_.
-  Mutex cleaning_mutex_;
+  Mutex cleanup_mutex_;
   // A round calls Database::Reclaim this many times, each pushing tombstones down one LSM level.
   // reclaims_left_ starts at a full round, because the previous process may have left work undone.
   static constexpr int kReclaimLevels = 6;
-  int reclaims_left_ ABSL_GUARDED_BY(cleaning_mutex_) = kReclaimLevels;
-  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // A round has just finished.
+  int reclaims_left_ ABSL_GUARDED_BY(cleanup_mutex_) = kReclaimLevels;
+  bool round_finished_ ABSL_GUARDED_BY(cleanup_mutex_) = false;  // A round has just finished.
   // True while Reclaim rewrites out-of-line values, until enough space is free or all are done.
-  bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
-  bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Data was deleted since the last pass.
-  ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to rewrite.
+  bool moving_ ABSL_GUARDED_BY(cleanup_mutex_) = false;
+  bool may_move_ ABSL_GUARDED_BY(cleanup_mutex_) = true;  // Data was deleted since the last pass.
+  ChangeId next_moved_ ABSL_GUARDED_BY(cleanup_mutex_);   // The next value to rewrite.
   // The bytes of large values rewritten since the last round of RocksDB compactions.
-  uint64_t moved_bytes_ ABSL_GUARDED_BY(cleaning_mutex_) = 0;
+  uint64_t moved_bytes_ ABSL_GUARDED_BY(cleanup_mutex_) = 0;
 
   // Held while writing the database and the fields that must match it. Lock it before state_mutex_.
   Mutex write_mutex_;

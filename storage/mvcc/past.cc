@@ -7,7 +7,7 @@ namespace kv {
 namespace {
 
 // A reader follows this many history rows before it seeks a milestone, which costs about as much.
-constexpr int kStepsUnguided = 4;
+constexpr int kStepsBeforeMilestone = 4;
 // Switch from Gets to a cursor after this many consecutive changes; its seek costs several Gets.
 constexpr int64_t kRunMin = 16;
 
@@ -37,11 +37,11 @@ absl::StatusOr<std::optional<ChangeId>> FindMilestone(const DatabaseView& data,
 
 absl::StatusOr<std::optional<RecordView>> PastReader::Read(std::string_view key,
                                                            std::optional<ChangeId> later) {
-  bool guided = false;
+  bool tried_milestone = false;
   reads_ = 0;
   for (int steps = 0;; ++steps) {
-    if (!guided && (!later || steps == kStepsUnguided)) {
-      guided = true;
+    if (!tried_milestone && (!later || steps == kStepsBeforeMilestone)) {
+      tried_milestone = true;
       ++reads_;
       ASSIGN_OR_RETURN(const std::optional<ChangeId> milestone, FindMilestone(*data_, key, at_));
       if (milestone) later = milestone;
@@ -67,21 +67,22 @@ absl::StatusOr<std::string_view> PastReader::GetRow(ChangeId change) {
 
 // Like GetRow, but uses a cursor when successive reads start at consecutive changes.
 absl::StatusOr<std::string_view> PastReader::GetFirstRow(ChangeId change) {
-  const bool follows = change.sub == 0
-                           ? change.revision == last_.revision + 1
-                           : change.revision == last_.revision && change.sub == last_.sub + 1;
+  const bool starts_next_revision = change.sub == 0 && change.revision == last_.revision + 1;
+  const bool continues_revision =
+      change.sub != 0 && change.revision == last_.revision && change.sub == last_.sub + 1;
+  const bool follows = starts_next_revision || continues_revision;
   last_ = change;
-  run_ = follows ? run_ + 1 : 0;
-  if (run_ < kRunMin) return GetRow(change);
+  run_length_ = follows ? run_length_ + 1 : 0;
+  if (run_length_ < kRunMin) return GetRow(change);
   const std::string wanted = HistoryKey(change.revision, change.sub);
-  if (run_ == kRunMin) {
+  if (run_length_ == kRunMin) {
     history_ = data_->Scan(wanted, HistoryLower(INT64_MAX));
   } else {
     history_->Next();
   }
   if (history_->Valid() && history_->key() == wanted) return history_->value();
   // The previous revision had more changes, or the cursor failed. Get will report any error again.
-  run_ = 0;
+  run_length_ = 0;
   return GetRow(change);
 }
 

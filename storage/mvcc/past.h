@@ -42,7 +42,7 @@ class PastReader {
   std::string row_;
   // Range deletions and imports change keys in key order, so a cursor can read their rows faster.
   ChangeId last_;
-  int64_t run_ = 0;  // The number of successive reads that started at consecutive changes.
+  int64_t run_length_ = 0;  // The number of successive reads that started at consecutive changes.
   std::unique_ptr<Cursor> history_;
 };
 

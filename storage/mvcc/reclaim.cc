@@ -19,15 +19,15 @@ namespace {
 constexpr uint64_t kReclaimMin = uint64_t{32} << 20;
 // One call of Reclaim writes this much, in steps that block other writes for about a millisecond.
 // More would fill the write buffers of a small member, and other writes would wait for a flush.
-constexpr uint64_t kMovedAtOnce = uint64_t{16} << 20;
+constexpr uint64_t kMovedPerCall = uint64_t{16} << 20;
 constexpr uint64_t kMovedStep = uint64_t{1} << 20;
 // After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
-constexpr uint64_t kMovedBetweenMerges = uint64_t{512} << 20;
+constexpr uint64_t kMovedBetweenRounds = uint64_t{512} << 20;
 
 }  // namespace
 
 absl::Status Mvcc::Reclaim(Space space) {
-  const MutexLock cleaning(cleaning_mutex_);
+  const MutexLock cleaning(cleanup_mutex_);
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->MergeForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
@@ -38,14 +38,15 @@ absl::Status Mvcc::Reclaim(Space space) {
     return absl::OkStatus();
   }
   // The deleted bytes that justify a compaction, which costs the same however little it frees.
-  const uint64_t worth_it = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
+  const uint64_t deleted_min = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
   // MoveValues may rewrite all live data, so wait until files > 2 * data, unless space is short.
   const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);
-  if (std::exchange(merged_, false) && worth_moving) moving_ = true;
+  if (round_finished_ && worth_moving) moving_ = true;
+  round_finished_ = false;
   // Start no compaction round while values are moving, or steady deletions would starve MoveValues.
   if (reclaims_left_ == 0 && !moving_) {
     const MutexLock lock(write_mutex_);
-    if (deleted_bytes_ >= worth_it) {
+    if (deleted_bytes_ >= deleted_min) {
       deleted_bytes_ = 0;
       reclaims_left_ = kReclaimLevels;
       may_move_ = true;
@@ -53,16 +54,21 @@ absl::Status Mvcc::Reclaim(Space space) {
   }
   if (reclaims_left_ > 0) {
     ASSIGN_OR_RETURN(const bool begun, database_->Reclaim());
-    if (begun) merged_ = --reclaims_left_ == 0;
+    if (begun) {
+      --reclaims_left_;
+      round_finished_ = reclaims_left_ == 0;
+    }
     return absl::OkStatus();
   }
   if (worth_moving) moving_ = true;
-  for (uint64_t moved = 0; moving_ && moved < kMovedAtOnce;) {
+  for (uint64_t moved = 0; moving_ && moved < kMovedPerCall;) {
     ASSIGN_OR_RETURN(const uint64_t bytes, MoveValues());
     moved += bytes;
     moved_bytes_ += bytes;
   }
-  if (moved_bytes_ < kMovedBetweenMerges && (moving_ || moved_bytes_ == 0)) return absl::OkStatus();
+  // Start a compaction round to release the old blob files.
+  const bool finished_moving = !moving_ && moved_bytes_ > 0;
+  if (moved_bytes_ < kMovedBetweenRounds && !finished_moving) return absl::OkStatus();
   moved_bytes_ = 0;
   reclaims_left_ = kReclaimLevels;
   return absl::OkStatus();
@@ -74,7 +80,7 @@ absl::StatusOr<std::unique_ptr<PurgePass>> Mvcc::Purge() {
   return database_->Purge();
 }
 
-// Rewrites the oldest values first, because their blob files are mostly garbage. cleaning_mutex_
+// Rewrites the oldest values first, because their blob files are mostly garbage. cleanup_mutex_
 // keeps CompactStep from deleting them meanwhile. Clears moving_ after the last value.
 absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   const std::shared_ptr<const DatabaseView> data = database_->View();
@@ -89,7 +95,8 @@ absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   RETURN_IF_ERROR(values->status());
   if (!values->Valid()) {
     next_moved_ = {};
-    moving_ = may_move_ = false;
+    moving_ = false;
+    may_move_ = false;
   }
   if (writes.empty()) return 0;
   const MutexLock lock(write_mutex_);

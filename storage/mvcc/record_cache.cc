@@ -76,7 +76,7 @@ const RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) const {
   return shards_[(hash >> 48) % kShards];
 }
 
-size_t RecordCache::PlaceOf(const Shard& shard, uint64_t hash, std::string_view key) {
+size_t RecordCache::FindSlot(const Shard& shard, uint64_t hash, std::string_view key) {
   const size_t mask = shard.slots.size() - 1;
   for (size_t at = hash & mask;; at = (at + 1) & mask) {
     const Slot& slot = shard.slots[at];
@@ -101,7 +101,7 @@ std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
   const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
-  Slot& slot = shard.slots[PlaceOf(shard, hash, key)];
+  Slot& slot = shard.slots[FindSlot(shard, hash, key)];
   if (slot.entry == nullptr) return std::nullopt;
   slot.used = true;
   return slot.entry->Read();
@@ -133,14 +133,14 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   shard.changed = since;
-  const size_t place = PlaceOf(shard, hash, key);
+  const size_t place = FindSlot(shard, hash, key);
   By by = By::kWriter;
   if (shard.slots[place].entry == nullptr) {
     // Don't let deletions and large values that nobody reads evict useful entries.
     if (record == nullptr || record->apart) return;
     if (record->version == 1) by = By::kCreator;
   }
-  Keep(shard, hash, place, Entry::Make(key, std::move(record), since), by);
+  Store(shard, hash, place, Entry::Make(key, std::move(record), since), by);
 }
 
 void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
@@ -152,13 +152,15 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
   // Ignore the offer if the shard was written after `as_of`. The key may have been set and evicted
   // since then, and the offer would bring back a stale record.
   if (shard.changed > as_of) return;
-  const size_t place = PlaceOf(shard, hash, key);
-  if (shard.slots[place].entry == nullptr) Keep(shard, hash, place, std::move(entry), by);
+  const size_t place = FindSlot(shard, hash, key);
+  if (shard.slots[place].entry == nullptr) Store(shard, hash, place, std::move(entry), by);
 }
 
-void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
-                       By by) {
-  const size_t share = shard.bytes_max / (by == By::kReader ? 1 : by == By::kWriter ? 2 : 8);
+void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
+                        By by) {
+  size_t share = shard.bytes_max;
+  if (by == By::kWriter) share /= 2;
+  if (by == By::kCreator) share /= 8;
   const size_t limit = std::max(shard.bytes, share);
   if (Slot& old = shard.slots[place]; old.entry != nullptr) {
     const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
@@ -172,9 +174,10 @@ void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_pt
   }
   if (entry->cost() > limit) return;
   while (shard.bytes + entry->cost() > limit) EvictOne(shard);
-  if (2 * ++shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
+  ++shard.entries;
+  if (2 * shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
   shard.bytes += entry->cost();
-  Slot& slot = shard.slots[PlaceOf(shard, hash, entry->key())];
+  Slot& slot = shard.slots[FindSlot(shard, hash, entry->key())];
   const bool used = by != By::kCreator;
   slot = {.hash = static_cast<uint32_t>(hash), .used = used, .entry = std::move(entry)};
 }
@@ -189,7 +192,9 @@ void RecordCache::EvictOne(Shard& shard) {
     const size_t at =
         (step / kNeighbours * kJump * kNeighbours + step % kNeighbours) & (shard.slots.size() - 1);
     Slot& slot = shard.slots[at];
-    if (slot.entry != nullptr && !std::exchange(slot.used, false)) return Erase(shard, at);
+    if (slot.entry == nullptr) continue;
+    if (!slot.used) return Erase(shard, at);
+    slot.used = false;
   }
 }
 

@@ -75,13 +75,13 @@ class RecordCache {
   };
 
   // Returns the index of the key's slot, or of the free slot where the key would go.
-  static size_t PlaceOf(const Shard& shard, uint64_t hash, std::string_view key)
+  static size_t FindSlot(const Shard& shard, uint64_t hash, std::string_view key)
       ABSL_SHARED_LOCKS_REQUIRED(shard.mutex);
   static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
   // Inserts or replaces `entry`, evicting others as needed. `place` is FindSlot for its key.
-  static void Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry, By by)
+  static void Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry, By by)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void Erase(Shard& shard, size_t place) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);

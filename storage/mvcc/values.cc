@@ -37,7 +37,8 @@ absl::Status ValueReader::Add(std::string_view key, const RecordView& record) {
     return visit_(key, record);
   }
   waiting_.emplace_back(key, record);
-  return waiting_.size() < kValuesAtOnce ? absl::OkStatus() : Flush();
+  if (waiting_.size() < kValuesAtOnce) return absl::OkStatus();
+  return Flush();
 }
 
 absl::Status ValueReader::Flush() {

@@ -177,7 +177,8 @@ View View::WithMeter(Meter meter) const {
 }
 
 absl::Status View::Charge(uint64_t more_bytes) const {
-  return !meter_ || meter_(more_bytes) ? absl::OkStatus() : CancelCheck::Error();
+  if (meter_ && !meter_(more_bytes)) return CancelCheck::Error();
+  return absl::OkStatus();
 }
 
 absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
@@ -229,22 +230,22 @@ absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t mo
 
 absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
   const int64_t changes = state_.revision - revision_;
-  if (changes == 0 || range.empty()) return CountAnew(range);
+  if (changes == 0 || range.empty()) return CountUncached(range);
   std::optional<int64_t> keys;
-  if (const std::optional<PastCounts::Count> known = store_->past_counts_.Find(revision_, range)) {
-    if (known->range == range) return known->keys;
+  if (const std::optional<PastCounts::Count> cached = store_->past_counts_.Find(revision_, range)) {
+    if (cached->range == range) return cached->keys;
     ASSIGN_OR_RETURN(const int64_t passed,
-                     CountByIteration({known->range.first, range.first}, /*most=*/changes));
-    if (passed < changes) keys = known->keys - passed;
+                     CountByIteration({cached->range.first, range.first}, /*most=*/changes));
+    if (passed < changes) keys = cached->keys - passed;
   }
   if (!keys) {
-    ASSIGN_OR_RETURN(keys, CountAnew(range));
+    ASSIGN_OR_RETURN(keys, CountUncached(range));
   }
   store_->past_counts_.Add({.revision = revision_, .range = range, .keys = *keys});
   return *keys;
 }
 
-absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
+absl::StatusOr<int64_t> View::CountUncached(const KeyRange& range) const {
   // Iterate if there are no key counts for the range, or if there are more changes since the view's
   // revision than keys in the range.
   if (!prepared_ || prepared_->range != range ||
@@ -259,7 +260,8 @@ absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
   if (revision_ == state_.revision) return count;
   // Start from the current count and undo the changes since the view's revision.
   const auto undo = [&](ChangeId, const HistoryRow& row) {
-    if (row.is_live != row.was_live && range.Contains(row.key)) count -= row.is_live ? 1 : -1;
+    if (row.is_live == row.was_live || !range.Contains(row.key)) return;
+    count += row.was_live ? 1 : -1;
   };
   RETURN_IF_ERROR(VisitHistory(*data_, revision_ + 1, state_.revision, undo));
   return count;
@@ -270,9 +272,10 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   if (range.empty()) return search;
   const auto rows = data_->Scan(CurrentLower(range), CurrentUpper(range));
   while (rows->Valid() && search.Add(KeyOfCurrent(rows->key()))) rows->Next();
-  RETURN_IF_ERROR(IsDiskError(rows->status())
-                      ? data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search))
-                      : rows->status());
+  absl::Status status = rows->status();
+  if (IsDiskError(status))
+    status = data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search));
+  RETURN_IF_ERROR(status);
   if (revision_ == state_.revision) return search;
   // Also add the keys from the later history, because they may have been deleted since revision_.
   const auto add = [&search](ChangeId, const HistoryRow& row) { search.Add(row.key); };
@@ -347,7 +350,8 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(
       previous_bytes = 0;
     }
     if (wanted && !wanted(row->key)) {
-      if (++skipped % kSkippedPerEvent == 0) ++events;
+      ++skipped;
+      if (skipped % kSkippedPerEvent == 0) ++events;
       bytes += row->key.size();
       continue;
     }
@@ -385,8 +389,8 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
     for (auto event = revision->events.rbegin(); event != revision->events.rend(); ++event) {
       const auto [key, last] = keys.try_emplace(event->key);
       Later& later = key->second;
-      const bool again = !last && later.event->record->mod == revision->revision;
-      if (again && revision->revision == state_.compacted) {
+      const bool same_revision = !last && later.event->record->mod == revision->revision;
+      if (same_revision && revision->revision == state_.compacted) {
         event->record = nullptr;  // Earlier changes in the compacted revision are gone, as in etcd.
         continue;
       }
@@ -401,7 +405,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
         }
       }
       later.replaced = event->previous;
-      if (!again) {
+      if (!same_revision) {
         later.event = &*event;
       } else if (later.event->record->tombstone) {
         // The deletion replaced a version of its own revision, so report the version before that.

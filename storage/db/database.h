@@ -251,7 +251,7 @@ struct DatabaseOptions {
   // Called once, from any thread, if a background write fails. The owner must then terminate.
   std::function<void(const absl::Status&)> on_background_error;
   // Called from any thread, whenever an operation or a compaction of the open database finds a
-  // damaged, missing or unreadable file. The error is DataLoss and names the file. Must not block.
+  // corrupt, missing or unreadable file. The error is DataLoss and names the file. Must not block.
   std::function<void(const absl::Status&)> on_damage = nullptr;
 };
 
@@ -265,7 +265,7 @@ struct DatabaseOptions {
 // has accepted the contents by a flush, a synced write or a successful CheckFilesExist.
 //
 // Errors name the directory and the problem. The code is NotFound if there is no database and none
-// may be created, DataLoss if it is damaged, FailedPrecondition if a newer release wrote it,
+// may be created, DataLoss if it is corrupt, FailedPrecondition if a newer release wrote it,
 // Unavailable if another process has it open, and ResourceExhausted if the disk is full.
 absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
                                                             const std::string& path,

@@ -474,7 +474,7 @@ class BoundedIterator {
     if (!lower_.empty()) options.iterate_lower_bound = &lower_;
     if (!upper_.empty()) options.iterate_upper_bound = &upper_;
     // Hazard: with range deletions, a RocksDB 7.8 iterator silently skips the rest of a level after
-    // a damaged file. So disable them for the state, which has none. LogStore detects gaps itself.
+    // a corrupt file. So disable them for the state, which has none. LogStore detects gaps itself.
     options.ignore_range_deletions = !database.configured.write_ahead_log;
     iterator_.reset(database.db->NewIterator(options, database.FamilyOf(range_.lower)));
   }
@@ -653,7 +653,7 @@ class RocksView : public DatabaseView {
                           slices.data(), values.data(), statuses.data());
     for (size_t i = 0; i < keys.size(); ++i) {
       const bool found = !statuses[i].IsNotFound();
-      // On corruption, repeat the read with Get, because MultiGet does not reveal the damaged file.
+      // On corruption, repeat the read with Get, because MultiGet does not reveal the corrupt file.
       if (statuses[i].IsCorruption()) RETURN_IF_ERROR(Get(keys[i]).status());
       if (found) RETURN_IF_ERROR(database.ConvertStatus(statuses[i], "read"));
       RETURN_IF_ERROR(visit(found ? std::optional(values[i].ToStringView()) : std::nullopt));

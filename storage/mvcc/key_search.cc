@@ -25,7 +25,7 @@ std::unique_ptr<rocksdb::Iterator> RowsFrom(NewRows file, const std::string& fro
   return rows;
 }
 
-// Returns the first row key after the damaged block at which a seek to `from` failed. RocksDB does
+// Returns the first row key after the corrupt block at which a seek to `from` failed. RocksDB does
 // not expose block bounds, but its error has the block offset. So this does a binary search for the
 // greatest key at which a seek fails with the same error.
 std::string EndOfDamage(NewRows file, const std::string& error, const std::string& from,
@@ -33,7 +33,7 @@ std::string EndOfDamage(NewRows file, const std::string& error, const std::strin
   const auto before_end = [&](const std::string& row) {
     return row <= from || (row < upper && RowsFrom(file, row)->status().ToString() == error);
   };
-  // Skip the search if the damage extends to `upper`, because seeks on a failing disk are slow.
+  // Skip the search if the corruption extends to `upper`, as seeks on a failing disk are slow.
   if (RowsFrom(file, upper)->status().ToString() == error) return upper;
   std::string last;
   while (last.size() < kGapEndBytesMax) {
@@ -104,7 +104,7 @@ absl::Status KeySearch::AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& vi
         [&] { return open.ok() ? reader.NewIterator(options) : rocksdb::NewErrorIterator(open); },
         std::max(lower, file.smallestkey), std::min(upper, file.largestkey + '\0'), *this);
   }
-  // Fail if the set of files changed meanwhile, because a compacted-away file would look damaged.
+  // Fail if the set of files changed meanwhile, because a compacted-away file would look corrupt.
   db.GetIntProperty(rocksdb::DB::Properties::kCurrentSuperVersionNumber, &after);
   if (before == after) return absl::OkStatus();
   return absl::UnavailableError("the files of the database changed during the read; try again");

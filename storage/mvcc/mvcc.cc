@@ -448,7 +448,7 @@ absl::Status Mvcc::SplitOversized() {
       middle = KeyOfCurrent(keys->key());
       left = at;
     }
-    // On damage, stop splitting instead of failing the write. Large buckets only slow down counts.
+    // On corruption, stop splitting rather than fail the write. Large buckets only slow counting.
     can_split_ = !absl::IsDataLoss(keys->status());
     if (!can_split_) break;
     RETURN_IF_ERROR(keys->status());

@@ -1,5 +1,5 @@
-// One call of a client, and the table of methods. The adapters (server/api/rpc/adapters.h) use only
-// RpcCall and RpcMethod.
+// An RPC as the transport presents it to a service, and the table of RPC methods. The adapters
+// (server/api/rpc/adapters.h) depend only on RpcCall and RpcMethod.
 #pragma once
 
 #include <atomic>
@@ -43,12 +43,12 @@ struct RpcMethod {
   // closed its side of the stream.
   bool takes_stream = false;
   std::function<void(std::shared_ptr<RpcCall> call, std::string message)> start;
-  // The messages of a JSON method are JSON texts. With kJsonLines, it may send more than one.
+  // JSON methods exchange JSON text instead of protobuf. kJsonLines allows a stream of responses.
   enum class Format { kGrpc, kJson, kJsonLines };
   Format format = Format::kGrpc;
-  // Checks the credentials of a request that grows beyond kAnonymousBytesMax on an anonymous
-  // connection. The request is held back until `done` runs on the connection's loop, and an error
-  // ends the call. If this is null, the port has no users, and any request identifies its client.
+  // Checks the credentials once a request on an anonymous connection exceeds kAnonymousBytesMax.
+  // The request is held until `done` runs on the connection's loop, and an error fails the call. If
+  // null, the port has no authentication, and the first request makes a connection non-anonymous.
   using Checked = absl::AnyInvocable<void(absl::Status) &&>;
   std::function<void(std::shared_ptr<RpcCall> call, Checked done)> authenticate = nullptr;
   // How long a call may last if its client sets no earlier deadline.
@@ -62,8 +62,8 @@ struct PathHash {
   using is_transparent = void;
   size_t operator()(std::string_view path) const { return std::hash<std::string_view>()(path); }
 };
-// The methods by their path, /package.Service/Method. The method kAnyPath serves all other paths. A
-// JSON method with a path such as /v3/ serves the unknown paths that begin with it.
+// Maps a path (/package.Service/Method) to its method. kAnyPath is the fallback for unknown paths,
+// and a JSON method registered at a prefix such as /v3/ is the fallback below that prefix.
 inline constexpr std::string_view kAnyPath = "*";
 using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equal_to<>>;
 
@@ -79,7 +79,7 @@ inline Outgoing OnlyStatus(absl::Status status) {
   return {std::nullopt, nullptr, std::move(status)};
 }
 
-// A call as its service sees it.
+// The service's handle for one call.
 //
 // The functions may be called from any thread, also after the client, its connection or the
 // whole server is gone. Callbacks run on the connection's loop, never from within the function that
@@ -101,7 +101,7 @@ class RpcCall {
   virtual void Fail(absl::Status status) = 0;
   // Calls `next` with the next message, or with nullopt once the client has finished or is gone.
   virtual void Read(Next next) = 0;
-  // Calls `task` when the client is gone, unless the service sends its status first.
+  // Runs `task` if the call is cancelled or the client disconnects before the status is sent.
   virtual void OnGone(Task task) = 0;
   // Runs `task` on the connection's loop. After the call's status, the task may be dropped.
   virtual void Post(Task task) = 0;
@@ -138,16 +138,16 @@ class HttpCall final : public RpcCall,
   void Recount();  // Updates the memory that the loop counts for this call.
   // Records that the client has sent or received `bytes` more bytes.
   void Progress(size_t bytes);
-  bool within_message() const;  // The client has sent a part of a message.
+  bool within_message() const;  // Whether a message is only partly received.
   // All memory of the call, including what its service holds.
   int64_t bytes() const { return static_cast<int64_t>(held_bytes_) + memory_.service_bytes; }
 
-  HttpLoop* const loop_;  // It outlives all running calls. Use it only on its own thread.
+  HttpLoop* const loop_;  // Outlives all running calls. Use only on the loop's thread.
   const std::shared_ptr<EventLoop> event_loop_;
 
   const RpcMethod* method_ = nullptr;
 
-  std::atomic<bool> cancelled_ = false;  // The loop sets it when it drops the response.
+  std::atomic<bool> cancelled_ = false;  // Set by the loop when it drops the response.
   CallMemory memory_;
   Outgoing last_;  // The final part of the response, while it is posted to the loop.
 
@@ -156,16 +156,16 @@ class HttpCall final : public RpcCall,
   size_t index_ = 0;                           // The position in CallSession::calls_.
   bool open_ = true;                           // Whether the stream is open.
   std::optional<absl::Duration> deadline_at_;  // The client's deadline, as an uptime.
-  absl::Duration last_progress_;      // When the client last sent or took a message or 64 KiB.
-  size_t progress_bytes_ = 0;         // The bytes transferred since `last_progress_`.
+  absl::Duration last_progress_;               // When a message or 64 KiB was last transferred.
+  size_t progress_bytes_ = 0;                  // The bytes transferred since `last_progress_`.
   size_t kept_header_bytes_ = 0;      // The size of the header values that the call has copied.
   std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
   Verb verb_ = Verb::kOther;
   bool host_listed_ = false;  // Whether HttpOptions::allowed_hosts has the request's host.
   bool is_grpc_ = false;
-  bool from_etcd_client_ = false;  // It has `client-api-version`, which etcd's Go client sends.
-  bool resumable_ = false;         // A reset must tell the client to open the stream again.
-  absl::Status refusal_;           // Why the call cannot start.
+  bool from_etcd_client_ = false;  // Has `client-api-version`, as etcd's Go client sends.
+  bool resumable_ = false;         // If reset, the client should reopen the stream.
+  absl::Status refusal_;           // If not OK, why the call is rejected.
   size_t held_bytes_ = 0;          // The memory that the loop counts for this call.
   int64_t large_out_bytes_ = 0;    // The size of `out_`, as reported to ResizeResponse.
   size_t request_bytes_ = 0;       // The size of the message that the service works on.

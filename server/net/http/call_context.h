@@ -1,4 +1,4 @@
-// The facts about a call that a service gets besides the request.
+// The per-call context that a service receives with each request: caller, deadline and limits.
 #pragma once
 
 #include <atomic>
@@ -21,9 +21,8 @@ namespace kv::api {
 
 struct CallMemory;
 
-// Tells whether a client still waits for the response: false once it has disconnected, has
-// cancelled the call, or its deadline has passed. Lets long work stop early. Copies may be called
-// from any thread.
+// A cancellation check that lets long-running work stop early. Returns false once the client has
+// disconnected or cancelled the call, or the deadline has passed. Copies can be used on any thread.
 class ClientWaits {
  public:
   ClientWaits() = default;  // Always returns true, for calls that did not come from the network.
@@ -46,12 +45,12 @@ inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
 struct ClientName {
   std::string_view address;
   uint16_t port = 0;
-  std::string_view user;  // Empty if the client has not logged in.
+  std::string_view user;  // Empty if the client is not authenticated.
 };
 
-// gRPC's custom metadata. Values are as on the wire, so they are base64 if the key ends in "-bin".
-// A service may add to `headers` until its first message, and to `trailers` until its status, but
-// only on the connection's loop. Their keys must be literals in lower case.
+// gRPC custom metadata. Values are in wire format, which is base64 if the key ends in "-bin". On
+// the connection's loop, a service may add `headers` until it sends its first message and
+// `trailers` until it sends its status. Their keys must be lowercase string literals.
 struct CustomMetadata {
   std::multimap<std::string, std::string> request;  // Without the keys that Call has a field for.
   std::vector<std::pair<std::string_view, std::string>> headers;
@@ -70,8 +69,8 @@ struct Call {
   bool local = false;            // The client has connected over the loopback interface.
   bool anonymous = false;        // The connection was anonymous when the call arrived.
   bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
-  bool long_running = false;     // A service sets it to raise the server's timeout.
-  Principal principal;           // The Authenticator sets it before the service starts.
+  bool long_running = false;     // Set by a service to extend the server-side timeout.
+  Principal principal;           // Set by the Authenticator before the service starts.
   size_t fields_max = SIZE_MAX;  // The limit on the fields of a request, including nested ones.
   size_t response_bytes_max = SIZE_MAX;  // The largest response that the transport can send.
   ClientWaits client_waits;

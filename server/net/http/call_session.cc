@@ -19,14 +19,14 @@ using absl::StatusCode;
 
 namespace {
 
-// Longer error texts are cut, because clients refuse long headers. A text may quote the request.
+// Error messages can quote the request, so they are truncated: clients reject long headers.
 constexpr size_t kStatusBytesMax = 2 << 10;
 // If a call holds at least 1/kHeavyCall of its connection's memory, Shed drops that call instead of
 // the connection. So a client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
-constexpr size_t kQuotedBytesMax = 64;      // Of a header value that an error repeats.
+constexpr size_t kQuotedBytesMax = 64;      // How much of a header an error may quote.
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
-// A closed connection may have 100 000 calls. To end them at once would pause all other clients.
+// A connection can have 100,000 calls, and cancelling all at once would stall other clients.
 constexpr size_t kCancelsPerBatch = 1024;
 constexpr absl::Duration kResponseTime = absl::Minutes(1);
 
@@ -34,11 +34,12 @@ absl::Status Shortened(const absl::Status& status) {
   const std::string_view text = Message(status);
   if (text.size() <= kStatusBytesMax) return status;
   size_t size = kStatusBytesMax;
-  while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Keeps characters of UTF-8 whole.
+  while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Don't split a UTF-8 character.
   return MakeStatus(status.code(), "{}...", text.substr(0, size));
 }
 
-// etcd's Go client repeats a write at another member only after this exact text (its retry.go).
+// etcd's Go client retries a write on another member only for this exact message (see its
+// retry.go).
 absl::Status ForEtcdClient(const absl::Status& status) {
   if (!kTryAnotherMemberTag.IsOn(status)) return status;
   return absl::UnavailableError("there is no connection available");
@@ -117,8 +118,8 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
   constexpr absl::string_view kBearer = "bearer ";
   if (call.plain_ != nullptr && name.starts_with(kJsonPrefix))
     name.remove_prefix(kJsonPrefix.size());
-  // No valid token is this long, so cutting it changes no answer. Services and the JSON gateway
-  // each keep a copy of it.
+  // Truncating is safe because no valid token is this long. The token is counted more than once
+  // because the service and the JSON gateway each keep a copy.
   const auto keep_token = [&call](std::string_view token) {
     call.call_.token = token.substr(0, kAnonymousBytesMax);
     call.kept_header_bytes_ += call.call_.token.size() * (call.plain_ == nullptr ? 2 : 3);
@@ -161,7 +162,8 @@ void CallSession::OnTarget(HttpCall& call, std::string_view target) {
   call.kept_header_bytes_ += call.plain_->target.size();
 }
 
-// Prevents CSRF: a browser lets any page post to any address, even with its client certificate.
+// Prevents CSRF: browsers let any page POST to any address, even with the user's client
+// certificate.
 bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   const PlainHttp& plain = *call.plain_;
   const HttpOptions& options = loop_->options();
@@ -171,12 +173,12 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   if (tls != nullptr && tls->has_certificate()) return options.serves_pages && same_host;
   if (!options.checks_origin || std::ranges::count(options.allowed_origins, "*") > 0) return true;
   if (!options.serves_pages) return false;
-  // A proxy may change the host. Browsers send this header only over HTTPS and to localhost.
+  // Trust Sec-Fetch-Site, as a proxy may rewrite Host. It is sent only over HTTPS and to localhost.
   if (plain.same_origin) return true;
-  // Requests for scripts have an origin too. Without them, the console cannot show the refusal.
+  // Script requests also carry an Origin. Allow them so that the console can display the error.
   if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
     return true;
-  // An attacker can point the name of a page at this member (DNS rebinding).
+  // A matching host is not enough, because an attacker can point it at this member (DNS rebinding).
   return same_host &&
          (tls != nullptr || call.host_listed_ || IsHostAllowed(options.own_hosts, authority_) ||
           tls::IsAddress(std::string(HostOfAuthority(authority_))));
@@ -190,7 +192,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
   if (connection_->serves() == Serves::kOnlyGrpc) {
     return Respond(call, {404, "this URL serves only gRPC; use --listen-client-http-urls\n"});
   }
-  // Refuse unlisted hosts to prevent DNS rebinding. With TLS, the browser checks the host itself.
+  // Reject unlisted hosts to prevent DNS rebinding. With TLS, the browser checks the host itself.
   if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
     return Respond(
         call,
@@ -314,7 +316,7 @@ void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
   } else if (call.plain_ == nullptr || call.in_closed_ || call.running_ || call.headers_sent_) {
     return Fail(call, status);
   } else {
-    // Many HTTP clients read nothing until they have sent the body, so Route answers at its end.
+    // Many HTTP clients don't read until they have sent the whole body, so let Route respond then.
     call.refusal_ = status;
     call.method_ = nullptr;
     DropInput(call);
@@ -333,7 +335,7 @@ void CallSession::OnEndOfStream(HttpCall& call) {
   PassInput(call);
 }
 
-// Gives the service what has arrived: the next message of a stream, or a whole request.
+// Passes received input to the service: the next message of a stream, or the complete request.
 void CallSession::PassInput(HttpCall& call) {
   if (call.authenticating_) return;
   if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
@@ -418,7 +420,7 @@ void CallSession::SubmitStatus(HttpCall& call, const absl::Status& status) {
   Submit(call);
 }
 
-// Sends `call.out_`. Without gRPC's trailers, an error becomes the body or a stream's last line.
+// Sends `call.out_`. Plain HTTP has no trailers, so an error is sent as the body or the last line.
 void CallSession::Submit(HttpCall& call) {
   if (call.plain_ == nullptr) return SubmitOutput(call);
   PlainHttp& plain = *call.plain_;
@@ -560,8 +562,8 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
                       "the server received only a part of the request within {}",
                       absl::FormatDuration(options.idle_call_timeout));
   }
-  // An unread message holds only memory, and the budget evicts its client if others need that. But
-  // a stream of responses to one request may also keep old files of the store.
+  // An unread response normally needs no timeout, because the memory budget evicts its client if
+  // necessary. A server stream does need one, because it can also pin old database files.
   const bool holds_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
   const bool reads = call.out_.message ? holds_files : call.ended_;
   const absl::Duration timeout =
@@ -602,8 +604,8 @@ bool CallSession::Shed() {
   }
   const int64_t bytes = connection_->memory()->bytes();
   if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
-    // A running call gets DEADLINE_EXCEEDED, because its write may have happened. UNAVAILABLE would
-    // make etcd's clients retry a read at once. But only that status makes them resume a stream.
+    // A running call gets DEADLINE_EXCEEDED, because its write may have been applied and because
+    // etcd clients retry a read immediately on UNAVAILABLE. Streams need UNAVAILABLE to be resumed.
     StatusCode code = StatusCode::kResourceExhausted;
     if (heaviest->running_) {
       const bool streams = heaviest->method_->takes_stream || heaviest->headers_sent_;

@@ -1,5 +1,5 @@
-// The calls of one connection: their headers, messages, memory and time limits. This is the part
-// that HTTP/1 and HTTP/2 share. Http1Session and Http2Session add the framing.
+// Manages the calls on one connection: their headers, messages, memory accounting and timeouts.
+// This is the logic shared by HTTP/1 and HTTP/2; Http1Session and Http2Session add the framing.
 #pragma once
 
 #include <cstddef>
@@ -23,38 +23,38 @@ class CallSession {
   CallSession& operator=(const CallSession&) = delete;
   virtual ~CallSession() = default;
 
-  // HttpConnection's interface. It must close if Receive, FillOutput or Shed returns false.
+  // Called by HttpConnection, which must close if Receive, FillOutput or Shed returns false.
   virtual bool Receive(std::string_view bytes) = 0;
   // Writes the next output, if any, into the loop's out_buffer, up to its capacity.
   virtual bool FillOutput() = 0;
-  // Drops the call with the most memory. Returns false if dropping calls frees too little.
+  // Drops the call that uses the most memory. Returns false if that would free too little.
   virtual bool Shed();
   // A response is stalled if the client has kept its stream's window closed for this long, or has
   // not read it within a minute.
   static constexpr absl::Duration kStallTime = absl::Seconds(2);
   struct Unsent {
-    bool any = false;  // Whether a response is not sent yet.
+    bool any = false;  // Whether any response is still waiting to be sent.
     int64_t stalled_bytes = 0;
   };
-  // Checks the timeouts, and must be called several times within the shortest one.
+  // Enforces the timeouts. Call it several times within the shortest timeout.
   virtual Unsent Tick();
   virtual void Drain() = 0;         // Accepts no more requests; finishes after the last response.
   virtual void AskToReconnect() {}  // See HttpServer::AskClientsToReconnect.
   virtual void OnClose();           // The connection is closed.
   virtual bool wants_input() const = 0;
-  virtual size_t bytes() const = 0;   // Memory besides that of calls, which count themselves.
+  virtual size_t bytes() const = 0;   // Memory in use, excluding the calls' own.
   virtual bool finished() const = 0;  // There will be no more input or output.
   virtual bool idle() const = 0;      // No request is in progress.
-  std::string_view user() const;      // The user of one of the calls. Empty if none has a login.
+  std::string_view user() const;      // The user of any authenticated call, or empty.
 
-  // HttpCall calls these three functions.
+  // The next three functions are called by HttpCall.
   void Deliver(HttpCall& call, Outgoing outgoing);
   void Read(HttpCall& call, HttpCall::Next next);
-  // Ends the call for the client with this status. A later status of its service is dropped.
+  // Sends `status` to the client. The status that the service sends later is dropped.
   void Fail(HttpCall& call, const absl::Status& status);
 
  protected:
-  // The steps of a call, in order. Header names are in lower case.
+  // The stages of a call's lifetime, in order. Header names are lowercase.
   HttpCall& NewCall();
   void OnHeader(HttpCall& call, std::string_view name, std::string_view value);
   static void OnTarget(HttpCall& call, std::string_view target);  // Only for plain calls.
@@ -67,14 +67,15 @@ class CallSession {
   void ResetStream(HttpCall& call);  // Ends a call without a status.
   void OnStreamClose(HttpCall& call);
 
-  size_t JsonBytesMax() const;  // The limit for one request.
+  size_t JsonBytesMax() const;  // The size limit for one JSON request.
   void SendSoon() { connection_->SendSoon(); }
 
   // Sends the call's output. The first output is preceded by the response headers.
   virtual void SubmitOutput(HttpCall& call) = 0;
   virtual void SubmitReset(HttpCall& call) = 0;
   virtual bool IsWindowClosed(const HttpCall&) const { return false; }
-  virtual bool IsOwnWindowClosed(const HttpCall&) const { return false; }  // Not the connection's.
+  // Per-stream window only.
+  virtual bool IsOwnWindowClosed(const HttpCall&) const { return false; }
   virtual void OpenWindow(HttpCall&) {}  // The service has taken a message.
 
   HttpLoop* const loop_;
@@ -102,7 +103,7 @@ class CallSession {
   // Ends the call for the client, with this status if one can still be sent.
   void Drop(HttpCall& call, const absl::Status& status);
   static void Cancel(HttpCall& call);  // Tells the service that the client is gone.
-  // Cancels the calls from the index `first` on, in several batches of their loop if they are many.
+  // Cancels calls[first] and those after it, spreading a large number over several loop batches.
   static void CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>> calls);
   void Remove(HttpCall& call);
 

@@ -10,7 +10,7 @@ namespace kv::api {
 namespace {
 
 constexpr int64_t kAnonymousPart = 16;  // Anonymous connections may always keep 1/16 of the budget.
-constexpr int64_t kResponsePart = 8;    // Responses may always take 1/8, whatever else fills it.
+constexpr int64_t kResponsePart = 8;    // Responses may always use 1/8 of the budget.
 // Under rule 3, a connection that does not read its responses counts this many times.
 constexpr int64_t kUnreadFactor = 8;
 // A response of this size never waits, because it is hardly larger than the memory of its call.
@@ -32,7 +32,7 @@ void MemoryBudget::Review() {
 }
 
 void MemoryBudget::Enforce(bool evict_slow_readers) {
-  Losers losers;  // It outlives the lock, because ~ConnectionMemory locks `mutex_`.
+  Losers losers;  // Must outlive the lock, because ~ConnectionMemory locks `mutex_`.
   {
     const MutexLock lock(mutex_);
     if (evict_slow_readers) PickSlowReaders(losers);
@@ -55,7 +55,7 @@ void MemoryBudget::PickSlowReaders(Losers& losers) {
   int64_t slow_bytes = 0;
   int64_t all_bytes = 0;
   for (ConnectionMemory* each : connections_) {
-    if (each->anonymous()) continue;  // Nobody waits for its responses.
+    if (each->anonymous()) continue;  // Its responses don't delay anyone else's.
     const int64_t bytes = each->response_bytes();
     all_bytes += bytes;
     if (each->reads_) continue;
@@ -75,7 +75,7 @@ void MemoryBudget::PickSlowReaders(Losers& losers) {
   }
 }
 
-// Repeatedly picks the heaviest connection of the heaviest client, until they hold `excess` bytes.
+// Repeatedly picks the largest connection of the largest client, until `excess` bytes are covered.
 void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Losers& losers) {
   if (excess <= 0) return;
   using enum ConnectionMemory::Reason;
@@ -83,11 +83,11 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Losers& losers) {
   for (ConnectionMemory* each : connections_) {
     if (each->anonymous() == anonymous) ranked.emplace_back(each->Weight(), each->serial_, each);
   }
-  // A connection's rank is what its client still holds when it is that client's heaviest.
+  // Rank each connection by what its client would still hold after losing all its larger ones.
   std::ranges::sort(ranked);
   std::unordered_map<uint64_t, int64_t> clients;
   for (auto& [rank, serial, connection] : ranked) {
-    // Age only orders the connections of one address. Addresses compete with their bytes.
+    // Age only orders the anonymous connections of one address; addresses are compared by bytes.
     rank = clients[connection->client()] += anonymous ? connection->bytes() : rank;
   }
   std::ranges::sort(ranked, std::greater<>());
@@ -131,8 +131,8 @@ ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_
   budget_->Enter(this);
 }
 
-// An honest client is anonymous only briefly. Weighting by age tells it from a flood of connections
-// even if they are just as small and come from the same address.
+// A legitimate client is anonymous only briefly, so weighting by age distinguishes it from a
+// connection flood, even one of equally small connections from the same address.
 int64_t ConnectionMemory::Weight() const {
   constexpr int64_t kAgeMax = 1 << 20;
   if (anonymous_) return bytes() * std::min(budget_->connections_opened_ - serial_, kAgeMax);
@@ -224,7 +224,7 @@ SharedTail::Buffer SharedTail::Share(const CallMemory& call, std::string bytes) 
           }};
 }
 
-// The reserve has the same size class as the response.
+// The reservation is capped just above kSmallBytes, which keeps it in the response's size class.
 SharedTail::SharedTail(const CallMemory& call, Buffer buffer)
     : connection_(call.connection),
       buffer_(std::move(buffer)),

@@ -1,4 +1,4 @@
-// Accounts for the memory that clients make this process hold, and shares it between them.
+// Tracks the memory that this process holds on behalf of clients, and divides it fairly among them.
 //
 // The transport counts requests until their service has responded, responses until the client has
 // read them, idle streams, and the kernel's socket buffers. A service counts anything else with
@@ -9,7 +9,7 @@
 //    its fair share (HasRoom). While responses wait, slow readers are disconnected.
 // 2. When a response waits or the budget is full, anonymous connections are closed first, until
 //    half of the budget is free or they hold only 1/16 of it.
-// 3. If the budget is still full, the client that holds the most gives way.
+// 3. If the budget is still full, the client that holds the most loses a call or a connection.
 #pragma once
 
 #include <array>
@@ -35,7 +35,7 @@ class MemoryBudget {
  public:
   explicit MemoryBudget(size_t bytes_max) : bytes_max_(static_cast<int64_t>(bytes_max)) {}
 
-  // Adds `bytes`, which may be negative, and enforces rules 2 and 3 if that overfills the budget.
+  // Adds `bytes`, which may be negative, and enforces rules 2 and 3 if the budget is then exceeded.
   void Add(int64_t bytes);
   // Makes room for waiting responses. Call it about once a second, and 20 times a second while
   // has_many_responses().
@@ -67,12 +67,12 @@ class MemoryBudget {
 
   const int64_t bytes_max_;
   std::atomic<int64_t> held_bytes_ = 0;
-  Responses responses_{};                         // Of all clients, without anonymous connections.
+  Responses responses_{};                         // Total, excluding anonymous connections.
   std::array<std::atomic<int>, 2> recipients_{};  // How many clients have any of `responses_`.
   std::atomic<bool> was_short_ = false;  // A response has had to wait since the last Review.
   std::atomic<int64_t> connections_opened_ = 0;
   Mutex mutex_;
-  // The connections that can be told to shed memory. A connection is absent while it sheds.
+  // The candidates for shedding memory. A connection is removed while it is shedding.
   std::unordered_set<ConnectionMemory*> connections_ ABSL_GUARDED_BY(mutex_);
   std::unordered_map<uint64_t, std::shared_ptr<Responses>> clients_ ABSL_GUARDED_BY(mutex_);
 };
@@ -89,7 +89,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address, Shed shed);
   ~ConnectionMemory() { budget_->Leave(this); }
 
-  // A cheaper Add, only for the connection's loop, which must call MemoryBudget::Add itself.
+  // A cheaper Add for the connection's own loop. The caller must also call MemoryBudget::Add.
   void AddOnLoop(int64_t bytes) {
     loop_bytes_.store(loop_bytes_.load(std::memory_order_relaxed) + bytes,
                       std::memory_order_relaxed);
@@ -107,16 +107,16 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   // The remaining functions are thread-safe.
   void Add(int64_t bytes);
   int64_t bytes() const { return loop_bytes_ + service_bytes_; }
-  // Declares that a response, whose memory is counted already, has changed its size.
+  // Records that a response changed size. Its memory is charged separately, with Add or AddOnLoop.
   void ResizeResponse(int64_t before, int64_t after);
-  // What the client has to read. This includes the bytes that it shares with others.
+  // The response bytes that the client has not read yet, including shared buffers.
   int64_t response_bytes() const { return responses_[0] + responses_[1] + shared_bytes_; }
-  // Whether a response of this size may be built now. If not, ask again some milliseconds later. It
-  // reserves nothing, so each thread that builds responses may exceed the room by one.
+  // Whether a response of this size may be built now; if not, retry in a few milliseconds. Nothing
+  // is reserved, so each thread that builds responses can overshoot the limit by one response.
   bool HasRoom(size_t bytes);
   // Whether HasRoom has returned false since the last call.
   bool TakeWaited() { return waited_.exchange(false); }
-  // Whether a response of this size should wait, because the connection is reading enough others.
+  // Whether a response of this size should wait until the client has read its earlier responses.
   bool IsBusy(size_t bytes) const;
   bool crowded(int64_t more) const { return budget_->crowded(more); }
   Reason reason() const { return reason_; }  // Why Shed was last called.
@@ -149,7 +149,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   std::atomic<int64_t> shared_bytes_ = 0;  // The buffers of its SharedTails.
   Mutex mutex_;  // Held while `responses_` changes, so that SetClient can move the bytes.
   MemoryBudget::Responses responses_{};
-  // The total of its client, or null while the connection is anonymous.
+  // The totals of the connection's client, or null while the connection is anonymous.
   std::shared_ptr<MemoryBudget::Responses> client_responses_ ABSL_GUARDED_BY(mutex_);
 };
 
@@ -163,11 +163,11 @@ struct CallMemory {
 // Estimates the memory of a call that waits in a queue.
 size_t WaitingBytes(const std::weak_ptr<CallMemory>& call);
 
-// Memory that a service holds for a call, besides the request and the messages that it has sent. It
-// counts until this object is destroyed. Any thread may use it, but only one at a time.
+// Charges a call for memory that its service holds in addition to the request and the messages
+// already sent. The destructor releases the charge. Usable from any thread, but not concurrently.
 class HeldMemory {
  public:
-  // Memory for kResponses becomes free when the client reads, without further work.
+  // kResponses memory is freed as soon as the client reads, with no further work by the server.
   enum class Use { kWork, kResponses };
 
   explicit HeldMemory(const std::weak_ptr<CallMemory>& call, size_t bytes = 0, Use use = Use::kWork)
@@ -181,7 +181,7 @@ class HeldMemory {
   void Resize(size_t bytes);
   size_t bytes() const { return bytes_; }
 
-  // These three may run beside Resize. They ask the call's ConnectionMemory.
+  // These three forward to the call's ConnectionMemory, and may run concurrently with Resize.
   bool HasRoom(size_t bytes) const { return call_ == nullptr || call_->connection->HasRoom(bytes); }
   // Whether the service may build a response of this size now.
   bool MayRespond(size_t bytes) const {
@@ -195,13 +195,13 @@ class HeldMemory {
   size_t bytes_ = 0;
 };
 
-// The end of one response, in a buffer that other responses may share, such as the events for many
-// watchers. The budget counts the buffer once. Any thread may use this object, but only one at a
-// time.
+// The trailing bytes of a response, in a buffer that other responses may share, as when many
+// watchers get the same events. The budget counts the buffer only once. Usable from any thread, but
+// not concurrently.
 class SharedTail {
  public:
   using Buffer = std::shared_ptr<const std::string>;
-  // Makes a buffer that counts for the client of `call`, until its last copy is destroyed.
+  // Creates a buffer that is charged to the client of `call` until its last reference is released.
   static Buffer Share(const CallMemory& call, std::string bytes);
 
   SharedTail(const CallMemory& call, Buffer buffer);
@@ -210,7 +210,7 @@ class SharedTail {
   SharedTail& operator=(const SharedTail&) = delete;
 
   const std::string& bytes() const { return *buffer_; }
-  // Until this is called, the object reserves memory for the copy in the socket's buffers.
+  // Releases the memory that was reserved for the copy in the socket buffers.
   void OnSending();
 
  private:

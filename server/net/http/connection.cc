@@ -23,8 +23,8 @@ namespace {
 constexpr int kReadsMax = 4;               // The most reads per connection and loop batch.
 constexpr size_t kSendBytesMax = 1 << 20;  // The most output per connection and loop batch.
 constexpr absl::Duration kClosingTime = absl::Seconds(1);
-// The session gets its input in pieces of this size, so that a batch can end between them. With
-// gzip, one piece can hold a whole request of the largest size.
+// Input is fed to the session in pieces of this size, so that a time slice can end between them.
+// They are small because, with gzip, even one piece can expand to a maximum-size request.
 constexpr size_t kPieceBytes = 2 << 10;
 // The fixed memory of a socket, its HttpConnection and its session.
 constexpr size_t kConnectionBytes = 16 << 10;
@@ -66,7 +66,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
       close_at_(loop->now() + loop->options().handshake_timeout),
       watch_(
           loop->event_loop()->Watch(fd(), events_, [this](uint32_t events) { OnEvent(events); })) {
-  // Without this, the kernel would take megabytes for each client that reads slowly.
+  // Without this, the kernel would buffer megabytes for each slow reader.
   socket_.SetOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
   ++loop_->options().counts->connections;
   Recount();
@@ -146,7 +146,7 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
     const std::string_view piece = plain.substr(0, kPieceBytes);
     if (!session_->Receive(piece)) return false;
     plain.remove_prefix(piece.size());
-    loop_->RunDeferredInShare(began);  // So that a connection pays for the messages of its streams.
+    loop_->RunDeferredInShare(began);  // Charges stream messages to this time slice.
     has_more_input_ = loop_->ShareIsUsed(began);
     if (plain.empty() || closed()) return true;
   } while (!has_more_input_);
@@ -248,7 +248,7 @@ void HttpConnection::Tick() {
     progress_bytes_ = 0;
     behind_ = absl::ZeroDuration();
   }
-  // A client may also read some responses only to keep others.
+  // Also count a client as a slow reader if it reads some responses but leaves most bytes stalled.
   memory_->SetReads(behind_ < kReadingPause &&
                     unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }
@@ -267,7 +267,7 @@ void HttpConnection::Shed() {
   ++loop_->options().counts->shed;
   if (reason != kLargestHolder) {
     ReportRefusal(reason == kSlowReader ? "slow readers" : "unauthenticated clients");
-    return Abort();  // Every client resumes or retries after that.
+    return Abort();  // All clients resume or retry after a connection reset.
   }
   ReportRefusal("client memory");
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);

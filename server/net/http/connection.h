@@ -1,6 +1,5 @@
-// One client's connection: the socket, its encryption, its buffers and its time limit. A
-// CallSession, which is created when the first bytes arrive, handles the protocol. Both belong to
-// one loop.
+// One client connection: its socket, TLS state, buffers and deadline. The protocol is handled by a
+// CallSession, which is created when the first bytes arrive. Both run on a single loop.
 //
 //   kOpen ──session finished, all sent──▶ kClosing ──client closed, or 1 s later──▶ kClosed
 //
@@ -36,13 +35,13 @@ class HttpConnection {
   void Tick();
   void AskToReconnect();
   void Drain();  // Closes after the last response.
-  void Close();  // Closes at once. The kernel still sends what the socket has taken.
+  void Close();  // Closes immediately, but the kernel still sends its buffered output.
   void Abort();  // Closes at once, and drops the output that the client has not received.
   void ReportRefusal(std::string_view limit) const { Report(Refusals::Kind::kRefused, limit); }
 
   // Makes the loop call Send at the end of this batch.
   void SendSoon();
-  // Sets the uptime at which to close. Replaces the previous deadline, at first the handshake's.
+  // Sets the uptime at which to close, replacing the previous deadline (initially the handshake's).
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
   bool idle() const;  // No request is in progress.
@@ -75,14 +74,14 @@ class HttpConnection {
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<CallSession> session_;  // Created at the first input, to save memory.
-  std::string first_bytes_;               // The input, while it is too short to tell the protocol.
+  std::string first_bytes_;               // Buffered until the protocol can be detected.
   std::string unprocessed_;               // Input for the next batch, decrypted.
   // The state of the socket's buffers in the kernel, at the last CheckSocket.
   size_t unread_bytes_ = 0;   // Output that the client has not received.
   size_t waiting_bytes_ = 0;  // Input that waits while the session accepts none.
   size_t sent_bytes_ = 0;     // Output that was sent since the last CheckSocket.
   absl::Duration ticked_at_;
-  absl::Duration behind_;           // How long the client has not reached the minimum rate.
+  absl::Duration behind_;           // How long it has read below the minimum rate.
   int64_t progress_bytes_ = 0;      // The output that it has received in that time.
   absl::Duration starved_;          // How long its responses have been waiting for memory.
   int64_t large_output_bytes_ = 0;  // The buffered output, as reported to ResizeResponse.

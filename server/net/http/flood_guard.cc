@@ -69,7 +69,7 @@ void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
     newest_stream_ = stream;
     ++free_resets_;
   }
-  if (stream == 0) return;  // nghttp2 refuses such a frame.
+  if (stream == 0) return;  // nghttp2 rejects such a frame.
   if (type == NGHTTP2_HEADERS && stream > highest_stream_) {
     if (stream > highest_stream_ + 2) {  // Clients use only odd IDs.
       skipped_after_ = highest_stream_;

@@ -15,12 +15,12 @@ namespace kv::api {
 
 class FloodGuard {
  public:
-  // A token bucket for frames that cost the server work and the client nothing: rapid resets,
-  // SETTINGS, PRIORITY, empty DATA and unknown types. Floods consist of millions of frames.
-  // SETTINGS cost more if many streams are open, because each change of the initial window size
-  // changes all their windows. A reset is rapid unless the client has had reason to give up: it has
-  // got a response since, or has waited long enough to open another stream. So a client may cancel
-  // all its calls at once, or each stream after its first message.
+  // A token bucket for frames that are free to send but cost the server work: rapid resets,
+  // SETTINGS, PRIORITY, empty DATA and unknown types. A real flood has millions of frames. SETTINGS
+  // cost more when many streams are open, because a new initial window size updates every stream. A
+  // reset is free if the server has sent a response or the client has opened another stream in the
+  // meantime, so a client can cancel all its calls at once, or cancel each stream after its first
+  // message.
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
@@ -31,9 +31,9 @@ class FloodGuard {
   // Inspects all input of the connection, and returns false if the budget is exhausted. It parses
   // the frame headers itself because nghttp2 does not report all of these frames.
   bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
-  // The code of a connection error that nghttp2 misses, because it ignores frames on an old stream
-  // ID for which it has no state. The client has sent DATA or HEADERS either on one of the last 16
-  // streams that it ended, or on an ID in the last range that it skipped (RFC 9113, section 5.1.1).
+  // Reports a connection error that nghttp2 misses, because it ignores frames on old streams it has
+  // no state for: DATA or HEADERS on one of the last 16 streams that the client ended, or on an ID
+  // in the last range that the client skipped (RFC 9113, section 5.1.1).
   std::optional<uint32_t> connection_error() const { return connection_error_; }
 
   // As in etcd, returns false for the third ping that comes within `interval` of the previous one.
@@ -64,7 +64,7 @@ class FloodGuard {
   uint32_t skipped_before_ = 0;
   std::optional<uint32_t> connection_error_;
   uint32_t newest_stream_ = 0;  // The stream of the last HEADERS. 0 after a response.
-  size_t free_resets_ = 0;      // Each stream pays for one reset.
+  size_t free_resets_ = 0;      // Each new stream earns one free reset.
 
   absl::Duration last_ping_ = -absl::InfiniteDuration();
   int ping_strikes_ = 0;

@@ -80,7 +80,7 @@ bool IsGrpc(std::string_view content_type) {
 
 std::string_view TextForClients(const absl::Status& status) {
   if (!IsDiskError(status)) return Message(status);
-  // Clients repeat requests, so log the 1st, 2nd, 4th, 8th … error.
+  // Clients retry, so log only the 1st, 2nd, 4th, 8th … error.
   static std::atomic<uint64_t> errors = 0;
   const uint64_t number = ++errors;
   if (std::has_single_bit(number)) {

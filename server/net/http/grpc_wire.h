@@ -15,16 +15,17 @@
 
 namespace kv::api {
 
-inline constexpr std::string_view kGrpcEncodings = "identity,gzip";  // The encodings of requests.
+inline constexpr std::string_view kGrpcEncodings = "identity,gzip";  // Accepted in requests.
 
 // Parses the header `grpc-timeout`: up to eight digits and a unit. Returns nullopt if malformed.
 std::optional<absl::Duration> ParseTimeout(std::string_view text);
 
-// Whether the content-type stands for gRPC with protobuf messages.
+// Whether the content type is gRPC with protobuf messages.
 bool IsGrpc(std::string_view content_type);
 
-// Returns the message of `status`, valid as long as `status`. A disk error
-// (storage/disk/disk_error.h) names local files, so it is logged and replaced by a generic text.
+// Returns the error message to show to clients, valid as long as `status`. Disk errors
+// (storage/disk/disk_error.h) contain local paths, so they are logged and replaced by a generic
+// one.
 std::string_view TextForClients(const absl::Status& status);
 
 // Encodes the header `grpc-message`: '%' and each byte that is not printable ASCII become %XX.
@@ -41,8 +42,8 @@ class MessageDeframer {
   // Allows compressed messages. Call it if the request has `grpc-encoding: gzip`.
   void AcceptGzip() { accepts_gzip_ = true; }
 
-  // Fails if a message is longer than `bytes_max`, before or after decompression, or is compressed
-  // although the request has no encoding. No further Add may follow.
+  // Fails if a message exceeds `bytes_max`, before or after decompression, or is compressed
+  // although the request declares no encoding. Don't call Add again after a failure.
   absl::Status Add(std::string_view bytes, size_t bytes_max);
   void AddWhole(std::string message);  // Adds a message that has arrived without gRPC's framing.
 

@@ -109,7 +109,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     } else if (at_line_start_) {
       lines_.erase(0, Put(lines_));
       if (lines_.empty()) lines_.shrink_to_fit();
-      // Refuse if Beast still waits after an empty line, as it does for an unclosed quoted string.
+      // Reject if Beast still waits after an empty line, as it does for an unclosed quoted string.
       if (lines_.ends_with("\r\n\r\n")) Refuse(400, "a line is incomplete");
     }
     return part.size();
@@ -172,7 +172,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     listener_->OnRequestHeader(absl::AsciiStrToLower(std::string(StdView(name))), value);
   }
 
-  // Allows only "chunked" (RFC 9112, sections 6.1 and 6.3). Beast itself refuses a repeated
+  // Allows only "chunked" (RFC 9112, sections 6.1 and 6.3). Beast itself rejects a repeated
   // "chunked", and "chunked" together with Content-Length.
   void CheckTransferEncoding(std::string_view value) {
     if (!head_.is_http11) return Refuse(400, "HTTP/1.0 has no Transfer-Encoding");
@@ -231,7 +231,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   bool has_host_ = false;
   std::string url_host_;  // The host of a target that is a URL. It replaces the header Host.
 
-  int refusal_code_ = 0;  // The HTTP status of the refusal, or 0 if the request is valid so far.
+  int refusal_code_ = 0;  // The HTTP error status, or 0 if the request is valid so far.
   std::string refusal_;
 };
 

@@ -1,5 +1,5 @@
-// Parses one HTTP/1 request, and refuses whatever RFC 9112 forbids. Otherwise a proxy in front of
-// kvd could see other requests in the same bytes (request smuggling).
+// Parses one HTTP/1 request and rejects anything that RFC 9112 forbids, so that a proxy in front of
+// kvd can't split the same bytes into different requests (request smuggling).
 //
 // The result does not depend on how the bytes are split. Only http1_parser.cc includes Boost.Beast,
 // because its headers take long to compile.
@@ -19,15 +19,15 @@ class Http1Parser {
     bool is_http11 = false;  // False for HTTP/1.0.
     bool keep_alive = false;
     bool expects_continue = false;
-    bool upgrades = false;  // It is HTTP/1.1, asks for another protocol, and has no body.
+    bool upgrades = false;  // An HTTP/1.1 protocol upgrade request without a body.
   };
 
-  // Receives the parts of the request, in this order. It must not destroy the parser meanwhile.
+  // Receives the parts of the request in this order. Callbacks must not destroy the parser.
   class Listener {
    public:
     virtual ~Listener() = default;
     virtual void OnRequestBegin() = 0;  // The first byte has arrived, apart from empty lines.
-    // `target` is path and query, also if the client has sent a whole URL.
+    // `target` is the path and query, even if the client sent an absolute URL.
     virtual void OnRequestLine(std::string_view method, std::string_view target) = 0;
     // `name` is in lower case. Trailers are not reported.
     virtual void OnRequestHeader(std::string_view name, std::string_view value) = 0;
@@ -41,7 +41,7 @@ class Http1Parser {
   static std::unique_ptr<Http1Parser> Make(Listener* listener);
   virtual ~Http1Parser() = default;
 
-  // Returns how many bytes it has taken: all of them, until the request has ended or is refused.
+  // Returns the bytes consumed, which is all of them unless the request has ended or was rejected.
   virtual size_t Parse(std::string_view bytes) = 0;
   virtual size_t bytes() const = 0;  // Memory in use.
 };

@@ -13,7 +13,7 @@ namespace {
 
 constexpr size_t kEarlyBytesMax = 16 << 10;  // The limit for pipelined requests that wait.
 
-// The last message has told the client the error.
+// The close frame carries no reason, because the last message has already reported the error.
 std::string CloseFrameFor(const absl::Status& status) {
   return websocket::CloseFrame(status.ok()                   ? websocket::kNormalClosure
                                : absl::IsUnavailable(status) ? websocket::kGoingAway
@@ -113,7 +113,7 @@ void Http1Session::OnMessageData(std::string_view bytes) {
 }
 
 void Http1Session::OnMessageEnd() {
-  // An incomplete object ends a stream too. The JSON parser then refuses it.
+  // An incomplete object also ends a stream, and the JSON parser then rejects it.
   if (!call_->method_->takes_stream || call_->within_message()) OnEndOfStream(*call_);
 }
 
@@ -123,7 +123,8 @@ void Http1Session::OnPing(std::string_view payload) {
 
 void Http1Session::OnCloseFrame(uint16_t code, std::string_view reason) {
   close_ = websocket::CloseFrame(code, reason);
-  connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);  // It may not read.
+  // In case it never reads.
+  connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);
 }
 
 void Http1Session::SubmitOutput(HttpCall& call) {
@@ -170,7 +171,7 @@ size_t Http1Session::Write(std::string_view bytes) {
   return size;
 }
 
-// Each message of a stream is exactly one chunk or frame, because some clients do not join them.
+// Sends each stream message as exactly one chunk or frame, because some clients don't reassemble.
 void Http1Session::WriteMessage(HttpCall& call) {
   std::string_view message = *call.out_.message;
   if (frames_ != nullptr && message.ends_with('\n')) message.remove_suffix(1);

@@ -1,9 +1,9 @@
-// HTTP/1 on one connection, with one plain call (plain_http.h) at a time. Http1Parser reads the
-// requests. A request that arrives early waits until the previous response is sent. The response of
-// a stream may begin while its request still arrives.
+// Serves HTTP/1 on one connection, one plain call (plain_http.h) at a time. A pipelined request
+// waits until the previous response has been sent, but a streaming response can begin while its own
+// request is still arriving.
 //
-// A call of a JSON method may upgrade to WebSocket. Frames then take the place of chunks, and the
-// connection ends with that call.
+// A JSON call can upgrade to WebSocket. Its messages are then sent as frames instead of chunks, and
+// the connection closes when the call ends.
 #pragma once
 
 #include <cstddef>
@@ -69,7 +69,7 @@ class Http1Session final : public CallSession,
 
   websocket::Handshake handshake_;
   std::unique_ptr<websocket::Parser> frames_;  // Null unless the connection has upgraded.
-  // These frames wait for the end of the current one. Only the newest ping gets a pong.
+  // Control frames to send once the current frame is complete. Only the latest ping gets a pong.
   std::string pong_;
   std::string close_;
 };

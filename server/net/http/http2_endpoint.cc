@@ -73,8 +73,7 @@ bool EndsStream(const nghttp2_frame& frame) {
 
 }  // namespace
 
-// The callbacks of nghttp2. The user data of the session is the endpoint, and that of a stream is
-// its Http2Stream.
+// The nghttp2 callbacks. A session's user data is the endpoint, and a stream's is its Http2Stream.
 struct Http2Endpoint::Callbacks {
   static Http2Endpoint& Self(void* data) { return *static_cast<Http2Endpoint*>(data); }
 
@@ -93,7 +92,7 @@ struct Http2Endpoint::Callbacks {
     if (stream == nullptr) return 0;
     stream->header_bytes += name_size + value_size + kHeaderOverhead;
     if (stream->header_bytes > self.options_.header_bytes_max) {
-      // The headers are too large. A server skips the rest and refuses in OnRequestFrame. A client
+      // The headers are too large. A server skips the rest and rejects in OnRequestFrame. A client
       // fails at once, because nghttp2 would validate each further header, even in an HPACK bomb.
       return self.options_.is_client ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
     }

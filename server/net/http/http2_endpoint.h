@@ -1,10 +1,10 @@
-// One end of an HTTP/2 connection that carries gRPC, for the client port (Http2Session) and for the
-// peer port (GrpcStream). No other class drives libnghttp2.
+// One end of an HTTP/2 connection that carries gRPC, used by both the client port (Http2Session)
+// and the peer port (GrpcStream). This is the only class that drives libnghttp2.
 //
-// It parses and writes frames, checks requests, frames outgoing messages and their status, controls
-// the flow, and detects floods. Its owner decides what the streams mean. Bytes go in, and bytes
-// come out: it uses no socket, thread or clock, so the simulation runs it, too. Not thread-safe.
-// Sources: RFC 9113, and PROTOCOL-HTTP2.md of the gRPC project.
+// The endpoint handles framing, request validation, flow control and flood detection, while its
+// owner decides what the streams mean. It works on byte buffers and uses no socket, thread or
+// clock, so it also runs in the simulation. Not thread-safe.
+// References: RFC 9113 and gRPC's PROTOCOL-HTTP2.md.
 #pragma once
 
 #include <nghttp2/nghttp2.h>
@@ -23,14 +23,14 @@
 
 namespace kv::api {
 
-// The state of one stream. HttpCall inherits from it, which saves an allocation per stream. It must
-// stay alive until OnStreamClose or Detach.
+// Per-stream state, which must stay alive until OnStreamClose or Detach. HttpCall inherits from it
+// to save an allocation per stream.
 struct Http2Stream {
   int32_t id = 0;
   Http2RequestCheck check;
   bool malformed = false;       // The request has failed `check`.
   size_t header_bytes = 0;      // The size of the received headers.
-  size_t unconsumed_bytes = 0;  // Received bytes for which the window is not yet opened.
+  size_t unconsumed_bytes = 0;  // Received bytes not yet credited to the window.
   size_t sent_bytes = 0;        // The sent part of the current message, with its prefix.
   size_t framed_bytes = 0;      // Size of the DATA frame that nghttp2 sends next.
 };
@@ -69,7 +69,7 @@ class Http2Endpoint {
     // The input events of a stream, in order. OnHeader reports trailers only if `is_client` is set.
     virtual Http2Stream* OnRequest() = 0;  // Returns null to refuse the stream.
     virtual void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) = 0;
-    // The headers are complete. They are valid, unless `error` says that they are too large.
+    // The headers are complete and valid, unless `error` reports that they are too large.
     virtual void OnHeaders(Http2Stream& stream, const absl::Status& error) = 0;
     virtual void OnData(Http2Stream& stream, std::string_view bytes) = 0;  // See OpenWindow.
     virtual void OnEndOfStream(Http2Stream& stream) = 0;
@@ -103,12 +103,12 @@ class Http2Endpoint {
   void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
   // Grants flow-control credit for the bytes passed to OnData, so the other end may send more.
   void OpenWindow(Http2Stream& stream);
-  // gRPC reports a reset as CANCELLED, or with `resumable` as INTERNAL. etcd's clients resume a
-  // watch only after the latter.
+  // Resets the stream. gRPC clients see CANCELLED, or INTERNAL if `resumable` is set; etcd clients
+  // resume a watch only after INTERNAL.
   void Reset(const Http2Stream& stream, bool resumable = false);
   void Detach(const Http2Stream& stream);  // Stops all Owner callbacks for the stream.
   bool IsWindowClosed(const Http2Stream& stream) const;  // Whether flow control blocks the output.
-  bool IsOwnWindowClosed(const Http2Stream& stream) const;  // The same without the connection's.
+  bool IsOwnWindowClosed(const Http2Stream& stream) const;  // Ignores the connection's window.
   bool HasSentAll(const Http2Stream& stream) const;
 
   void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
@@ -128,7 +128,7 @@ class Http2Endpoint {
   Http2Stream* Find(int32_t id) const;  // Null if the stream was refused or is detached.
   void OnBeginRequest(int32_t id);
   void OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame);
-  // Calls OnMalformed unless `valid` is true. Returns whether the request is still valid.
+  // Calls OnMalformed the first time that `valid` is false. Returns whether the request is valid.
   bool Require(Http2Stream& stream, bool valid);
   bool HasRoomFor(size_t bytes);  // Whether a frame fits into the output. Counts the frame.
 

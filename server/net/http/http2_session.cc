@@ -36,7 +36,7 @@ bool Http2Session::wants_input() const { return endpoint_.queued_frames() <= kQu
 
 bool Http2Session::FillOutput() {
   std::string& output = loop_->out_buffer();
-  // The socket keeps what the kernel does not take. So write less at a time if memory is short.
+  // Socket buffers whatever the kernel doesn't accept, so write less at a time if memory is short.
   const bool is_tight = loop_->budget()->has_many_responses();
   return endpoint_.FillOutput(output, is_tight ? kTightOutputBytes : output.capacity());
 }
@@ -111,7 +111,7 @@ void Http2Session::OnHeaders(Http2Stream& stream, const absl::Status& error) {
     call.plain_.reset();
   }
   if (call.verb_ != HttpCall::Verb::kPost || !call.is_grpc_) {
-    call.ended_ = true;  // This client could not read a gRPC status.
+    call.ended_ = true;  // Not a gRPC client, so reply with an HTTP status.
     const int code = call.verb_ == HttpCall::Verb::kPost ? 415 : 405;
     return endpoint_.RespondPlain(call, code, {}, /*has_body=*/false);
   }

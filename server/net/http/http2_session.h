@@ -1,4 +1,4 @@
-// HTTP/2 on one connection of a client: a call on each stream of an Http2Endpoint.
+// Serves HTTP/2 on one client connection, with one call for each stream of an Http2Endpoint.
 #pragma once
 
 #include <string_view>

@@ -22,7 +22,7 @@ namespace {
 
 constexpr int kBacklog = INT_MAX;  // The kernel lowers it to net.core.somaxconn.
 
-// The sockets of ReserveListenUrls, by their URL without TLS. Ports belong to the whole process.
+// Sockets held by ReserveListenUrls, keyed by the non-TLS URL. Global, as ports are process-wide.
 Mutex reserved_mutex;
 std::map<Url, Listeners> reserved ABSL_GUARDED_BY(reserved_mutex);
 
@@ -120,7 +120,7 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_PASSIVE;
   addrinfo* found = nullptr;
-  // 0.0.0.0 and :: stand for both address families, as with etcd: a pod may have either.
+  // As in etcd, both 0.0.0.0 and :: mean IPv4 and IPv6, because a pod may have either.
   const bool every = url.host == "0.0.0.0" || url.host == "::";
   const char* host = every ? nullptr : url.host.c_str();
   if (const int error = getaddrinfo(host, every ? "0" : nullptr, &hints, &found); error != 0) {

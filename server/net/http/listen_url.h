@@ -1,4 +1,4 @@
-// Opens the listening sockets for URLs of the command line.
+// Opens listening sockets for the URLs given on the command line.
 #pragma once
 
 #include <sys/socket.h>
@@ -33,8 +33,8 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url);
 
 // Opens the listening sockets and closes them again: an early check for ports that are in use.
 absl::Status CheckListenUrls(const std::vector<std::string>& urls);
-// Like CheckListenUrls, but keeps the sockets for the next OpenListeners of each URL. Clients that
-// connect meanwhile wait in the kernel's queue. After a refusal, gRPC would pause for seconds.
+// Like CheckListenUrls, but keeps the sockets open for the next OpenListeners of each URL. Clients
+// then wait in the listen backlog, whereas "connection refused" makes gRPC back off for seconds.
 absl::Status ReserveListenUrls(const std::vector<std::string>& urls);
 
 }  // namespace kv::api

@@ -20,7 +20,7 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
-// Only a tick shows that a client has emptied its socket, which makes room for other responses.
+// Only a tick notices that a socket has drained, so tick faster while responses need the memory.
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
 constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.

@@ -1,9 +1,9 @@
-// The connections of an HTTP server that belong to one event loop.
+// One of an HTTP server's event loops, with the connections that it serves.
 //
-// Each batch of the loop reads and dispatches what the sockets received, runs what other threads
-// have posted, and then sends all output of each connection at once. A connection with more work
-// than fits into its share of a batch is busy. Busy connections wait in a queue, and all together
-// get a few milliseconds of each batch. So they do not delay the others, however many they are.
+// In each iteration (a batch), the loop dispatches socket input, runs tasks posted by other
+// threads, and then flushes each connection's output. A connection that uses up its time slice is
+// "busy" and joins a queue. That queue gets only a few milliseconds per batch, so busy connections
+// can't starve the others, however many there are.
 #pragma once
 
 #include <cstddef>
@@ -30,8 +30,8 @@ namespace kv::api {
 
 class HttpConnection;
 
-// The limit on a server's concurrent TLS handshakes. They may use a quarter of the clients' file
-// descriptors, and memory_bytes_max / 4.
+// The limit on a server's concurrent TLS handshakes, which may use a quarter of the file
+// descriptors and a quarter of the memory that are available for clients.
 size_t HandshakesMax(const HttpOptions& options);
 
 class HttpLoop {
@@ -58,13 +58,12 @@ class HttpLoop {
   // The uptime, read once for each batch.
   absl::Duration now() { return now_ ? *now_ : now_.emplace(Clock()); }
   absl::Duration Clock() const { return runtime_->Uptime(); }
-  // Whether work that started at `began` has used up a connection's time slice, kShare.
+  // Whether work that started at `began` has used up a connection's time slice.
   bool ShareIsUsed(absl::Duration began) const { return Clock() - began >= kShare; }
   std::vector<char>& in_buffer() { return in_buffer_; }
   std::string& out_buffer() { return out_buffer_; }
 
-  // Runs `task`, or `callback` with `argument`, soon, when no function of a session
-  // or of nghttp2 is on the stack.
+  // Runs `task`, or `callback(argument)`, soon, once no session or nghttp2 code is on the stack.
   void Defer(Loop::Task task) { deferred_.push_back(std::move(task)); }
   template <typename Callback, typename Argument>
   void Defer(Callback callback, Argument argument) {

@@ -17,8 +17,8 @@
 
 namespace kv::api {
 
-// Splits a request body into JSON objects, in whatever pieces it arrives. It only counts brackets.
-// Invalid text also becomes a message, which the JSON parser then refuses.
+// Incrementally splits a request body into JSON objects by counting brackets. It doesn't validate:
+// invalid text is also passed on as a message, which the JSON parser then rejects.
 class JsonSplitter {
  public:
   // Treats the body as a stream of objects. By default, text after the first object is ignored.
@@ -58,7 +58,7 @@ struct PlainHttp {
   int code = 0;  // The HTTP status, or 0 until the response begins.
   std::vector<std::pair<std::string_view, std::string>> headers;  // The names are literals.
   bool streams = false;   // The length of the response is not known in advance.
-  std::string last_line;  // An error that follows the message which is being sent.
+  std::string last_line;  // An error to send after the current message.
 };
 
 HttpRequest ParseTarget(std::string_view target);

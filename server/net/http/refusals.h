@@ -1,5 +1,5 @@
-// Remembers which limits have recently refused, disconnected or starved a client, for
-// `kvctl status`.
+// Records which limits have recently rejected, disconnected or starved a client, for `kvctl
+// status`.
 #pragma once
 
 #include <cstdint>
@@ -19,7 +19,8 @@ namespace kv::api {
 // Thread-safe. All times are values of Runtime::Uptime.
 class Refusals {
  public:
-  static constexpr absl::Duration kKeep = absl::Minutes(5);  // After a limit's last refusal.
+  // How long a row outlives its last event.
+  static constexpr absl::Duration kKeep = absl::Minutes(5);
   static constexpr absl::Duration kLongWait = absl::Seconds(5);
 
   enum class Kind { kRefused, kDelayed };  // kDelayed: the client has waited for kLongWait.
@@ -27,7 +28,7 @@ class Refusals {
     Kind kind = Kind::kRefused;
     std::string limit;
     int64_t count = 0;
-    // The last refusal.
+    // The remaining fields describe the most recent event.
     absl::Duration time;
     std::string address;
     std::string user;

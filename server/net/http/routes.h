@@ -18,14 +18,14 @@ struct Call;
 struct HttpRequest {
   std::string path;  // Without the query. `path` and `query` are percent-decoded.
   std::multimap<std::string, std::string, std::less<>> query;
-  // Who is asking. Valid as long as the HttpRespond, and null for a request of the process itself.
+  // The caller's context, valid as long as the HttpRespond. Null for an in-process request.
   const Call* call = nullptr;
 };
 
 struct HttpResponse {
   int code = 200;
   std::string body;
-  std::string_view content_type = "text/plain; charset=utf-8";         // It must be a literal.
+  std::string_view content_type = "text/plain; charset=utf-8";         // Must be a literal.
   std::vector<std::pair<std::string_view, std::string>> headers = {};  // The names are literals.
 };
 

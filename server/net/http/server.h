@@ -1,5 +1,5 @@
-// The HTTP server of the client port (gRPC, JSON, routes) and of the admin port (routes).
-// It knows no method or path by name.
+// The HTTP server behind the client port (gRPC, JSON and plain routes) and the admin port (routes
+// only). Methods and routes are passed in; the server doesn't define any.
 //
 //   HttpServer      opens the listening sockets and distributes connections over its loops
 //   tls::Handshaker for https:// URLs: the TLS handshake, before a loop gets the connection
@@ -10,10 +10,10 @@
 //   Http2Endpoint   frames, flow control and floods; the peer port uses it, too
 //   Http1Session    adds HTTP/1: one call at a time
 //   HttpCall        one request and its response; its service may answer from any thread
-//   MemoryBudget    what clients make this process hold
+//   MemoryBudget    limits the memory held on behalf of clients
 //
-// kvd does not use gRPC's own server on the client port: it costs 16-60 us of CPU per call, this
-// one 3-6 us, and the distribution's version has known CVEs.
+// The client port doesn't use the gRPC library's server, because that costs 16-60 us of CPU time
+// per call compared with 3-6 us here, and because the distribution's version has known CVEs.
 #pragma once
 
 #include <atomic>
@@ -39,10 +39,10 @@ class Handshaker;
 
 namespace kv::api {
 
-// The requests that a listening socket is for.
+// Which kinds of requests a listening socket accepts.
 enum class Serves { kAll, kOnlyGrpc, kOnlyHttp };
 
-// Counters of a server, for the metrics.
+// Server counters that are exported as metrics.
 struct HttpCounts {
   std::atomic<int64_t> connections = 0;  // The connections that are open now.
   std::atomic<uint64_t> shed = 0;        // Calls and connections that were ended to free memory.
@@ -53,7 +53,7 @@ struct HttpCounts {
 struct HttpOptions {
   // An address that is listed with http:// and with https:// serves both.
   std::vector<std::string> listen_urls = {};
-  // If there are any, these URLs serve everything but gRPC, and `listen_urls` serve only gRPC.
+  // If not empty, these URLs serve everything except gRPC, and `listen_urls` serve only gRPC.
   std::vector<std::string> listen_http_urls = {};
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   std::string thread_name = "front";
@@ -65,20 +65,20 @@ struct HttpOptions {
   absl::Duration handshake_timeout = absl::Seconds(10);
   // How long a client may take to send each 64 KiB of a request.
   absl::Duration idle_call_timeout = absl::Minutes(1);
-  // How long it may take to read each 64 KiB of a server stream. Other responses have no limit, and
-  // neither has a stream without messages.
+  // How long a client may take to read each 64 KiB of a server stream. There is no such limit for
+  // other responses, or while the stream has nothing to send.
   absl::Duration unread_stream_timeout = absl::Minutes(5);
 
-  // How long a route's handler may take to respond. Then the client gets status 503.
+  // How long a route's handler may take before the client gets status 503.
   absl::Duration handler_timeout = absl::Minutes(1);
 
   // The next six options apply to requests that are not gRPC.
-  bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
+  bool reuse_connections = false;                 // Enables HTTP/1 keep-alive.
   std::vector<std::string> allowed_origins = {};  // The origins for CORS. "*" allows all.
-  std::vector<std::string> allowed_hosts = {};    // If set, the valid Host headers without TLS.
-  bool checks_origin = false;  // If false, only requests with a client certificate are checked.
-  bool serves_pages = false;   // Pages from this server need not be in `allowed_origins`.
-  // Without TLS, such a page must use one of these names, an allowed host, or an IP address.
+  std::vector<std::string> allowed_hosts = {};    // If set, non-TLS requests need one as Host.
+  bool checks_origin = false;  // If false, Origin is checked only with a client certificate.
+  bool serves_pages = false;   // Allows same-origin pages without `allowed_origins`.
+  // Without TLS, a same-origin page must use one of these names, an allowed host or an IP address.
   std::vector<std::string> own_hosts = {"localhost"};
 
   size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
@@ -89,13 +89,13 @@ struct HttpOptions {
   size_t memory_bytes_max = size_t{512} << 20;
   std::shared_ptr<MemoryBudget> budget = nullptr;
   absl::Duration keepalive_min_time = absl::Seconds(5);  // A client's shortest ping interval.
-  absl::Duration keepalive_interval = absl::Hours(2);    // The silence before the server pings.
+  absl::Duration keepalive_interval = absl::Hours(2);    // Idle time before the server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);  // How long the server awaits a pong.
 
   std::shared_ptr<HttpCounts> counts = std::make_shared<HttpCounts>();
 };
 
-// How many new connections of this process, on any port, have met a shortage of file descriptors.
+// How often a new connection found the process short of file descriptors, across all ports.
 uint64_t DescriptorShortages();
 
 class HttpLoop;
@@ -110,8 +110,8 @@ class HttpServer {
   absl::Status Start(Runtime* runtime, const HttpOptions& options, RpcMethods methods,
                      HttpRoutes routes = {});
 
-  // Sends GOAWAY on each HTTP/2 connection. Running calls continue, and new connections are served.
-  // HTTP/1 connections stay, because closing one can fail a request. Does not block.
+  // Sends GOAWAY on every HTTP/2 connection, without blocking. Running calls continue and new
+  // connections are accepted. HTTP/1 connections stay open, because closing one can fail a request.
   void AskClientsToReconnect();
 
   // Accepts no new calls, lets running calls finish for at most `grace`, and cancels the rest.
@@ -134,8 +134,8 @@ class HttpServer {
   int port_ = 0;
 };
 
-// The number of loops for the client port: half the processors, 1 to 8. The storage and Raft
-// threads need the other half.
+// The number of event loops for the client port: half the CPUs, from 1 to 8. The other half is left
+// for the storage and Raft threads.
 int FrontLoops(uint64_t processors);
 
 }  // namespace kv::api

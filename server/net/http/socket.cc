@@ -56,8 +56,8 @@ std::shared_ptr<void> AcceptOn(EventLoop& loop, Descriptor listener, OnAccept ac
 Socket::Socket(tls::Established connection)
     : descriptor_(std::move(connection.socket)), tls_(std::move(connection.stream)) {
   SetOption(IPPROTO_TCP, TCP_NODELAY, 1);
-  // TCP keepalive, with etcd's times. Without it, a NAT or a firewall silently forgets the
-  // connection of a quiet watch. It also finds the clients that have disappeared.
+  // Enable TCP keepalive with etcd's intervals. It stops a NAT or firewall from silently dropping
+  // the connection of an idle watch, and it detects clients that have disappeared.
   SetOption(IPPROTO_TCP, TCP_KEEPIDLE, 30);
   SetOption(IPPROTO_TCP, TCP_KEEPINTVL, 15);
   SetOption(SOL_SOCKET, SO_KEEPALIVE, 1);

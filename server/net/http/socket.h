@@ -1,5 +1,5 @@
-// The sockets of the client port and the peer port: how they accept connections, and how they move
-// bytes, with or without TLS. No function blocks.
+// Non-blocking sockets for the client and peer ports: accepting connections, and reading and
+// writing with or without TLS.
 #pragma once
 
 #include <cstddef>
@@ -17,9 +17,9 @@
 
 namespace kv::api {
 
-// Passes each connection of `listener` to `accept`, on `loop`, until the result is destroyed.
-// Destroy it on the loop, or after the loop has stopped. `accept` gets an error if the process is
-// out of files or memory. Connections then wait in the kernel's queue for a moment.
+// Calls `accept` on `loop` for each new connection until the returned handle is destroyed, which
+// must happen on the loop or after it has stopped. If the process runs out of file descriptors or
+// memory, `accept` gets an error and accepting pauses briefly.
 using OnAccept = std::function<void(absl::StatusOr<Descriptor>)>;
 [[nodiscard]] std::shared_ptr<void> AcceptOn(EventLoop& loop, Descriptor listener, OnAccept accept);
 
@@ -36,8 +36,8 @@ class Socket {
   // Calls recv once. The result points into `buffer`, or with TLS into `decrypted` (pass it empty).
   Input Read(std::span<char> buffer, std::string& decrypted);
 
-  // Write sends `bytes`, and keeps what the kernel does not take. While bytes are unsent, call
-  // Flush instead. Both return how many bytes the kernel took, or nullopt after a failure.
+  // Write sends `bytes` and buffers whatever the kernel doesn't accept. While unsent_bytes() > 0,
+  // call Flush instead. Both return the number of bytes sent, or nullopt on error.
   std::optional<size_t> Write(std::string_view bytes, bool last = false);
   std::optional<size_t> Flush() { return Send(unsent_); }
   size_t unsent_bytes() const { return unsent_.size(); }

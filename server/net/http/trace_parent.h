@@ -1,4 +1,4 @@
-// The header `traceparent` of W3C Trace Context. It names the client's span that caused a call.
+// The W3C Trace Context `traceparent` header, which identifies the client span that made a call.
 #pragma once
 
 #include <cstdint>

@@ -34,7 +34,7 @@ uint64_t FromBigEndian(std::string_view bytes) {
   return number;
 }
 
-// The codes of section 7.4, and those that IANA has added.
+// Whether a close frame may carry `code`: those in section 7.4, and later IANA additions.
 bool MayBeSent(uint64_t code) {
   return (code >= 1000 && code <= 1003) || (code >= 1007 && code <= 1014) ||
          (code >= 3000 && code <= 4999);

@@ -29,8 +29,8 @@ std::string CloseFrame(uint16_t code, std::string_view reason);  // `reason` has
 // The opening handshake (section 4.2).
 class Handshake {
  public:
-  // `name` is in lower case. Returns the token of `Sec-WebSocket-Protocol: Bearer, TOKEN`, which is
-  // how a browser logs in. Returns an empty string for other headers.
+  // Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`, which is how a browser
+  // authenticates, or an empty string for other headers. `name` must be lowercase.
   std::string_view OnHeader(std::string_view name, std::string_view value);
   bool requested() const { return requested_; }
   std::optional<HttpResponse> Refusal() const;
@@ -72,7 +72,7 @@ class Parser {
   const size_t message_bytes_max_;
   bool closed_ = false;
 
-  std::string header_;  // Of the current frame. Once it is complete, it ends with the mask.
+  std::string header_;  // The current frame's header. When complete, it ends with the mask.
   Opcode opcode_ = Opcode::kContinuation;
   bool is_final_ = false;
   uint64_t payload_left_ = 0;
@@ -81,7 +81,7 @@ class Parser {
 
   std::optional<Opcode> message_;  // The type of the message that has begun.
   uint64_t message_bytes_ = 0;
-  std::string partial_;  // The beginning of a character of a text message.
+  std::string partial_;  // An incomplete UTF-8 sequence at the end of the text so far.
 };
 
 }  // namespace kv::api::websocket

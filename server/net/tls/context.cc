@@ -112,7 +112,7 @@ const SecretKey* Context::FindKey(std::string_view id) const {
   return key == keys_.end() ? nullptr : &*key;
 }
 
-// Searches the CRLs directly, because OpenSSL's check refuses all certificates once a CRL expires.
+// Searches the CRLs directly, because OpenSSL's check rejects all certificates once a CRL expires.
 bool Context::AnyIsRevoked(std::span<const Owned<X509>> certificates) const {
   for (const Owned<X509_CRL>& list : revocation_lists_) {
     for (const Owned<X509>& each : certificates) {

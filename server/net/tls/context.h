@@ -1,8 +1,8 @@
-// The certificates, keys and rules of one port at one time. Immutable and thread-safe: when a file
-// changes, Credentials makes a new Context.
+// A snapshot of one port's certificates, keys and TLS settings. Immutable and thread-safe: when a
+// file changes, Credentials creates a new Context.
 //
-// Sessions are never resumed, because a ticket would outlive a revoked certificate or a dropped
-// key. There is no early data and no renegotiation.
+// Session resumption is disabled, because a ticket would outlive a revoked certificate or a removed
+// key. Early data and renegotiation are disabled too.
 #pragma once
 
 #include <memory>
@@ -20,7 +20,7 @@
 
 namespace kv::tls {
 
-// The files that Settings names.
+// The contents of the files named in Settings.
 struct Files {
   File cert = {};
   File key = {};
@@ -42,11 +42,11 @@ class Context {
   SSL_CTX* callee() const { return callee_.get(); }
   SSL_CTX* caller() const { return caller_.get(); }
 
-  // The pre-shared keys, in the order in which a caller tries them.
+  // The pre-shared keys, in the order that outgoing connections try them.
   const std::vector<SecretKey>& keys() const { return keys_; }
   const SecretKey* FindKey(std::string_view id) const;  // Returns null if the key is unknown.
 
-  // These three functions serve to verify the certificates of the other end.
+  // These three are used to verify the other end's certificate chain.
   X509_STORE& trusted() const { return *trusted_; }
   bool AnyIsRevoked(std::span<const Owned<X509>> certificates) const;
   bool AllowsNameOf(X509& certificate) const;

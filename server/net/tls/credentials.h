@@ -1,4 +1,4 @@
-// The current Context of one port. It is reloaded from the files that the settings name.
+// Holds a port's current TLS Context, and reloads it when the certificate or key files change.
 //
 // context(), disk() and tls_required() are thread-safe. The other functions block on the disk, and
 // only one thread at a time may call them.
@@ -16,7 +16,7 @@
 
 namespace kv::tls {
 
-// Replaces the file atomically and durably. Only its owner may read it.
+// Replaces the file atomically and durably, with mode 0600.
 absl::Status WriteKeyFile(const File& file);
 
 class Credentials {
@@ -30,11 +30,11 @@ class Credentials {
   };
   explicit Credentials(Options options) : options_(std::move(options)) {}
 
-  // Reads the files and uses them. After an error the previous context stays.
+  // Builds a new context from the files. On error, the previous context stays in use.
   absl::Status Load();
-  // Loads changed files. Call it about once a second. It waits until two calls in a row read the
-  // same content, because a certificate and its key are not replaced atomically. Logs each error
-  // and each new warning once.
+  // Reloads changed files; call it about once a second. Because a certificate and its key are not
+  // replaced atomically, a change takes effect only after two consecutive calls have read the same
+  // content. Each error and each new warning is logged once.
   void Reload();
 
   std::shared_ptr<const Context> context() const;  // Null until Load has succeeded.
@@ -46,7 +46,7 @@ class Credentials {
   bool has_secret() const { return !options_.settings.secret_file.empty(); }
   void SetDisk(std::string uuid);  // See Stream::Options::disk.
   std::string disk() const;
-  // Whether this member refuses peer connections without TLS (server/app/tls_enforcer.h).
+  // Whether this member rejects peer connections without TLS (server/app/tls_enforcer.h).
   void SetTlsRequired(bool required) { tls_required_ = required; }
   bool tls_required() const { return tls_required_; }
 

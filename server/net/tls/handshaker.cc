@@ -24,7 +24,7 @@ constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1)
 constexpr size_t kReceivedMax = 64 << 10;
 // How long a handshake may keep its slot while others wait for one.
 constexpr absl::Duration kPatience = absl::Seconds(1);
-constexpr absl::Duration kWaitMax = absl::Minutes(1);  // For a slot.
+constexpr absl::Duration kWaitMax = absl::Minutes(1);  // The longest wait for a slot.
 constexpr absl::Duration kTick = absl::Milliseconds(100);
 // The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
 constexpr uint64_t kOwnCalls = UINT64_MAX;
@@ -43,8 +43,8 @@ void Remove(std::map<uint64_t, std::set<uint64_t>>& by_address, uint64_t address
   if (by_address[address].empty()) by_address.erase(address);
 }
 
-// Fails if a waiting handshake must end. recv() cannot tell that the client has closed the
-// connection, because its ClientHello is still unread.
+// Fails if a handshake that is waiting for a slot should be dropped. It uses poll() because recv()
+// can't report that the client has closed the connection while the ClientHello is unread.
 absl::Status CheckWaiting(int socket, size_t unread) {
   pollfd closed{.fd = socket, .events = POLLRDHUP, .revents = 0};
   if (poll(&closed, 1, 0) > 0) return absl::UnavailableError("it has closed the connection");
@@ -56,7 +56,7 @@ absl::Status CheckWaiting(int socket, size_t unread) {
 }  // namespace
 
 struct Handshaker::Handshake {
-  Established connection;  // A callee makes its stream when the first byte arrives.
+  Established connection;  // The stream is created when the handshake starts to run.
   Stream::Options options;
   bool plaintext_ok = false;
   absl::Duration deadline;
@@ -64,8 +64,8 @@ struct Handshaker::Handshake {
   RemoteAddress from = {.number = kOwnCalls};
   uint64_t number = 0;
   bool ready = false;
-  bool has_sent = false;   // Unlike a load balancer's probe, it has sent something.
-  bool has_asked = false;  // For a slot.
+  bool has_sent = false;   // False for a load balancer's probe, which sends nothing.
+  bool has_asked = false;  // Whether it has requested a slot.
   std::optional<absl::Duration> slot_since = {};  // The uptime at which it got its slot.
   size_t received = 0;
   std::string unsent = {};
@@ -116,7 +116,7 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
   });
 }
 
-// Drops one handshake from the address that has the most: its oldest, preferably without a slot.
+// Drops the oldest handshake from the address that has the most, preferring one without a slot.
 void Handshaker::MakeRoom() {
   const std::set<uint64_t>& most =
       std::ranges::max_element(by_address_, {}, [](const auto& entry) {
@@ -180,7 +180,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
         RETURN_IF_ERROR(CheckWaiting(socket.get(), received.size()));
         return false;
       }
-      handshake.slot_since = runtime_->Uptime();  // Waiting for this thread was not its fault.
+      handshake.slot_since = runtime_->Uptime();  // Don't count time queued on this thread.
     }
     stream = std::make_unique<Stream>(std::move(context), handshake.options);
   }
@@ -251,7 +251,7 @@ void Handshaker::Tick() {
     }
   }
   for (const uint64_t number : late) End(number, absl::DeadlineExceededError("timeout"));
-  // A crowd of honest clients has a few stragglers too, but its other slots keep turning over.
+  // A burst of legitimate clients also has stragglers, so evict only if half the slots are stalled.
   if (2 * stalled.size() < options_.running_max) stalled.clear();
   for (const uint64_t number : stalled) {
     if (waiting_.empty()) break;

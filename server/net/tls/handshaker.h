@@ -1,10 +1,11 @@
-// Runs the TLS handshakes of one port on a thread of its own, and hands over finished connections.
-// A signature takes milliseconds, which would delay all requests of a loop.
+// Runs a port's TLS handshakes on a dedicated thread, because a signature takes milliseconds and
+// would delay every request on an event loop. Finished connections are passed to a callback.
 //
-// A handshake needs memory, so only a limited number run at once. An incoming one asks for a slot
-// when its ClientHello has arrived. If none is free, the addresses take turns, each with its newest
-// handshake, so that a new client never waits behind a backlog of stalled ones. If handshakes wait
-// and half of the slots have been held for over a second, the oldest of those are closed.
+// To bound memory, only a fixed number of handshakes run at once. An incoming handshake requests a
+// slot when its ClientHello arrives. Free slots go to the waiting client addresses in round-robin
+// order, newest handshake first, so that a new client never waits behind a backlog of stalled ones.
+// If handshakes are waiting while at least half the slots have been held for over a second, the
+// oldest stalled handshakes are closed.
 //
 // Thread-safe. The destructor closes open handshakes without a callback.
 #pragma once
@@ -30,7 +31,7 @@
 
 namespace kv::tls {
 
-// A connection after its handshake. All later bytes are still in the socket.
+// A connection whose handshake is complete. Any bytes after the handshake are still in the socket.
 struct Established {
   Descriptor socket;
   std::unique_ptr<Stream> stream = nullptr;  // Null if the connection does not use TLS.
@@ -44,9 +45,9 @@ class Handshaker {
   static constexpr size_t kWaitingBytesMax = 8 << 10;
 
   struct Options {
-    size_t open_max = 128;                       // The limit for all handshakes.
-    size_t running_max = 128;                    // The limit for those that run.
-    absl::Duration timeout = absl::Seconds(10);  // For each step of an incoming one.
+    size_t open_max = 128;                       // Waiting plus running handshakes.
+    size_t running_max = 128;                    // The number of slots.
+    absl::Duration timeout = absl::Seconds(10);  // Per stage of an incoming handshake.
     bool http2 = true;                           // See Stream::Options.
     // Called on the handshaker's thread when a handshake is dropped to make room. May be null.
     std::function<void(const RemoteAddress&)> on_evicted = nullptr;
@@ -55,7 +56,7 @@ class Handshaker {
   Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options);
   ~Handshaker();
 
-  // Gets the result once, on the handshaker's thread. A timeout gives DEADLINE_EXCEEDED.
+  // Called once, on the handshaker's thread. A timeout is reported as DEADLINE_EXCEEDED.
   using Done = absl::AnyInvocable<void(absl::StatusOr<Established>) &&>;
 
   // Runs the server side of a handshake. With `plaintext_ok`, a connection without TLS is passed to
@@ -91,10 +92,10 @@ class Handshaker {
   ByAddress waiting_;                                        // Those that wait for a slot.
   uint64_t last_served_ = 0;                                 // The address that last got a slot.
   size_t running_ = 0;                                       // The slots that are in use.
-  FairQueue<uint64_t> ready_;  // Those whose sockets are ready. Tick removes any that have ended.
+  FairQueue<uint64_t> ready_;  // Handshakes with socket events. Tick removes finished ones.
   bool runs_ = false;          // RunNext is posted.
   bool ticks_ = false;         // Tick is posted.
-  std::map<std::string, LogLimit> log_limits_;  // One for each of the few reasons of a failure.
+  std::map<std::string, LogLimit> log_limits_;  // Keyed by error message (a small set).
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -1,4 +1,4 @@
-// The TLS settings of one port. They have the names and the meaning of etcd's flags.
+// The TLS settings of one port. Their names and meanings follow etcd's flags.
 #pragma once
 
 #include <string>
@@ -16,17 +16,17 @@ struct Protocol {
   int self_signed_years = 1;
 };
 
-// Files have the format PEM; a revocation list may also be DER. An empty name means no file.
+// Files are PEM, although a revocation list may also be DER. An empty path means no file.
 struct Settings {
   std::string cert_file = {};  // The certificate of the port, followed by its intermediate CAs.
   std::string key_file = {};
   // The certificate for outgoing connections. The default is the port's certificate.
   std::string client_cert_file = {};
   std::string client_key_file = {};
-  std::string trusted_ca_file = {};  // If it is set, every caller needs a certificate.
+  std::string trusted_ca_file = {};  // If set, every client must present a certificate.
   std::string crl_file = {};
   bool client_cert_auth = false;
-  bool auto_tls = false;  // Uses a self-signed certificate, and does not verify that of a callee.
+  bool auto_tls = false;  // Uses a self-signed certificate, and doesn't verify servers.
   // If names are listed, the certificate of the other end must have one of them.
   std::vector<std::string> allowed_common_names = {};
   std::vector<std::string> allowed_hostnames = {};

@@ -18,7 +18,7 @@ constexpr size_t kRecordBytes = 16 << 10;
 constexpr size_t kRecordOverhead = 32;
 // Limits KeyUpdate floods: each costs a key derivation. Real peers send one in millions of records.
 constexpr int kKeyUpdatesMax = 100;
-// The session id context. With SSL_VERIFY_PEER, OpenSSL refuses pre-shared keys that lack it.
+// The session ID context. With SSL_VERIFY_PEER, OpenSSL rejects pre-shared keys that lack it.
 constexpr std::string_view kApplication = "kvd";
 // The protocol lists for ALPN. A length byte precedes each name.
 constexpr std::string_view kOnlyHttp2 = "\2h2";
@@ -189,7 +189,7 @@ Fault Stream::VerifyOtherEnd(const Context& context, std::optional<absl::Time> n
       context.trusted(), shown_,
       {.role = options_.host.empty() ? kClient : kServer, .now = now, .host = options_.host});
   if (result.fault) return result.fault;
-  // As in etcd, refuse if any presented certificate is revoked, even one outside the verified path.
+  // As in etcd, reject if any presented certificate is revoked, even one outside the verified path.
   if (context.AnyIsRevoked(result.path) || context.AnyIsRevoked(shown_)) {
     return {X509_V_ERR_CERT_REVOKED, !context.AnyIsRevoked(std::span(shown_).first(1))};
   }

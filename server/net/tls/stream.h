@@ -1,5 +1,5 @@
-// One end of a TLS connection, without a socket: bytes go in, and bytes come out. Not thread-safe,
-// but it may move between threads.
+// One end of a TLS connection. It works on byte buffers and leaves socket I/O to its owner. Not
+// thread-safe, but it may move between threads.
 #pragma once
 
 #include <cstddef>
@@ -22,13 +22,13 @@ class Stream {
   static constexpr size_t kBytes = 40 << 10;
 
   struct Options {
-    // The host that the callee's certificate must be valid for. Empty if this end is the callee.
+    // The host name that the server's certificate must match. Empty if this end is the server.
     std::string host = {};
-    size_t key = 0;  // The index of the key that a caller offers, if the context has keys.
-    // The uuid of this member's disk. A caller sends it with its key id. A callee refuses a caller
-    // with the same uuid, which prevents reflection attacks.
+    size_t key = 0;  // Which of Context::keys() a client offers, if there are any.
+    // The UUID of this member's disk, which a client sends with its key ID. A server rejects a
+    // client that has the same UUID, to prevent reflection attacks.
     std::string disk = {};
-    bool http2 = true;  // Whether a callee accepts h2 besides http/1.1 (ALPN).
+    bool http2 = true;  // Whether a server accepts h2 in addition to http/1.1 (ALPN).
   };
   Stream(std::shared_ptr<const Context> context, Options options);
 
@@ -49,10 +49,10 @@ class Stream {
   void Close();  // Appends close_notify to the output, once.
   std::string TakeOutput() { return std::exchange(output_, {}); }
 
-  // Fails if `newest` lacks the key of this stream, or has revoked or no longer trusts the other
-  // end's certificate. Validity dates count only at the handshake, because certificates tend to
-  // expire together, and one missed renewal would cut all connections. Cheap if nothing has
-  // changed.
+  // Revalidates the connection after a reload; cheap if nothing has changed. Fails if `newest` no
+  // longer has this stream's pre-shared key, or revokes or no longer trusts the other end's
+  // certificate. As in etcd, expiry is checked only during the handshake, because certificates tend
+  // to expire together and one missed renewal would drop every connection.
   absl::Status Recheck(const std::shared_ptr<const Context>& newest);
   // Whether the last Recheck found that this stream's key is no longer the peer secret's first key.
   bool has_old_key() const;
@@ -73,15 +73,15 @@ class Stream {
   const Options options_;
   std::string_view input_;  // Valid only during Handshake and Decrypt.
   std::string output_;
-  std::string key_id_;        // The id of the key that the caller has offered.
-  std::string key_identity_;  // The identity that a caller sends: "KEY-ID DISK".
+  std::string key_id_;        // The ID of the pre-shared key that the client offered.
+  std::string key_identity_;  // The PSK identity that a client sends: "KEY-ID DISK".
   Chain shown_;               // The certificates that the other end has presented.
   Chain path_;                // The path from the other end's certificate to a trusted one.
   Fault fault_;               // Why the certificate verification has failed.
   absl::Time expiry_ = absl::InfiniteFuture();
   std::string common_name_;
   int key_updates_ = 0;       // How many KeyUpdates the other end has sent.
-  std::string_view refusal_;  // Why a callback has refused the other end. A literal.
+  std::string_view refusal_;  // Why a callback rejected the other end. Points to a literal.
   const Owned<SSL> ssl_;
 };
 

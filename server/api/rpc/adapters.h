@@ -1,9 +1,10 @@
-// Connects calls to service functions: one adapter for each kind of gRPC method. An adapter decodes
-// requests, encodes responses and counts both. It calls the function on the connection's loop.
+// Adapters from transport calls to typed service functions, one for each kind of gRPC method. An
+// adapter decodes requests, encodes responses, records metrics, and invokes the service function on
+// the connection's loop.
 //
-// Streams follow the flow-control windows. A service may write the next message when the client's
-// window has admitted the previous one, so a client that stops reading holds one message in memory.
-// Messages that the service has not read fill the stream's window, which slows only that client.
+// Streams get backpressure from flow control. A service can write a message only after the previous
+// one was sent, so a client that stops reading holds just one message in memory. Requests that the
+// service has not read fill the stream's window, which slows down only that client.
 #pragma once
 
 #include <memory>

@@ -1,4 +1,4 @@
-// The types that services are written with. They are independent of the transport.
+// The transport-independent types that services use to receive requests and send responses.
 //
 // A service function must not block the calling thread. It responds exactly once, from any thread.
 #pragma once
@@ -19,7 +19,7 @@
 
 namespace kv::api {
 
-// A parsed request with its encoding, which has no padding. A write proposes it to the Raft log.
+// A parsed request and its encoding without padding (see wire.h), which writes propose to Raft.
 template <typename Message>
 struct Received {
   Message message;
@@ -32,7 +32,7 @@ struct Encoded {
   std::string bytes;
 };
 
-// An encoded response whose end, unless `tail` is null, other responses may share.
+// An encoded response: `bytes`, followed by an optional `tail` that other responses may share.
 template <typename Message>
 struct PartlyShared {
   std::string bytes;
@@ -44,9 +44,9 @@ struct PartlyShared {
 template <typename Response>
 using Done = absl::AnyInvocable<void(absl::StatusOr<Response>) &&>;
 
-// Sends the messages of a stream, one at a time: `ready` is called once, when the next message may
-// be written, or with false if the client is gone and no more may be written. The service must call
-// Finish exactly once, even if the client is gone. Finish deletes the writer.
+// Sends a stream's responses one at a time. `ready` is called once for each Write: with true when
+// the next message may be written, or with false if the client is gone and writing must stop. The
+// service must call Finish exactly once, even if the client is gone. Finish deletes the writer.
 template <typename Response>
 class Writer {
  public:
@@ -57,8 +57,8 @@ class Writer {
   virtual void OnGone(absl::AnyInvocable<void() &&> gone) = 0;
 };
 
-// Receives the messages of a stream, one at a time: `next` is called with the next message, or with
-// nothing if the client closed its side or is gone. A read that is open at Finish is dropped.
+// Receives a stream's requests one at a time. `next` gets the next message, or nullopt if the
+// client has closed its side or is gone. A read that is still pending at Finish is dropped.
 template <typename Request>
 class Reader {
  public:

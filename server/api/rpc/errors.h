@@ -1,4 +1,4 @@
-// Translates the failure of a request into an error of etcd's API.
+// Translates request failures into etcd API errors.
 #pragma once
 
 #include "absl/status/status.h"
@@ -7,8 +7,8 @@
 
 namespace kv::api {
 
-// Converts a ReplicaError to etcd's error. Only after kUnknown may a write have happened, so it
-// becomes etcd's timeout error, on which no client retries a write automatically.
+// Converts a ReplicaError to the matching etcd error. kUnknown is the only error after which a
+// write may have been applied, so it maps to etcd's timeout, which no client retries automatically.
 absl::Status ToStatus(ReplicaError error);
 
 // The error for a request whose client has disconnected, has canceled it, or has timed out.

@@ -38,7 +38,7 @@ std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
       pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
 }
 
-// Builds the parse error. It copies only the field name from `error`, which may quote a password.
+// Builds the parse error. Only the field name is copied from `error`, which may quote a password.
 absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   const size_t end = error.find(": invalid value ");
   const std::string_view field = error.substr(0, end);
@@ -66,8 +66,8 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   options.ignore_unknown_fields = true;
   const auto status = pb::util::JsonStringToMessage(json, message.get(), options);
   if (status.ok()) return message->SerializeAsString();
-  // base64(1) wraps its output, and etcd accepts that. So try again without line breaks. They are
-  // not removed at once, because a password may contain them.
+  // etcd accepts the line breaks that base64(1) inserts, so retry without them. They aren't removed
+  // before the first attempt because a password may contain line breaks.
   const size_t size = json.size();
   absl::StrReplaceAll({{R"(\\)", R"(\\)"}, {R"(\n)", ""}, {R"(\r)", ""}}, &json);
   if (json.size() < size) return RequestFromJson(method, std::move(json));
@@ -101,8 +101,8 @@ bool WritesKeys(const pb::MethodDescriptor& method) {
 // A thread pool behind a FairQueue, so that a client with many tasks does not delay others.
 class JsonGateway::FairPool {
  public:
-  // The pool scans its queue for tasks whose client is gone, to free their memory early.
-  // `checks_max` is the amortized number of tasks scanned per task run; 0 disables the scan.
+  // The pool scans its queue for tasks whose client is gone, to free their memory early. On average
+  // it checks up to `checks_max` queued tasks for each task that it runs; 0 disables the scan.
   FairPool(Runtime* runtime, std::string_view name, int threads, size_t checks_max)
       : checks_max_(checks_max), threads_(runtime->NewWorkQueue(name, threads)) {}
 

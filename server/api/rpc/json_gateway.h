@@ -18,7 +18,7 @@ class JsonGateway {
   JsonGateway(Runtime* runtime, const HttpOptions& options);
   ~JsonGateway();
 
-  // Adds the JSON methods (json_paths.h) for the gRPC methods that `methods` has now.
+  // Adds a JSON method (json_paths.h) for each gRPC method that is already in `methods`.
   void AddTo(RpcMethods& methods);
 
  private:

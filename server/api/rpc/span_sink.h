@@ -12,11 +12,11 @@
 
 namespace kv::api {
 
-// The facts about a finished request that its spans show. It never has a value or a password.
+// What the spans of a finished request record. It never contains a value or a password.
 struct SampledRequest {
   TraceParent parent;
   std::string method;   // For example etcdserverpb.KV/Put.
-  std::string key;      // The beginning of one key, or empty.
+  std::string key;      // One of the request's keys, truncated. May be empty.
   std::string address;  // The client's address and port.
   uint16_t port = 0;
   size_t request_bytes = 0;
@@ -24,7 +24,7 @@ struct SampledRequest {
   absl::Status status;
   Phases phases;
   absl::Duration took;
-  absl::Time end = {};  // The sink sets it.
+  absl::Time end = {};  // Set by the sink.
 };
 
 // Thread-safe. Neither function waits for the network.
@@ -32,7 +32,7 @@ class SpanSink {
  public:
   virtual ~SpanSink() = default;
   virtual bool Sample(const TraceParent& parent) = 0;  // Decides whether a request gets spans.
-  virtual void Add(SampledRequest request) = 0;        // Call it when such a request ends.
+  virtual void Add(SampledRequest request) = 0;        // Call when a sampled request ends.
 };
 
 }  // namespace kv::api

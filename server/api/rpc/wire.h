@@ -13,8 +13,8 @@ namespace kv::api {
 
 // Fails with Internal, as gRPC libraries do, if `bytes` cannot be parsed.
 absl::Status Decode(const std::string& bytes, google::protobuf::Message* message);
-// Decodes a client's request. Refuses more than Call::fields_max fields before it parses them,
-// because a field of two bytes can become an object of a hundred. Drops unknown fields.
+// Decodes a client's request and drops unknown fields. Rejects more than Call::fields_max fields
+// before parsing, because a two-byte field can expand to an object of a hundred bytes.
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message);
 // Like DecodeRequest, but also removes padding from `bytes`: unknown fields, duplicate fields and

@@ -271,7 +271,7 @@ absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
 bool JwtKeys::Verify(std::string_view token) const {
   const auto parts = PartsOf(token);
   json header = parts ? ParseJson(parts->front()) : json();
-  // kvd knows no extension, so it must refuse each critical one (RFC 7515, section 4.1.11).
+  // kvd supports no extensions, so it must reject any critical one (RFC 7515, section 4.1.11).
   if (!header.is_object() || header.contains("crit")) return false;
   const bool valid = std::ranges::any_of(keys_, [&](const std::shared_ptr<const Key>& key) {
     return header["alg"] == key->method &&

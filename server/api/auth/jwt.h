@@ -15,7 +15,7 @@
 
 namespace kv::auth {
 
-// The claims of a token that kvd uses. Missing ones are empty.
+// The JWT claims that kvd uses. A missing claim keeps its default value.
 struct Claims {
   std::string username = {};  // This claim and `revision` are the same as in etcd's tokens.
   uint64_t revision = 0;
@@ -32,7 +32,7 @@ std::optional<Claims> PeekClaims(std::string_view token);
 
 class JwtKeys {
  public:
-  // Reads the key files of the settings. An error names the file.
+  // Reads the key files named in `settings`. Error messages include the path.
   static absl::StatusOr<JwtKeys> Load(const JwtSettings& settings);
   // Takes the public keys of a JSON Web Key Set (RFC 7517).
   static absl::StatusOr<JwtKeys> FromKeySet(const std::string& json);
@@ -46,7 +46,7 @@ class JwtKeys {
  private:
   struct Key;
   std::vector<std::shared_ptr<const Key>> keys_;
-  bool signs_ = false;  // The first key is a private key, and signs.
+  bool signs_ = false;  // Whether the first key is a private key, used for signing.
 };
 
 }  // namespace kv::auth

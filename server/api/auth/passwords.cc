@@ -111,7 +111,8 @@ void Passwords::Add(const ConnectionId& from, Job job) {
   std::move(job.done)(std::move(job.hash));
 }
 
-// Penalty = computed hashes + queued jobs (if untrusted). So a login overtakes bursts of guesses.
+// A client's penalty is the number of hashes computed for it, plus its queued jobs unless it has
+// sent a correct password before. This lets a legitimate client overtake a burst of guesses.
 void Passwords::UpdatePenalty(uint64_t client) {
   size_t work = trusted_.contains(client) ? 0 : queue_.SizeOf(client);
   if (const auto computed = computed_.find(client); computed != computed_.end()) {
@@ -139,8 +140,7 @@ void Passwords::RunNext() {
   std::vector<Job> abandoned;
   {
     const MutexLock lock(mutex_);
-    // Only wrong passwords stall the queue. Free the memory of the calls that have ended behind
-    // them.
+    // Only wrong passwords can back up the queue, so this is the time to free abandoned calls.
     if (absl::IsUnauthenticated(result.status())) {
       abandoned = queue_.RemoveIf([](const Job& each) { return !each.client_waits(); });
     }

@@ -1,11 +1,11 @@
 // Hashes and checks passwords with bcrypt, on a work queue. Thread-safe.
 //
-// A hash takes about 80 ms, so jobs wait in a FairQueue. The client that has caused the
-// least work goes first. The queue has no limit, because its calls count for the clients' memory.
+// A hash takes about 80 ms, so jobs wait in a FairQueue that favors the client that has caused the
+// least work. The queue needs no limit, because waiting calls count against the memory budget.
 //
-// Correct passwords are cached as HMACs, and accepted without bcrypt. An attacker could guess
-// quickly by treating any delay as "wrong". So a cache miss turns the cache off for that user until
-// bcrypt has finished, and each guess costs the time of a hash.
+// Correct passwords are cached as HMACs and then accepted without bcrypt. This would let an
+// attacker guess quickly by treating any delay as a wrong guess, so a cache miss disables the cache
+// for that user until bcrypt has finished. Each guess therefore still costs a full hash.
 #pragma once
 
 #include <cstdint>
@@ -26,12 +26,12 @@
 
 namespace kv::auth {
 
-// Refuses a password that bcrypt would truncate.
+// Rejects a password that bcrypt would truncate.
 absl::Status CheckPassword(std::string_view password);
 
 // The content of a password file: a password, or its hash (base/password_hash.h).
 struct PasswordFile {
-  std::string text;  // Without the line end, and without the prefix of a hash.
+  std::string text;  // Without the trailing newline or the hash prefix.
   bool is_hash = false;
 };
 // `cost` is the value of --bcrypt-cost. A hash that would take far longer to check is an error.
@@ -43,7 +43,7 @@ class Passwords {
   Passwords(Runtime* runtime, int cost, int threads, Sources sources = {});
   ~Passwords() { threads_->Stop(); }
 
-  // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
+  // Rejects anything but a bcrypt hash, and hashes whose cost is far too high.
   absl::Status CheckHash(const std::string& hash) const;
   absl::StatusOr<PasswordFile> ReadRootPassword(const std::string& path) const;
 
@@ -61,7 +61,7 @@ class Passwords {
     std::string hash;  // The hash to verify against. If it is empty, the job computes a new hash.
     api::ClientWaits client_waits;
     Done done;
-    std::optional<size_t> user = {};  // The hash of the name, if the job verifies a password.
+    std::optional<size_t> user = {};  // A hash of the user name. Set only by Verify.
     bool closed_shortcut = false;
   };
 
@@ -79,9 +79,9 @@ class Passwords {
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
   // How many hashes were computed for each client since the queue was last empty.
   std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
-  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Clients that sent a right password.
-  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // The users for whom the cache is off.
-  // The cache of correct passwords. It maps a bcrypt hash to the keyed hash of its password.
+  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Sent a correct password.
+  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // Users whose cache is disabled.
+  // The cache of correct passwords: maps a bcrypt hash to the HMAC of that hash and its password.
   std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);
   const std::unique_ptr<Executor> threads_;
 };

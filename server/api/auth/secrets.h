@@ -1,4 +1,4 @@
-// Secret keys from OpenSSL, and their form as text. Thread-safe.
+// Helpers for generating, reading, comparing and decoding secrets. Thread-safe.
 #pragma once
 
 #include <cstddef>
@@ -20,7 +20,7 @@ absl::Time CoarseNow();
 // Fails with NOT_FOUND if the file does not exist.
 absl::StatusOr<std::string> ReadSecretFile(const std::string& path);
 
-// The clock, the random source and the files for logins. The simulation replaces them.
+// The clock, random source and file access used by authentication. The simulation replaces them.
 struct Sources {
   std::function<absl::Time()> now = CoarseNow;
   std::function<std::string()> secret = RandomSecret;  // Returns kSecretBytes bytes.
@@ -30,7 +30,7 @@ struct Sources {
 // Compares in constant time, so the duration does not reveal where the secrets differ.
 bool SameSecret(std::string_view a, std::string_view b);
 
-// Decodes base64url without padding (RFC 7515 §2). Refuses non-canonical encodings.
+// Decodes base64url without padding (RFC 7515 §2). Rejects non-canonical encodings.
 std::optional<std::string> DecodeBase64Url(const std::string& text);
 
 }  // namespace kv::auth

@@ -1,9 +1,8 @@
-// Verifies the tokens that Kubernetes gives to pods, with the public keys of its API server.
-// LoginSources fetches the keys. While the API server is unreachable, the known keys stay in use.
+// Verifies Kubernetes ServiceAccount tokens with the API server's public keys, which LoginSources
+// fetches. While the API server is unreachable, the last known keys stay in use.
 //
-// The API server may have added a key since the last fetch. So a token that no known key has signed
-// is invalid only if a fetch that began after its first use has not found the key either.
-// Thread-safe.
+// The API server may have added a key since the last fetch, so a token with an unknown signing key
+// is declared invalid only after a fetch that started after the token's first use. Thread-safe.
 #pragma once
 
 #include <cstddef>
@@ -30,13 +29,13 @@ class ServiceAccounts {
 
   // Call it right before each request for the keys. Only one request may run at a time.
   void BeginFetch();
-  // Replaces all keys with those in `key_set`, a response of /openid/v1/jwks. The expected issuer
-  // comes from `own_token`, this pod's token. Fails if kvd's audience is also the API server's.
-  // Keys that an earlier process has saved never replace others.
+  // Replaces all keys with those in `key_set`, a response from /openid/v1/jwks, except that keys
+  // saved by an earlier process are used only if there are none yet. The expected issuer is taken
+  // from `own_token`, this pod's token. Fails if kvd's audience is also the API server's.
   enum class Source { kFetched, kSaved };
   absl::Status SetKeys(Source source, const std::string& key_set, std::string_view own_token);
   bool has_keys() { return issuer() != nullptr; }
-  bool key_missed();  // Whether Verify has missed a key since the last BeginFetch.
+  bool key_missed();  // Whether Verify has seen an unknown key since the last BeginFetch.
 
   // Checks signature and claims; the caller checks the times. The token needs an expiry, and kvd as
   // its only audience, so that it cannot be replayed between kvd and another service. Fails with
@@ -55,7 +54,7 @@ class ServiceAccounts {
   const std::string audience_;
   Mutex mutex_;
   std::shared_ptr<const Issuer> issuer_ ABSL_GUARDED_BY(mutex_);
-  uint64_t fetches_ ABSL_GUARDED_BY(mutex_) = 0;  // How many have begun.
+  uint64_t fetches_ ABSL_GUARDED_BY(mutex_) = 0;  // Fetches started so far.
   bool key_missed_ ABSL_GUARDED_BY(mutex_) = false;
   // For the hash of each token with an unknown key, the value of `fetches_` at its first use.
   std::unordered_map<size_t, uint64_t> first_missed_ ABSL_GUARDED_BY(mutex_);

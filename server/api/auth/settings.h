@@ -18,12 +18,12 @@ struct JwtSettings {
 
 struct Settings {
   int bcrypt_cost = 10;
-  absl::Duration token_ttl = absl::Minutes(5);  // How long kvd's tokens last after a use.
+  absl::Duration token_ttl = absl::Minutes(5);  // Lifetime of kvd's tokens after last use.
   std::optional<JwtSettings> jwt = {};          // If set, JWTs replace kvd's own tokens.
-  // If it is set, authentication is always enabled, and root has the password in this file.
+  // If set, authentication is always enabled and this file holds the root password.
   std::string root_password_file = {};
-  std::string users_file = {};           // Declares users (users_file.h). It need not exist.
-  std::string kubernetes_audience = {};  // If set, service accounts log in with this audience.
+  std::string users_file = {};           // Optional file that declares users (users_file.h).
+  std::string kubernetes_audience = {};  // If set, accept ServiceAccount tokens for this audience.
 };
 
 }  // namespace kv::auth

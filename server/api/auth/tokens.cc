@@ -47,7 +47,7 @@ std::optional<OwnToken> Split(const std::string& token) {
   return parts;
 }
 
-// Returns nullopt if the cluster has no key, or if the user cannot log in with a password.
+// Returns nullopt if the cluster has no signing key, or if the user is unknown or has no password.
 std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
                                      const std::string& name, const std::string& body) {
   const User* user = users.Find(name);
@@ -99,7 +99,7 @@ TokenId Tokens::IdOf(const std::string& token) const {
   return {in.U64(), in.U64()};
 }
 
-// Returns the expiry: now + TTL + 1 to 2 periods. The margin spares brief clients an extension.
+// Returns now + TTL + 1 to 2 periods. The margin means that short-lived clients need no extension.
 absl::Time Tokens::EndAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
@@ -196,8 +196,8 @@ Principal Tokens::VerifySignature(const std::string& token, absl::Time now) cons
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const std::optional<std::string> signature =
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
-  // Refuse a future revision, because the token would survive the next password change. Also refuse
-  // if a member was removed since the signing key was made, because that member knows the key.
+  // Reject a future revision, because the token would survive the next password change. Also reject
+  // if a member was removed after the signing key was created, because that member knows the key.
   if (!signature || !SameSecret(parts->signature, *signature) ||
       parts->principal.revision > users->revision ||
       users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
@@ -212,8 +212,8 @@ absl::StatusOr<std::optional<Tokens::Known>> Tokens::VerifyJwt(const std::string
   if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockAhead) {
     return std::nullopt;
   }
-  // Refuse JWTs of another cluster. A restored cluster has the same key but an older auth revision,
-  // so a token of the original cluster would survive a password change.
+  // Reject JWTs from another cluster. A restored cluster has the same key but an older auth
+  // revision, so a token from the original cluster would survive a password change.
   const bool for_this_cluster =
       claims->cluster.empty() || claims->cluster == ClusterClaim(parts_.cluster_id);
   if (for_this_cluster && parts_.jwt != nullptr && claims->revision != 0 &&

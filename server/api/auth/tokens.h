@@ -1,24 +1,25 @@
-// Issues tokens, and finds the principal that a token proves. Thread-safe.
+// Issues authentication tokens, and resolves a token to its principal. Thread-safe.
 //
-// kvd's own token is
+// Besides JWTs, kvd has its own token format:
 //
 //   base64url(signature, u64 revision, u64 first expiry in Unix milliseconds, nonce, user)
 //
-// A copy of the replicated state, such as a backup, must not be a lasting way to make tokens. So a
-// member accepts a token for one of two reasons:
+// Someone who has a copy of the replicated state, such as a backup, must not be able to forge
+// tokens indefinitely. A member therefore accepts a token in only two cases:
 //
-// - The token is recorded: the member that issued it has written its hash into the state. A copy
-//   does not reveal these tokens, because the nonce is in no file. They outlive the signing key.
-// - The signature is right: an HMAC-SHA256, with the current signing key, of the user's password
-//   hash and the rest of the token. This serves logins without a quorum. A copy can make such
-//   tokens until the password or the key changes. So using one never records or extends it.
+// - The token is recorded: the issuing member has replicated its hash. A backup doesn't reveal such
+//   tokens, because their nonce is never stored. They stay valid when the signing key changes.
+// - The token has a valid signature: an HMAC-SHA256 of the user's password hash and the rest of the
+//   token, under the current signing key. This allows authentication without a quorum. A backup can
+//   forge such tokens until the password or key changes, so using one never records or extends it.
 //
-// The leader replaces the key every hour and after a member was removed. Disabling auth drops it. A
-// restored cluster has another id, and accepts neither the records nor the key of its backup.
+// The leader rotates the signing key every hour and after a member is removed, and disabling
+// authentication deletes it. A restored cluster has a new ID, so it accepts neither the recorded
+// tokens nor the key from the backup.
 //
-// A recorded token expires 1 to 1.1 times its TTL after its last use on any member. A member that
-// sees a use records a later expiry, at most once in a twentieth of the TTL. Logins of one user at
-// one member within such a period get the same token, so no user can make many of them.
+// A recorded token expires 1 to 1.1 times the TTL after its last use on any member. When a member
+// sees a use, it records a later expiry, at most once per TTL/20. Within such a period, a member
+// issues the same token to the same user, which limits how many tokens a user can create.
 //
 // All times are cluster time (server/replica/cluster_clock.h), so a token expires at the same
 // moment on all members, whatever their wall clocks show.
@@ -61,8 +62,7 @@ class Tokens {
   };
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
 
-  // The value for the parameter `now` below: the cluster time, or the wall clock until there is
-  // one.
+  // The value to pass as `now` below: the cluster time, or the wall clock until that is available.
   absl::Time Now() const;
 
   // Returns a token for `principal`. Signing a JWT may take milliseconds.
@@ -70,9 +70,9 @@ class Tokens {
   // Whether a token from Issue is not replicated yet. If so, the next RecordCommand contains it.
   bool NeedsRecord(const std::string& token) const;
 
-  // Returns the token's principal, or Principal::Invalid() if it is forged or expired. Extends a
-  // recorded token. The class Permissions checks later whether the password has changed. Fails
-  // with UNAVAILABLE if this member lacks the keys to tell. Never blocks.
+  // Returns the token's principal, or Principal::Invalid() if the token is forged or expired, and
+  // extends a recorded token. Password changes are checked later, by Permissions. Fails with
+  // UNAVAILABLE if this member lacks the keys needed to verify the token. Never blocks.
   absl::StatusOr<Principal> Use(const std::string& token, absl::Time now);
   // Returns the auth revision in the token without verifying it, or 0 if the token has none.
   static uint64_t RevisionOf(const std::string& token);

@@ -36,7 +36,7 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
   if (!list.IsSequence()) return FailedPrecondition("{} must be a list", field);
   for (const YAML::Node& item : list) {
     std::string text = item.Scalar();
-    // An unset variable of a template gives an empty prefix, which would allow all keys.
+    // An unset template variable would produce an empty prefix, which grants access to all keys.
     if (text.empty()) return FailedPrecondition("each item of {} must be a non-empty text", field);
     if (field == "roles" && text != kRoot && text != kObserverRole) {
       return FailedPrecondition("roles may contain only {} and {}", kRoot, kObserverRole);
@@ -72,7 +72,7 @@ absl::Status ReadUser(const std::string& name, const YAML::Node& fields,
 }
 
 absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_password) {
-  // An empty file is no map. It must remove nobody, because a failed write can leave one.
+  // An empty file is an error rather than "no users", because a failed write can leave one behind.
   if (!map.IsMap() || map.size() > kDeclaredUsersMax) {
     return FailedPrecondition("must be a map of at most {} users, or {{}}", kDeclaredUsersMax);
   }

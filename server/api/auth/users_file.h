@@ -1,4 +1,4 @@
-// Reads the file of --auth-users-file and the password files that it names (docs/secure.md).
+// Reads --auth-users-file and the password files that it refers to (see docs/secure.md).
 #pragma once
 
 #include <map>
@@ -14,9 +14,9 @@ namespace kv::auth {
 
 struct UsersFile {
   UserDeclaration declared;                       // The users, without hashes.
-  std::map<std::string, PasswordFile> passwords;  // By user. It omits the unusable passwords.
-  absl::Status password_error;                    // Why the first of those is unusable.
-  // The checksum of `declared` and `passwords`. It allows guessing, so never show it to a client.
+  std::map<std::string, PasswordFile> passwords;  // By user; omits unusable passwords.
+  absl::Status password_error;                    // The error for the first unusable password.
+  // A hash of `declared` and `passwords`. Never show it to clients: it allows offline guessing.
   std::string digest;
 };
 

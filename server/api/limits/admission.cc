@@ -13,7 +13,7 @@ namespace {
 
 // An estimate of the work to apply a command, and of the size of its response.
 struct Cost {
-  // If set, the estimate reads the disk to learn what it must otherwise assume.
+  // If set, ranges and values are measured in this view instead of being given an assumed cost.
   const View* view = nullptr;
   uint64_t bytes = 0;     // The cost for the Throttle.
   int64_t deletions = 0;  // The number of deletions of single keys.
@@ -25,7 +25,7 @@ struct Cost {
 
 // The assumed size of a compared or rewritten value.
 constexpr uint64_t kValueCost = uint64_t{256} << 10;
-// Where applications share the cluster, one could enlarge the value later. So assume the largest.
+// In a multi-tenant cluster, a tenant could enlarge the value after admission, so assume the worst.
 constexpr uint64_t kTenantValueCost = uint64_t{1536} << 10;
 // The assumed cost of a range, and the cost of each key in it. The assumed cost is high, because
 // CountAtLeast misses small ranges, and the recently deleted keys that a read must step over.
@@ -35,11 +35,11 @@ struct RangeCost {
 };
 constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
 constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
-// The least cost of a range or a value that was measured. It may grow before the command is
-// applied, so the Throttle must not admit more than 128 of them at a time.
+// The minimum cost of a measured range or value. The data can grow before the command is applied,
+// so the Throttle must not admit more than 128 of them at a time.
 constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
 constexpr uint64_t kMeasuredKeysMax = 2048;
-constexpr double kMicrosecondCost = 256;  // Only the time of a measurement shows deleted keys.
+constexpr double kMicrosecondCost = 256;  // Tombstones show up only in a dry run's duration.
 // Once a transaction costs this much, its remaining ranges are not counted.
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
@@ -122,7 +122,7 @@ bool MayReturnTooMuch(const Cost& cost, uint64_t request_bytes_max, uint64_t rep
   return cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
 }
 
-// Whether a put may not fit its quota, or a deletion concerns a quota and may find no key.
+// Whether a put might exceed its quota, or a deletion that involves a quota might be a no-op.
 bool QuotasNeedTrial(const Quotas& quotas, const Writes& writes, const QuotaDemands& demands) {
   const auto is_affected = [&](const KeyRange& range) {
     return !demands.empty() || quotas.FindOverlap(range).has_value();
@@ -131,7 +131,7 @@ bool QuotasNeedTrial(const Quotas& quotas, const Writes& writes, const QuotaDema
          !std::ranges::all_of(demands, std::bind_front(SurelyFits, std::cref(quotas)));
 }
 
-// The ranges of a transaction delay all other writes, so they count against the rate too.
+// A transaction's range reads delay all other writes, so they also count against the rate limit.
 std::string RateChargesOf(const Cost& cost, const Quotas& quotas, QuotaDemands demands,
                           OverRate then) {
   constexpr uint64_t kKeysPerWrite = 20;
@@ -149,7 +149,7 @@ std::optional<AdmittedWrite> WriteAdmission<Request>::AtOnce(const Quotas* quota
   AddCost(machine, request, cost);
   if (cost.deletes_range || cost.deletions > kPointOpsMax) return std::nullopt;
   if (MayReturnTooMuch(cost, request_bytes_max, reply_bytes_max)) return std::nullopt;
-  // While the throttle has plenty, the assumed cost delays nobody, so it need not be measured.
+  // While the throttle has headroom, an overestimate delays nobody, so there is no need to measure.
   if (cost.bytes > 0 && !throttle.HasPlenty(cost.bytes)) return std::nullopt;
   AdmittedWrite admitted{.cost = cost.bytes};
   if (cost.bytes > 0) admitted.limits = {.deletion_bytes = deletion_bytes_max};
@@ -194,7 +194,7 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view,
   const Writes all = WritesOf(request);
   const QuotaDemands demands = DemandsOf(quotas, all);
   const bool only_deletes = trial.writes.puts.empty() && QuotasNeedTrial(quotas, all, demands);
-  // No rate limits a transaction without puts. So one that will fail must not enter the log.
+  // Transactions without puts are not rate-limited, so keep one that will fail out of the log.
   if (only_deletes) RETURN_IF_ERROR(trial.refusal);
   RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), trial.writes));
   admitted.changes_nothing = only_deletes && trial.deletion_bytes == 0;
@@ -212,7 +212,7 @@ absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& 
   uint64_t least = UINT64_MAX;
   for (const kvd::v1::MemberStatus& member : cluster.members()) {
     const uint64_t spare = member.spare_memory_bytes();
-    if (spare == 0 && member.standby()) continue;  // The voters do not wait for it.
+    if (spare == 0 && member.standby()) continue;  // Voters don't wait for a standby.
     least = std::min(least, spare);
     if (spare >= bytes) continue;
     return ResourceExhausted(

@@ -1,7 +1,8 @@
-// Decides whether a client's write enters the log, with which limits, and at what cost.
+// Admission control for writes: decides whether a client's write may be proposed to Raft, with
+// which work limits, and at what Throttle cost.
 //
-// Most writes are admitted from their request alone. The others are tried once, in a linearizable
-// view. The keys can change after the trial, so the state machine checks the same limits again.
+// Most writes are admitted from the request alone. The rest get a dry run (TryWrite) against a
+// linearizable view. Keys can change after that, so the state machine enforces the limits again.
 //
 // A large deletion is a DeleteRange above the usual limits. It delays all writes for seconds, so
 // only root may send one, and every member must first report that it has the memory.
@@ -20,25 +21,25 @@
 
 namespace kv::api {
 
-inline constexpr int kPointOpsMax =
-    8;  // The most operations and comparisons in a small transaction.
+// The maximum number of operations and comparisons in a small transaction.
+inline constexpr int kPointOpsMax = 8;
 
 struct AdmittedWrite {
   uint64_t cost = 0;                      // The cost for the Throttle.
-  std::string rate_charges = {};          // The bytes to append to the command (kv/rate_limiter.h).
+  std::string rate_charges = {};          // Appended to the command (server/kv/rate_limiter.h).
   std::optional<WorkLimits> limits = {};  // Not set if the request's size bounds its work.
   uint64_t large_deletion_bytes = 0;      // If not 0, call CheckSpareMemory first.
-  // If set, answer from the trial's view instead of proposing. No quota limits such writes, so they
-  // could fill the log.
+  // If set, respond from the dry run's view instead of proposing. No quota limits such no-op
+  // writes, so they could otherwise fill the log.
   bool changes_nothing = false;
 };
 
-// The admission of one PutRequest, DeleteRangeRequest or TxnRequest. It has no state.
+// Admission control for one PutRequest, DeleteRangeRequest or TxnRequest. Stateless.
 template <typename Request>
 struct WriteAdmission {
-  // Returns nothing if the write needs a trial. `quotas` may be null. Never waits for the disk.
+  // Returns nullopt if the write needs a dry run. `quotas` may be null. Never blocks on the disk.
   std::optional<AdmittedWrite> AtOnce(const Quotas* quotas, const Throttle& throttle) const;
-  // Fails if a limit or a quota refuses the write. May block on the disk.
+  // Fails if the write exceeds a limit or a quota. May block on the disk.
   absl::StatusOr<AdmittedWrite> ByTrial(const View& view, bool is_root, Runtime& clock) const;
 
   const KvMachine& machine;

@@ -1,4 +1,4 @@
-// Decides when a member that is slow, or has no leader, sends a GOAWAY to its clients. Pure.
+// Decides when a slow or leaderless member sends GOAWAY to move its clients elsewhere. Does no I/O.
 #pragma once
 
 #include <cstdint>
@@ -10,22 +10,24 @@ namespace kv::api {
 
 class GoAwayTimer {
  public:
-  // Call it about once a second. Returns true if the one GOAWAY of a slow member is due now.
+  // Returns true once for each period of slowness, when the GOAWAY is due. Call about once a
+  // second.
   bool Due(bool keeps_up, absl::Duration now) {
     if (std::exchange(keeps_up_, keeps_up) != keeps_up) since_ = now;
     if (keeps_up && now - since_ >= kRecovery) sent_ = false;
     return !keeps_up && now - since_ >= kDelay && !std::exchange(sent_, true);
   }
 
-  // The same for a member that has had no leader for `leaderless`. It repeats its GOAWAY, because a
-  // client that was sent back to it could not write at all.
+  // Like Due, for a member that has had no leader for `leaderless`. This GOAWAY is repeated,
+  // because a client that reconnected to the same member could not write at all.
   bool DueWithoutLeader(absl::Duration leaderless) {
     const int64_t delays = leaderless / kDelay;
     return delays > std::exchange(leaderless_delays_, delays);
   }
 
  private:
-  // The chart's probe takes 15 s to drop a pod from the Service. Until then, clients would return.
+  // Exceeds the 15 s that the readiness probe takes to remove the pod from the Kubernetes Service.
+  // Any sooner, and clients could reconnect to this member.
   static constexpr absl::Duration kDelay = absl::Seconds(20);
   static constexpr absl::Duration kRecovery = absl::Minutes(1);
 

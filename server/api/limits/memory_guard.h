@@ -1,6 +1,6 @@
 // Shrinks the caches of a member while its host is short of memory.
 //
-// The caches shrink when MemAvailable falls below 5 % of MemTotal, and grow again above 10 %. A
+// The caches shrink when MemAvailable falls below 5% of MemTotal, and grow again above 10%. A
 // container's memory limit is ignored here, because the caches are sized for it at startup.
 #pragma once
 

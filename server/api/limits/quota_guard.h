@@ -1,4 +1,4 @@
-// Reports the quotas of a member's state, and counts the requests that they refuse. Thread-safe.
+// Reports the status of the prefix quotas, and counts the writes that they reject. Thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@ class QuotaGuard {
  public:
   explicit QuotaGuard(const KvMachine* machine) : machine_(machine) {}
 
-  // Counts the error of a write if a quota has caused it.
+  // Counts a failed write if `error` was caused by a quota.
   void CountIfRefusal(const absl::Status& error);
   std::vector<kvd::v1::QuotaStatus> Describe() const;  // Sorted by prefix.
 

@@ -13,7 +13,7 @@
 namespace kv::api {
 namespace {
 
-constexpr int kPausePerMeasurement = 4;  // So measuring takes at most a fifth of a thread.
+constexpr int kPausePerMeasurement = 4;  // Limits measuring to 20% of a thread.
 
 bool NeedsMeasurement(const View& view) {
   for (size_t i = 0; view.quotas() != nullptr && i < view.quotas()->size(); ++i) {

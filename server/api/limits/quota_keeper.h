@@ -1,10 +1,10 @@
-// The leader's background work for quotas. It makes the declared quotas equal to its settings. It
-// also measures the use after a new quota or a compaction, and proposes the difference to the
-// count.
+// The leader's background task for prefix quotas. It reconciles the replicated quotas with those
+// declared in its configuration. After a new quota or a compaction, it also measures the actual
+// usage and proposes a correction to the usage counters.
 //
-// A measurement reads a View on a thread of its own, so writes continue. They change the true and
-// the counted use alike, so the difference stays right. Each tick starts from the applied state,
-// and so repeats a proposal that was lost. Thread-safe.
+// A measurement scans a View on its own thread while writes continue. Those writes change actual
+// and counted usage equally, so the correction stays valid. Each tick starts from the applied
+// state, so a lost proposal is retried. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -29,8 +29,8 @@ class QuotaKeeper {
   };
   QuotaKeeper(const Parts& parts, std::vector<Quota> declared);
 
-  void Declare(std::vector<Quota> declared);  // They must be valid, and must not overlap.
-  // Says why a declared quota is not in force, without its prefix. Empty if there is no obstacle.
+  void Declare(std::vector<Quota> declared);  // The quotas must be valid and not overlap.
+  // Explains why a declared quota is not in effect, without revealing its prefix. Empty if all are.
   std::string warning() const;
   void Tick();  // Call it about once a second, from one loop. Does not block.
   void Stop();  // Cancels a measurement, and waits for it.
@@ -49,7 +49,7 @@ class QuotaKeeper {
   mutable Mutex mutex_;
   std::vector<Quota> declared_ ABSL_GUARDED_BY(mutex_);  // Sorted by prefix.
   LogLimit warnings_ = {.interval = absl::Minutes(10)};  // Only Tick uses it.
-  std::atomic<bool> measuring_ = false;                  // It includes the pause afterwards.
+  std::atomic<bool> measuring_ = false;                  // Stays set during the pause afterwards.
   std::atomic<bool> stopped_ = false;
   const std::unique_ptr<Loop> loop_ = parts_.runtime->NewSequence("quotas");
 };

@@ -27,7 +27,7 @@ struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
         is_known(request.known_bytes.has_value()),
         bytes(request.known_bytes.value_or(0)) {}
 
-  // Whether memory is crowded once the read holds `bytes`.
+  // Whether the budget would be under pressure once the read holds `bytes`.
   bool Crowds() const {
     return held.crowded(static_cast<int64_t>(bytes) - static_cast<int64_t>(held.bytes()));
   }
@@ -136,7 +136,7 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   }
   const MutexLock lock(mutex_);
   if (!read.is_known) {
-    // A read that has only announced its length loses no work if it lets the others go first.
+    // A read that declares itself long at its first check has no work to lose, so it yields.
     const bool others_wait = !ready_.empty() || !backlog_.empty();
     read.stopped = (is_first && read.bytes == kLongReadBytes && others_wait) || !MayBegin(read);
     if (!read.stopped) Admit(read);
@@ -146,7 +146,7 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
     Grow(read);
     return true;
   }
-  // The read waits as a connection of its own, so that it does not block the short reads behind it.
+  // Queue the read as a separate connection, so that it doesn't block its connection's short reads.
   read.paused = true;
   if (!stopped_) ready_.Push({read.shared_from_this(), {read.request.connection.client, &read}});
   --running_;
@@ -173,7 +173,7 @@ void ReadScheduler::Dispatch() {
     parts_.long_pool->Post(
         [this, next = *std::move(next)]() mutable { RunLongRead(std::move(next)); });
   }
-  // Nothing tells the scheduler when memory becomes free, so it asks again.
+  // Nothing notifies the scheduler when memory is freed, so it polls.
   const bool waits = running_ < parts_.running_max && (!ready_.empty() || !backlog_.empty());
   if (!waits || std::exchange(polls_, true)) return;
   parts_.point_pool->PostAfter(kRoomPoll, [this] {
@@ -196,8 +196,8 @@ std::optional<ReadScheduler::ReadPtr> ReadScheduler::TakeNext() {
   return std::nullopt;
 }
 
-// Whether there is a slot for the read, and room for its response. A client without a slot gets one
-// beyond the shared slots, so that it need not wait for the end of another client's reads.
+// Whether there is a slot for the read and memory for its response. A client that has no slot yet
+// may exceed the shared slots, so that it doesn't have to wait for other clients' reads to finish.
 bool ReadScheduler::MayBegin(const Read& read) const {
   const ConnectionId own = read.request.connection;
   size_t of_client = 0;

@@ -1,21 +1,21 @@
-// Runs the reads of clients that may block on the disk. A read that cannot run yet waits in a
-// FairQueue, and holds only its request. Newer reads never end it.
+// Schedules client reads that may block on the disk. A read that can't run yet waits in a
+// FairQueue, where it holds only its request, and is never evicted to make room for newer reads.
 //
 // A point read reads a few keys. Point reads have their own threads, so they never wait behind long
 // reads, such as lists and hashes of all keys.
 //
-// Every other read is short until it turns out to be long: it runs for 2 ms, or needs 1 MiB. A long
-// read needs one of a few slots, because it keeps its thread and its partial result. It runs in
-// time slices of 10 ms, and pauses while the clients' memory has no room for more of its response.
+// Any other read counts as short until it has run for 2 ms or needs 1 MiB. From then on it is long
+// and needs one of a few slots, because it holds a thread and a partial result. Long reads run in
+// 10 ms time slices, and pause while the client memory budget has no room for their response.
 //
 //   new ──▶ short ──────── done ───────────────────────────────▶ response
 //             │ long, and a slot is free ──▶ runs, pauses ──▶ response
 //             │                                   ▲
 //             └ no slot, or no room ──▶ backlog ──┘
 //
-// A read that goes to the backlog drops what it has read, and later begins again. That happens at
-// most once. The backlog gets every second turn, so short reads do not wait for it. In the
-// simulation no time slice ends, because time does not pass during a task.
+// A read that moves to the backlog discards its partial result and restarts later, at most once.
+// The backlog gets only every other turn, so short reads don't wait for it to drain. Time slices
+// never expire in the simulation, where time stands still during a task.
 #pragma once
 
 #include <google/protobuf/message.h>
@@ -65,8 +65,8 @@ struct ShouldContinue {
 // Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
  public:
-  // Four are the slots that all clients share. The others are for clients without a slot, and for a
-  // short read.
+  // Four of these threads are for the slots that all clients share, seven for clients that have no
+  // slot yet, and one for a short read.
   static constexpr int kThreadsPerRunningRead = 12;
   static constexpr size_t kLongReadBytes = size_t{1} << 20;
 
@@ -83,9 +83,9 @@ class ReadScheduler {
     Kind kind = Kind::kLong;
     ConnectionId connection;
     ClientWaits client_waits;
-    Phases* phases = nullptr;  // Gets the duration of the read, with its pauses. May be null.
+    Phases* phases = nullptr;  // If set, receives the read's duration, including pauses.
     std::weak_ptr<CallMemory> memory = {};
-    // If set, the read waits in the backlog for room for this many bytes, and runs only once.
+    // If set, the read starts in the backlog, waits until this many bytes fit, and runs only once.
     std::optional<size_t> known_bytes = std::nullopt;
   };
   static Request Long(const Call& call) {
@@ -107,7 +107,7 @@ class ReadScheduler {
     Post(std::move(request), std::move(task));
   }
 
-  // Refuses all reads that wait, and all later ones. Ends the paused ones.
+  // Fails all queued, paused and future reads.
   void Stop();
 
  private:
@@ -158,8 +158,8 @@ class ReadScheduler {
   bool polls_ ABSL_GUARDED_BY(mutex_) = false;  // A timer will call Dispatch.
   size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
   std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that run or pause.
-  // While memory is crowded, only this read may grow. Several could fill the budget together before
-  // any has a response that its client can take.
+  // Under memory pressure, only this read may grow. Otherwise several reads could fill the budget
+  // before any of them has a complete response to send.
   const Read* grower_ ABSL_GUARDED_BY(mutex_) = nullptr;
 };
 

@@ -31,7 +31,7 @@ constexpr int64_t kLeastCost = 256;
 constexpr uint64_t kCarefulShare = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
-// A disk that stands in for an absent voter keeps at least this much free, however short it is.
+// The minimum free space on a disk that stands in for an absent voter (rule 3).
 constexpr uint64_t kLeastReserve = uint64_t{8} << 20;
 // The assumed disk of a voter that has not reported one since this member started.
 constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
@@ -39,7 +39,7 @@ constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
 // Whether `data` takes 90% of `limit`, so that a large write may have exceeded the limit.
 bool IsNear(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
-// Returns the highest value that `count` of the disks reach. If there are fewer disks, all count.
+// Returns the `count`-th highest `value` among `disks`, or the lowest if there are fewer disks.
 int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   count = std::min(count, std::ssize(disks));
   if (count <= 0) return kUnlimited;
@@ -47,7 +47,8 @@ int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   return static_cast<int64_t>(std::invoke(value, disks.begin()[count - 1]));
 }
 
-// The most data that rule 2 allows on `count` of the disks, for a member with one of `shares`.
+// The data size that rule 2 allows on `count` disks, if this member may use 1/`shares` of the
+// space.
 int64_t LimitOf(ptrdiff_t count, const std::vector<DiskSpace>& disks, int64_t data,
                 int64_t shares) {
   return std::min(ReachedBy(count, disks, &DiskSpace::data_limit),
@@ -101,7 +102,7 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
     disk_used_ = disk->used;
     disk_free_ = disk->free;
     // Count log entries kept for lagging members as free: the replica deletes them when space is
-    // short. Otherwise a member that is down could make the leader refuse writes.
+    // short. Otherwise a member that is down could make the leader reject writes.
     const uint64_t backlog = std::min(parts_.replica->backlog_bytes(), disk->used);
     disk->used -= backlog;
     disk->free += backlog;
@@ -139,7 +140,7 @@ void SpaceGuard::Measure() {
       present.push_back(id);
       voter_disks_[id].space = *disk;
     } else if (needed > 1 && std::ranges::any_of(vitals, reaches)) {
-      --needed;  // The voter is behind a cut link. Assume that it has room.
+      --needed;  // Only other members can reach this voter. Assume that it has room.
     } else {
       absent.push_back(id);
       voter_disks_.try_emplace(id, VoterDisk{.space = kUnknownDisk});

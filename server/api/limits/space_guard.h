@@ -1,11 +1,10 @@
-// Keeps the cluster from filling the disks of a quorum, or this member's quota.
+// Rejects writes that would fill the disks of a quorum or exceed this member's storage quota.
 //
-// The guard checks both data size and free disk space, because deleted data stays in the files
-// until RocksDB compacts them. A minority of full disks stops no write.
+// The guard checks both data size and free disk space, because deleted data stays on disk until
+// RocksDB compacts it. Full disks on a minority of the voters don't block writes.
 //
 //  1. When the data (Mvcc::data_bytes) reaches a voter's quota, that voter raises its NOSPACE
-//  alarm,
-//     and all members reject writes that add data until an operator disarms it, as in etcd.
+//     alarm. As in etcd, all members then reject writes that add data until an operator disarms it.
 //  2. A member rejects its own clients' writes unless a quorum of the reachable voters has room on
 //     disk. The data may take 40% of a disk, and as much space must be free as kvd uses, because a
 //     deletion first rewrites the old versions and a compaction needs space for its output. This
@@ -56,9 +55,9 @@ class SpaceGuard {
 
   // Whether the member has space for a write whose QuotaCost is `bytes`. A cost of 0 always fits.
   bool HasRoom(int64_t bytes) const;
-  // Whether this member is a standby whose own quota refuses all puts, while the voters have room.
+  // Whether this member is a standby whose own quota rejects all puts, while the voters have room.
   bool IsFullStandby() const;
-  // Whether rule 2 rejects all writes, or would still reject the last one that it did.
+  // Whether rule 2 currently rejects all writes, or at least the most recently rejected one.
   bool IsAtDiskLimit() const;
   // The most data that fits both the quota and the disks of a quorum. 0 if unlimited.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
@@ -95,7 +94,7 @@ class SpaceGuard {
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;      // The most Written() that rules 2 and 3 allow.
+  std::atomic<int64_t> disk_limit_ = 0;      // The size limit from rules 2 and 3.
   std::atomic<int64_t> disk_capacity_ = 0;   // The 40% limit of a quorum of the disks.
   std::atomic<int64_t> rejected_bytes_ = 0;  // The last write that rule 2 rejected, until it fits.
   std::atomic<uint64_t> disk_used_ = 0;

@@ -1,10 +1,8 @@
-// Limits how much expensive work of clients is under way at a time. Work needs a ticket to begin,
-// and waits for it in a FairQueue. The throttle refuses nothing: the clients' memory budget bounds
-// the queue.
+// A weighted semaphore that limits how much expensive client work is in flight. Work waits in a
+// FairQueue for a ticket, and is never rejected, because the client memory budget bounds the queue.
 //
-// Its main use is for commands that are short but slow to apply. All members apply the log in
-// order, and one client can send thousands of such commands at once. With tickets, the commands of
-// other clients wait for only a few of them.
+// It is mainly for commands that are small but slow to apply. Members apply the log in order, so
+// without tickets one client could queue thousands of such commands ahead of everyone else's.
 #pragma once
 
 #include <cstddef>

@@ -111,7 +111,7 @@ absl::Status CheckKeyFits(const EVP_PKEY& key, const std::string& method) {
 
 absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const std::string& method,
                                                 bool is_private) {
-  const auto unfit = [&](std::string_view needed) {
+  const auto wrong_key_error = [&](std::string_view needed) {
     return InvalidArgument("sign-method={} needs {} in {}", method, needed, path);
   };
   ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(path));
@@ -121,14 +121,15 @@ absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const s
         absl::StrContains(secret, "PUBLIC KEY") ||
         (absl::StrContains(secret, "CERTIFICATE") && !absl::StrContains(secret, "PRIVATE KEY"));
     if (secret.size() < kHmacKeyBytesMin || is_public) {
-      return unfit(fmt::format("a secret of {} or more bytes", kHmacKeyBytesMin));
+      return wrong_key_error(fmt::format("a secret of {} or more bytes", kHmacKeyBytesMin));
     }
     return tls::Owned<EVP_PKEY>(
         EVP_PKEY_new_raw_private_key(EVP_PKEY_HMAC, nullptr, AsBytes(secret), secret.size()));
   }
   ASSIGN_OR_RETURN(tls::Owned<EVP_PKEY> key,
                    is_private ? tls::ParsePrivateKey(file) : tls::ParsePublicKey(file));
-  if (const absl::Status fits = CheckKeyFits(*key, method); !fits.ok()) return unfit(Message(fits));
+  if (const absl::Status fits = CheckKeyFits(*key, method); !fits.ok())
+    return wrong_key_error(Message(fits));
   return key;
 }
 
@@ -156,24 +157,25 @@ std::string EcdsaToDer(std::string_view plain, size_t size) {
 
 std::optional<Claims> PeekClaims(std::string_view token) {
   const auto parts = PartsOf(token);
-  const json all = parts ? ParseJson(parts->at(1)) : json();
-  if (!all.is_object()) return std::nullopt;
-  const auto time = [&all](const char* name, absl::Time missing) {
-    return all.contains(name) ? absl::UnixEpoch() + absl::Seconds(all[name].get<double>())
-                              : missing;
+  const json payload = parts ? ParseJson(parts->at(1)) : json();
+  if (!payload.is_object()) return std::nullopt;
+  const auto time = [&payload](const char* name, absl::Time missing) {
+    return payload.contains(name) ? absl::UnixEpoch() + absl::Seconds(payload[name].get<double>())
+                                  : missing;
   };
   try {
     constexpr double kRevisionMax = 1e18;
-    Claims claims{.username = all.value("username", ""),
+    Claims claims{.username = payload.value("username", ""),
                   .revision = static_cast<uint64_t>(
-                      std::clamp(all.value("revision", 0.0), 0.0, kRevisionMax)),
+                      std::clamp(payload.value("revision", 0.0), 0.0, kRevisionMax)),
                   .expires = time("exp", absl::InfiniteFuture()),
-                  .cluster = all.value("kvd_cluster", ""),
+                  .cluster = payload.value("kvd_cluster", ""),
                   .not_before = time("nbf", absl::InfinitePast()),
-                  .issuer = all.value("iss", ""),
-                  .subject = all.value("sub", "")};
-    if (!all.contains("aud")) return claims;
-    for (const json& audience : all["aud"]) claims.audiences.push_back(audience.get<std::string>());
+                  .issuer = payload.value("iss", ""),
+                  .subject = payload.value("sub", "")};
+    if (!payload.contains("aud")) return claims;
+    for (const json& audience : payload["aud"])
+      claims.audiences.push_back(audience.get<std::string>());
     return claims;
   } catch (const json::exception&) {
     return std::nullopt;
@@ -256,13 +258,13 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
 absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
   if (!signs_) return absl::UnknownError("auth: token signing attempted with verify-only key");
   const Key& key = *keys_.front();
-  const json all = {{"username", claims.username},
-                    {"revision", claims.revision},
-                    {"exp", absl::ToUnixSeconds(claims.expires)},
-                    {"kvd_cluster", claims.cluster}};
+  const json payload = {{"username", claims.username},
+                        {"revision", claims.revision},
+                        {"exp", absl::ToUnixSeconds(claims.expires)},
+                        {"kvd_cluster", claims.cluster}};
   const json header = {{"alg", key.method}, {"typ", "JWT"}};
   const std::string text =
-      absl::WebSafeBase64Escape(header.dump()) + "." + absl::WebSafeBase64Escape(all.dump());
+      absl::WebSafeBase64Escape(header.dump()) + "." + absl::WebSafeBase64Escape(payload.dump());
   if (const auto signature = key.Sign(text))
     return text + "." + absl::WebSafeBase64Escape(*signature);
   return InternalError("cannot sign with {} and this key: {}", key.method, tls::TakeError());

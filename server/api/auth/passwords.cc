@@ -85,22 +85,23 @@ void Passwords::Verify(const api::Call& call, std::string_view user, std::string
                         std::hash<std::string_view>()(user)});
 }
 
-bool Passwords::WasRight(const Job& job) const {
-  const auto known = right_.find(job.hash);
-  return known != right_.end() && SameSecret(known->second, Hmac(key_, job.hash + job.password));
+bool Passwords::MatchesCache(const Job& job) const {
+  const auto cached = cache_.find(job.hash);
+  return cached != cache_.end() && SameSecret(cached->second, Hmac(key_, job.hash + job.password));
 }
 
 void Passwords::Add(const ConnectionId& from, Job job) {
   {
     const MutexLock lock(mutex_);
-    const bool shortcut = job.user && !closed_.contains(*job.user) && right_.contains(job.hash);
-    if (shortcut && WasRight(job)) {
+    const bool uses_cache =
+        job.user && !cache_disabled_.contains(*job.user) && cache_.contains(job.hash);
+    if (uses_cache && MatchesCache(job)) {
       Trust(from.client);
     } else {
-      if (shortcut) {
+      if (uses_cache) {
         job.client_waits = {};  // Hash even if the client leaves: the delay reveals the cache miss.
-        job.closed_shortcut = true;
-        closed_.insert(*job.user);
+        job.disabled_cache = true;
+        cache_disabled_.insert(*job.user);
       }
       // Queue at cost 0, because the job may hit the cache. UpdatePenalty charges for real hashes.
       queue_.Push({.item = std::move(job), .from = from, .cost = 0});
@@ -144,7 +145,7 @@ void Passwords::RunNext() {
     if (absl::IsUnauthenticated(result.status())) {
       abandoned = queue_.RemoveIf([](const Job& each) { return !each.client_waits(); });
     }
-    if (job.user && job.closed_shortcut) closed_.erase(*job.user);
+    if (job.user && job.disabled_cache) cache_disabled_.erase(*job.user);
     if (job.user && result.ok()) Trust(client);
     if (queue_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
     UpdatePenalty(client);
@@ -157,15 +158,15 @@ absl::StatusOr<std::string> Passwords::Run(uint64_t client, const Job& job) {
   if (!job.client_waits()) return ClientLeft();
   {
     const MutexLock lock(mutex_);
-    if (WasRight(job)) return job.hash;
+    if (MatchesCache(job)) return job.hash;
     ++computed_[client];
   }
   std::string hash =
       Bcrypt(job.password, job.hash.empty() ? NewBcryptSalt(cost_, sources_.secret()) : job.hash);
   if (!job.hash.empty() && !SameSecret(hash, job.hash)) return WrongPassword();
   const MutexLock lock(mutex_);
-  if (right_.size() >= kRememberedMax) right_.clear();
-  right_[hash] = Hmac(key_, hash + job.password);
+  if (cache_.size() >= kRememberedMax) cache_.clear();
+  cache_[hash] = Hmac(key_, hash + job.password);
   return hash;
 }
 

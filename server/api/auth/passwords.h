@@ -62,7 +62,7 @@ class Passwords {
     api::ClientWaits client_waits;
     Done done;
     std::optional<size_t> user = {};  // A hash of the user name. Set only by Verify.
-    bool closed_shortcut = false;
+    bool disabled_cache = false;
   };
 
   void Add(const ConnectionId& from, Job job);
@@ -70,7 +70,7 @@ class Passwords {
   absl::StatusOr<std::string> Run(uint64_t client, const Job& job);
   void UpdatePenalty(uint64_t client) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Trust(uint64_t client) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  bool WasRight(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  bool MatchesCache(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int cost_;
   const Sources sources_;
@@ -79,10 +79,10 @@ class Passwords {
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
   // How many hashes were computed for each client since the queue was last empty.
   std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
-  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Sent a correct password.
-  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // Users whose cache is disabled.
+  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);       // Sent a correct password.
+  std::set<size_t> cache_disabled_ ABSL_GUARDED_BY(mutex_);  // Users whose cache is disabled.
   // The cache of correct passwords: maps a bcrypt hash to the HMAC of that hash and its password.
-  std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::string, std::string> cache_ ABSL_GUARDED_BY(mutex_);
   const std::unique_ptr<Executor> threads_;
 };
 

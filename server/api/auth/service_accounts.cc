@@ -67,15 +67,17 @@ absl::StatusOr<bool> ServiceAccounts::Verify(std::string_view token, const Claim
       claims.audiences.front() != audience_ || !NamesServiceAccount(claims)) {
     return false;
   }
-  const std::shared_ptr<const Issuer> known = issuer();
-  if (known == nullptr) {
+  const std::shared_ptr<const Issuer> current = issuer();
+  if (current == nullptr) {
     return absl::UnavailableError(
         "this member has not been able to fetch the ServiceAccount keys from the Kubernetes API "
         "server");
   }
-  if (claims.issuer != known->name) return false;
-  if (known->keys.Verify(token)) return true;
-  if (known->keys.HasKeyIdOf(token) || NoteMiss(token) < known->fetch) return false;
+  if (claims.issuer != current->name) return false;
+  if (current->keys.Verify(token)) return true;
+  if (current->keys.HasKeyIdOf(token)) return false;
+  const uint64_t fetch_at_first_use = NoteMiss(token);
+  if (fetch_at_first_use < current->fetch) return false;
   return absl::UnavailableError(
       "its signing key is unknown, and this member has yet to fetch the current ServiceAccount "
       "keys "

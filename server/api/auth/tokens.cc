@@ -14,13 +14,13 @@
 namespace kv::auth {
 namespace {
 
-constexpr size_t kKnownBytesMax = size_t{16} << 20;
-constexpr size_t kKnownOverhead = 200;
+constexpr size_t kTokenCacheBytesMax = size_t{16} << 20;
+constexpr size_t kTokenCacheEntryOverhead = 200;
 constexpr size_t kNonceBytes = 16;
 constexpr absl::Duration kKeyLifetime = absl::Hours(1);
 constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
 // How long a verified service account token is cached. Kubernetes may withdraw the signing key.
-constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
+constexpr absl::Duration kServiceAccountCacheTime = absl::Seconds(10);
 
 bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
 
@@ -29,7 +29,7 @@ std::string ClusterClaim(uint64_t cluster_id) { return fmt::format("{:x}", clust
 struct OwnToken {
   std::string signature;
   std::string body;  // The encoded token after the signature.
-  absl::Time first_end;
+  absl::Time initial_expiry;
   Principal principal;
 };
 
@@ -40,7 +40,7 @@ std::optional<OwnToken> Split(const std::string& token) {
   parts.signature = in.Take(kSecretBytes);
   parts.body = in.rest();
   parts.principal.revision = in.U64();
-  parts.first_end = absl::FromUnixMillis(static_cast<int64_t>(in.U64()));
+  parts.initial_expiry = absl::FromUnixMillis(static_cast<int64_t>(in.U64()));
   in.Take(kNonceBytes);
   parts.principal.user = in.rest();
   if (!in.ok()) return std::nullopt;
@@ -100,13 +100,13 @@ TokenId Tokens::IdOf(const std::string& token) const {
 }
 
 // Returns now + TTL + 1 to 2 periods. The margin means that short-lived clients need no extension.
-absl::Time Tokens::EndAfterUse(absl::Time now) const {
+absl::Time Tokens::ExpiryAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
 }
 
 std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
-  const int64_t end = absl::ToUnixMillis(EndAfterUse(now));
+  const int64_t end = absl::ToUnixMillis(ExpiryAfterUse(now));
   std::string body;
   PutU64(body, principal.revision);
   PutU64(body, static_cast<uint64_t>(end));
@@ -118,7 +118,7 @@ std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
   std::string token = absl::WebSafeBase64Escape(signature + body);
   const TokenId id = IdOf(token);
   const MutexLock lock(mutex_);
-  if (unshared_.size() < kTokenEndsMax) unshared_.try_emplace(id, end);
+  if (unreplicated_.size() < kTokenEndsMax) unreplicated_.try_emplace(id, end);
   return token;
 }
 
@@ -128,27 +128,31 @@ bool Tokens::NeedsRecord(const std::string& token) const {
 
 absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time now) {
   if (parts_.jwt == nullptr) return IssueOwn(principal, now);
-  const std::pair who(principal.user, principal.revision);
+  const std::pair cache_key(principal.user, principal.revision);
   {
     const MutexLock lock(mutex_);
     const int64_t second = absl::ToUnixSeconds(now);
-    if (std::exchange(signed_second_, second) != second) signed_.clear();
-    if (const auto token = signed_.find(who); token != signed_.end()) return token->second;
+    if (signed_second_ != second) {
+      signed_second_ = second;
+      signed_.clear();
+    }
+    if (const auto token = signed_.find(cache_key); token != signed_.end()) return token->second;
   }
   ASSIGN_OR_RETURN(const std::string token,
                    parts_.jwt->Sign({principal.user, principal.revision, now + settings_.jwt->ttl,
                                      ClusterClaim(parts_.cluster_id)}));
   const MutexLock lock(mutex_);
-  return signed_[who] = token;
+  signed_[cache_key] = token;
+  return token;
 }
 
 absl::StatusOr<Principal> Tokens::Use(const std::string& token, absl::Time now) {
   {
     const MutexLock lock(mutex_);
-    const auto known = known_.find(token);
-    if (known != known_.end() && now < known->second.end) return Extend(known->second, now);
+    const auto cached = cache_.find(token);
+    if (cached != cache_.end() && now < cached->second.end) return Extend(cached->second, now);
   }
-  std::optional<Known> verified;
+  std::optional<VerifiedToken> verified;
   if (IsJwt(token)) {
     ASSIGN_OR_RETURN(verified, VerifyJwt(token, now));
   } else {
@@ -156,23 +160,25 @@ absl::StatusOr<Principal> Tokens::Use(const std::string& token, absl::Time now) 
   }
   if (!verified || now >= verified->end) return VerifySignature(token, now);
   const MutexLock lock(mutex_);
-  if (!known_.contains(token)) known_bytes_ += 2 * token.size() + kKnownOverhead;
-  if (known_bytes_ > kKnownBytesMax) {
-    known_.clear();
-    known_bytes_ = 0;
+  if (!cache_.contains(token)) cache_bytes_ += 2 * token.size() + kTokenCacheEntryOverhead;
+  if (cache_bytes_ > kTokenCacheBytesMax) {
+    cache_.clear();
+    cache_bytes_ = 0;
   }
-  return Extend(known_[token] = *std::move(verified), now);
+  VerifiedToken& cached = cache_[token];
+  cached = *std::move(verified);
+  return Extend(cached, now);
 }
 
-Principal Tokens::Extend(Known& known, absl::Time now) {
-  if (known.id && known.end < now + settings_.token_ttl) {
-    known.end = EndAfterUse(now);
-    unshared_[*known.id] = absl::ToUnixMillis(known.end);
+Principal Tokens::Extend(VerifiedToken& cached, absl::Time now) {
+  if (cached.id && cached.end < now + settings_.token_ttl) {
+    cached.end = ExpiryAfterUse(now);
+    unreplicated_[*cached.id] = absl::ToUnixMillis(cached.end);
   }
-  return known.principal;
+  return cached.principal;
 }
 
-std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
+std::optional<Tokens::VerifiedToken> Tokens::FindRecorded(const std::string& token) {
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr) return std::nullopt;
   const TokenId id = IdOf(token);
@@ -181,18 +187,18 @@ std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
   absl::Time end;
-  {  // Read `unshared_` before token_ends(), or a token that moves between them could be missed.
+  {  // Read `unreplicated_` first, or a token that moves to token_ends() meanwhile could be missed.
     const MutexLock lock(mutex_);
-    end = end_in(unshared_);
+    end = end_in(unreplicated_);
   }
-  return Known{std::move(parts->principal), std::max(end, end_in(*parts_.machine->token_ends())),
-               id};
+  return VerifiedToken{std::move(parts->principal),
+                       std::max(end, end_in(*parts_.machine->token_ends())), id};
 }
 
 // Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
 Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
   std::optional<OwnToken> parts = Split(token);
-  if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Principal::Invalid();
+  if (!parts || parts_.jwt != nullptr || now >= parts->initial_expiry) return Principal::Invalid();
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const std::optional<std::string> signature =
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
@@ -206,8 +212,8 @@ Principal Tokens::VerifySignature(const std::string& token, absl::Time now) cons
   return {std::move(parts->principal.user), parts->principal.revision, /*ends_with_token=*/true};
 }
 
-absl::StatusOr<std::optional<Tokens::Known>> Tokens::VerifyJwt(const std::string& token,
-                                                               absl::Time now) const {
+absl::StatusOr<std::optional<Tokens::VerifiedToken>> Tokens::VerifyJwt(const std::string& token,
+                                                                       absl::Time now) const {
   const std::optional<Claims> claims = PeekClaims(token);
   if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockAhead) {
     return std::nullopt;
@@ -218,13 +224,14 @@ absl::StatusOr<std::optional<Tokens::Known>> Tokens::VerifyJwt(const std::string
       claims->cluster.empty() || claims->cluster == ClusterClaim(parts_.cluster_id);
   if (for_this_cluster && parts_.jwt != nullptr && claims->revision != 0 &&
       parts_.jwt->Verify(token)) {
-    return Known{{claims->username, claims->revision, /*ends_with_token=*/true}, claims->expires};
+    return VerifiedToken{{claims->username, claims->revision, /*ends_with_token=*/true},
+                         claims->expires};
   }
   if (parts_.service_accounts == nullptr) return std::nullopt;
   ASSIGN_OR_RETURN(const bool valid, parts_.service_accounts->Verify(token, *claims));
   if (!valid) return std::nullopt;
-  return Known{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
-               std::min(claims->expires, now + kVerifyAgain)};
+  return VerifiedToken{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
+                       std::min(claims->expires, now + kServiceAccountCacheTime)};
 }
 
 uint64_t Tokens::RevisionOf(const std::string& token) {
@@ -237,16 +244,16 @@ std::string Tokens::UserOf(const std::string& token) {
 }
 
 std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
-  const std::shared_ptr<const TokenEnds> shared = parts_.machine->token_ends();
+  const std::shared_ptr<const TokenEnds> replicated = parts_.machine->token_ends();
   const int64_t milliseconds = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);
-  std::erase_if(unshared_, [&](const auto& token) {
-    const auto recorded = shared->find(token.first);
+  std::erase_if(unreplicated_, [&](const auto& token) {
+    const auto recorded = replicated->find(token.first);
     return token.second < milliseconds ||
-           (recorded != shared->end() && recorded->second >= token.second);
+           (recorded != replicated->end() && recorded->second >= token.second);
   });
-  if (unshared_.empty()) return std::nullopt;
-  return ExtendTokensCommand(unshared_, milliseconds);
+  if (unreplicated_.empty()) return std::nullopt;
+  return ExtendTokensCommand(unreplicated_, milliseconds);
 }
 
 }  // namespace kv::auth

@@ -85,19 +85,20 @@ class Tokens {
   std::optional<std::string> KeyCommand(absl::Time now) const;  // Replaces the key at the leader.
 
  private:
-  struct Known {
+  struct VerifiedToken {
     Principal principal;
     absl::Time end;
     std::optional<TokenId> id = {};  // Set only for a recorded token, which a use extends.
   };
   absl::Duration period() const { return settings_.token_ttl / 20; }
-  absl::Time EndAfterUse(absl::Time now) const;
-  Principal Extend(Known& known, absl::Time now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  absl::Time ExpiryAfterUse(absl::Time now) const;
+  Principal Extend(VerifiedToken& cached, absl::Time now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   TokenId IdOf(const std::string& token) const;
   std::string IssueOwn(const Principal& principal, absl::Time now);
-  std::optional<Known> FindRecorded(const std::string& token);
+  std::optional<VerifiedToken> FindRecorded(const std::string& token);
   Principal VerifySignature(const std::string& token, absl::Time now) const;
-  absl::StatusOr<std::optional<Known>> VerifyJwt(const std::string& token, absl::Time now) const;
+  absl::StatusOr<std::optional<VerifiedToken>> VerifyJwt(const std::string& token,
+                                                         absl::Time now) const;
 
   const Settings settings_;
   const Parts parts_;
@@ -105,9 +106,9 @@ class Tokens {
 
   Mutex mutex_;
   // A cache of verified tokens: recorded tokens and JWTs.
-  std::unordered_map<std::string, Known> known_ ABSL_GUARDED_BY(mutex_);
-  size_t known_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
-  TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.
+  std::unordered_map<std::string, VerifiedToken> cache_ ABSL_GUARDED_BY(mutex_);
+  size_t cache_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+  TokenEnds unreplicated_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.
   // The JWTs of the current second, by user and revision, so that each is signed once.
   std::map<std::pair<std::string, uint64_t>, std::string> signed_ ABSL_GUARDED_BY(mutex_);
   int64_t signed_second_ ABSL_GUARDED_BY(mutex_) = 0;

@@ -25,11 +25,14 @@ using PasswordReader = absl::FunctionRef<absl::StatusOr<PasswordFile>(const std:
 // Reads one of the lists of a user. `bytes` counts all lists, because YAML aliases multiply text.
 absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDeclaration::User& user,
                       size_t& bytes) {
-  auto* target = field == "read"        ? user.mutable_read()
-                 : field == "readwrite" ? user.mutable_readwrite()
-                 : field == "roles"     ? user.mutable_roles()
-                                        : nullptr;
-  if (target == nullptr) {
+  google::protobuf::RepeatedPtrField<std::string>* target = nullptr;
+  if (field == "read") {
+    target = user.mutable_read();
+  } else if (field == "readwrite") {
+    target = user.mutable_readwrite();
+  } else if (field == "roles") {
+    target = user.mutable_roles();
+  } else {
     return FailedPrecondition("{} must be password-file, read, readwrite or roles",
                               QuoteForLog(field));
   }
@@ -81,9 +84,9 @@ absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_p
   size_t bytes = 0;
   for (const auto& entry : map) {
     const std::string name = entry.first.Scalar();
-    const absl::Status read = names.insert(name).second
-                                  ? ReadUser(name, entry.second, read_password, file, bytes)
-                                  : FailedPrecondition("the name appears twice");
+    const bool is_new = names.insert(name).second;
+    const absl::Status read = is_new ? ReadUser(name, entry.second, read_password, file, bytes)
+                                     : FailedPrecondition("the name appears twice");
     if (!read.ok()) return FailedPrecondition("user {}: {}", QuoteForLog(name), Message(read));
   }
   file.digest = HexSha256(file.declared.SerializeAsString());

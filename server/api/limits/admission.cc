@@ -52,7 +52,8 @@ uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::s
   const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
   if (measures) {
     KeyIterator iterator = cost.view->NewIterator(range, Direction::kAscending);
-    for (keys = 0; keys < kMeasuredKeysMax && iterator.Next();) ++keys;
+    keys = 0;
+    while (keys < kMeasuredKeysMax && iterator.Next()) ++keys;
   }
   cost.bytes += (measures ? kMeasuredCost : rate.range) + keys * rate.key;
   return keys;
@@ -133,11 +134,11 @@ bool QuotasNeedTrial(const Quotas& quotas, const Writes& writes, const QuotaDema
 
 // A transaction's range reads delay all other writes, so they also count against the rate limit.
 std::string RateChargesOf(const Cost& cost, const Quotas& quotas, QuotaDemands demands,
-                          OverRate then) {
+                          OverRate over_rate) {
   constexpr uint64_t kKeysPerWrite = 20;
   const auto writes = static_cast<int64_t>((cost.read_keys + cost.compared_keys) / kKeysPerWrite);
   for (QuotaDemand& demand : demands) demand.puts += writes;
-  return EncodeRateCharges(quotas, demands, then);
+  return EncodeRateCharges(quotas, demands, over_rate);
 }
 
 }  // namespace
@@ -170,13 +171,12 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view,
                             machine.cluster_version() >= kWorkLimitsVersion;
   const WorkLimits usual{.deletion_bytes = deletion_bytes_max};
   const WorkLimits large{.keys = kLargeDeletionKeysMax, .deletion_bytes = UINT64_MAX};
-  std::optional<uint64_t> checked_reply;
-  if (MayReturnTooMuch(assumed, request_bytes_max, reply_bytes_max))
-    checked_reply = reply_bytes_max;
+  std::optional<uint64_t> reply_limit;
+  if (MayReturnTooMuch(assumed, request_bytes_max, reply_bytes_max)) reply_limit = reply_bytes_max;
 
   const absl::Duration began = clock.Uptime();
   ASSIGN_OR_RETURN(const Trial trial,
-                   TryWrite(view, request, may_be_large ? large : usual, checked_reply));
+                   TryWrite(view, request, may_be_large ? large : usual, reply_limit));
   Cost measured{.view = &view};
   AddCost(machine, request, measured);
   const auto time =

@@ -81,7 +81,9 @@ void QuotaKeeper::Tick() {
   if (!plan.obstacle.ok() && warnings_.Allow(parts_.runtime->Uptime())) {
     spdlog::warn("a declared quota is not in force: {}", Message(plan.obstacle));
   }
-  if (!NeedsMeasurement(parts_.machine->Latest()) || measuring_.exchange(true)) return;
+  if (!NeedsMeasurement(parts_.machine->Latest())) return;
+  const bool already_measuring = measuring_.exchange(true);
+  if (already_measuring) return;
   loop_->Post([this] {
     const absl::Duration began = parts_.runtime->Uptime();
     Measure();

@@ -24,19 +24,19 @@ struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
   Read(Request from, Task run)
       : request(std::move(from)),
         task(std::move(run)),
-        is_known(request.known_bytes.has_value()),
+        known_long(request.known_bytes.has_value()),
         bytes(request.known_bytes.value_or(0)) {}
 
   // Whether the budget would be under pressure once the read holds `bytes`.
-  bool Crowds() const {
+  bool CausesMemoryPressure() const {
     return held.crowded(static_cast<int64_t>(bytes) - static_cast<int64_t>(held.bytes()));
   }
 
   const Request request;
   Task task;
   HeldMemory held{request.memory};
-  bool is_known;  // The read is known to be long or large. It does not go to the backlog again.
-  size_t bytes;   // The memory that the read holds, or waits for.
+  bool known_long;  // Known to be long or large, so it never goes to the backlog again.
+  size_t bytes;     // The memory that the read holds, or waits for.
   bool paused = false;
   bool stopped = false;  // ShouldContinue has returned false, or must do so.
   int checks = 0;        // The calls of ShouldContinue.
@@ -51,11 +51,12 @@ void ReadScheduler::Post(Request request, Task task) {
 void ReadScheduler::Enqueue(ReadPtr read) {
   const size_t bytes = WaitingBytes(read->request.memory);
   const ConnectionId connection = read->request.connection;
-  const bool is_point = read->request.kind == Kind::kPoint && !read->is_known;
+  const bool is_point = read->request.kind == Kind::kPoint && !read->known_long;
   std::vector<ReadPtr> abandoned;  // Destroyed after the unlock, because that runs their callbacks.
   const MutexLock lock(mutex_);
   if (stopped_) return;
-  FairQueue<ReadPtr>& queue = is_point ? point_reads_ : read->is_known ? backlog_ : ready_;
+  FairQueue<ReadPtr>& long_pool_queue = read->known_long ? backlog_ : ready_;
+  FairQueue<ReadPtr>& queue = is_point ? point_reads_ : long_pool_queue;
   abandoned = queue.Sweep(
       [](const ReadPtr& each) { return !each->paused && !each->request.client_waits(); });
   queue.Push({std::move(read), connection, /*cost=*/1, bytes});
@@ -90,7 +91,8 @@ void ReadScheduler::RunPointRead() {
 
 // Runs the read, and responds. Returns false if the read must go to the backlog instead.
 bool ReadScheduler::Execute(Read& read) {
-  const absl::Duration began = read.slice_began = parts_.runtime->Uptime();
+  const absl::Duration began = parts_.runtime->Uptime();
+  read.slice_began = began;
   const ShouldContinue should_continue{[this, &read](auto bytes) { return Continue(read, bytes); }};
   bool answers = false;
   read.task(read.request.client_waits() ? &should_continue : nullptr, [&](size_t response_bytes) {
@@ -98,12 +100,12 @@ bool ReadScheduler::Execute(Read& read) {
       phases->read_ms += Millis(parts_.runtime->Uptime() - began);
     read.held.Resize(0);  // The transport counts the response.
     if (!read.stopped) read.bytes = response_bytes;
-    answers = read.is_known || (!read.stopped && read.held.MayRespond(read.bytes));
+    answers = read.known_long || (!read.stopped && read.held.MayRespond(read.bytes));
     return answers;
   });
   if (answers) return true;
   MARK("reads.backlog");
-  read.is_known = true;
+  read.known_long = true;
   read.stopped = false;
   return false;
 }
@@ -126,20 +128,23 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   if (read.stopped || !read.request.client_waits()) return false;
   if (read.request.kind == Kind::kPoint) return true;
   read.bytes = bytes.value_or(read.bytes);
-  const bool is_first = ++read.checks == 1;
+  ++read.checks;
+  const bool is_first = read.checks == 1;
   const bool grows = read.bytes >= kLongReadBytes && read.bytes > read.held.bytes();
   const absl::Duration time = parts_.runtime->Uptime() - read.slice_began;
+  const absl::Duration time_max = read.known_long ? kTimeSlice : kLongReadTime;
   // Ignore the time at the first check, because a busy machine can delay even a short read.
-  if (!grows && (is_first || time < (read.is_known ? kTimeSlice : kLongReadTime))) {
+  if (!grows && (is_first || time < time_max)) {
     read.held.Resize(read.bytes);
     return true;
   }
   const MutexLock lock(mutex_);
-  if (!read.is_known) {
+  if (!read.known_long) {
     // A read that declares itself long at its first check has no work to lose, so it yields.
     const bool others_wait = !ready_.empty() || !backlog_.empty();
-    read.stopped = (is_first && read.bytes == kLongReadBytes && others_wait) || !MayBegin(read);
-    if (!read.stopped) Admit(read);
+    const bool yields = is_first && read.bytes == kLongReadBytes && others_wait;
+    read.stopped = yields || !MayBegin(read);
+    if (!read.stopped) BeginLongRead(read);
     return !read.stopped;
   }
   if (time < kTimeSlice && MayGrow(read)) {
@@ -152,7 +157,10 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   --running_;
   Dispatch();
   while (read.paused && !stopped_) mutex_.Await(read.wake);
-  if (std::exchange(read.paused, false)) ++running_;
+  if (read.paused) {  // Woken by Stop, not by Dispatch.
+    read.paused = false;
+    ++running_;
+  }
   read.slice_began = parts_.runtime->Uptime();
   read.stopped = stopped_;
   return !read.stopped && read.request.client_waits();
@@ -164,28 +172,31 @@ void ReadScheduler::Dispatch() {
     if (!next) break;
     ++running_;
     Read& read = **next;
-    if (std::exchange(read.paused, false)) {
+    if (read.paused) {
+      read.paused = false;
       Grow(read);
       read.wake.notify_one();
       continue;
     }
-    if (read.is_known) Admit(read);
+    if (read.known_long) BeginLongRead(read);
     parts_.long_pool->Post(
         [this, next = *std::move(next)]() mutable { RunLongRead(std::move(next)); });
   }
   // Nothing notifies the scheduler when memory is freed, so it polls.
-  const bool waits = running_ < parts_.running_max && (!ready_.empty() || !backlog_.empty());
-  if (!waits || std::exchange(polls_, true)) return;
+  const bool waits_for_memory =
+      running_ < parts_.running_max && (!ready_.empty() || !backlog_.empty());
+  if (!waits_for_memory || poll_posted_) return;
+  poll_posted_ = true;
   parts_.point_pool->PostAfter(kRoomPoll, [this] {
     const MutexLock lock(mutex_);
-    polls_ = false;
+    poll_posted_ = false;
     Dispatch();
   });
 }
 
 std::optional<ReadScheduler::ReadPtr> ReadScheduler::TakeNext() {
   const auto may_run = [this](const ReadPtr& read) ABSL_NO_THREAD_SAFETY_ANALYSIS {
-    if (!read->is_known || !read->request.client_waits()) return true;
+    if (!read->known_long || !read->request.client_waits()) return true;
     return read->paused ? MayGrow(*read) : MayBegin(*read);
   };
   for (int tries = 0; tries < 2; ++tries) {
@@ -200,15 +211,15 @@ std::optional<ReadScheduler::ReadPtr> ReadScheduler::TakeNext() {
 // may exceed the shared slots, so that it doesn't have to wait for other clients' reads to finish.
 bool ReadScheduler::MayBegin(const Read& read) const {
   const ConnectionId own = read.request.connection;
-  size_t of_client = 0;
-  size_t of_connection = 0;
+  size_t client_slots = 0;
+  size_t connection_slots = 0;
   for (const Read* other : slots_) {
-    if (other->request.connection.client == own.client) ++of_client;
-    if (other->request.connection == own) ++of_connection;
+    if (other->request.connection.client == own.client) ++client_slots;
+    if (other->request.connection == own) ++connection_slots;
   }
-  const size_t slots = of_client == 0 ? kThreadsPerRunningRead - 1 : kSharedSlotsPerRunningRead;
+  const size_t slots = client_slots == 0 ? kThreadsPerRunningRead - 1 : kSharedSlotsPerRunningRead;
   const bool has_slot =
-      slots_.size() < slots * parts_.running_max && of_connection < parts_.running_max;
+      slots_.size() < slots * parts_.running_max && connection_slots < parts_.running_max;
   return (has_slot || read.request.kind == Kind::kPoint) && read.held.MayRespond(read.bytes) &&
          MayGrow(read);
 }
@@ -216,11 +227,11 @@ bool ReadScheduler::MayBegin(const Read& read) const {
 bool ReadScheduler::MayGrow(const Read& read) const {
   if (read.bytes < kLongReadBytes || read.bytes <= read.held.bytes()) return true;
   if (!read.held.HasRoom(read.bytes)) return false;
-  return grower_ == nullptr || grower_ == &read || !read.Crowds();
+  return grower_ == nullptr || grower_ == &read || !read.CausesMemoryPressure();
 }
 
-void ReadScheduler::Admit(Read& read) {
-  read.is_known = true;
+void ReadScheduler::BeginLongRead(Read& read) {
+  read.known_long = true;
   if (read.request.kind == Kind::kLong) slots_.push_back(&read);
   Grow(read);
 }
@@ -228,7 +239,8 @@ void ReadScheduler::Admit(Read& read) {
 // Charges the memory that the read has asked for.
 void ReadScheduler::Grow(Read& read) {
   if (!read.request.client_waits()) return;
-  if (grower_ == nullptr && read.bytes >= kLongReadBytes && read.Crowds()) grower_ = &read;
+  if (grower_ == nullptr && read.bytes >= kLongReadBytes && read.CausesMemoryPressure())
+    grower_ = &read;
   read.held.Resize(read.bytes);
 }
 

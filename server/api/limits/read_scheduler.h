@@ -140,7 +140,7 @@ class ReadScheduler {
   std::optional<ReadPtr> TakeNext() KV_LOCKED;
   bool MayBegin(const Read& read) const KV_LOCKED;
   bool MayGrow(const Read& read) const KV_LOCKED;
-  void Admit(Read& read) KV_LOCKED;
+  void BeginLongRead(Read& read) KV_LOCKED;
   void Grow(Read& read) KV_LOCKED;
 #undef KV_LOCKED
 
@@ -155,7 +155,7 @@ class ReadScheduler {
   FairQueue<ReadPtr> ready_ ABSL_GUARDED_BY(mutex_);  // New reads, and paused ones.
   FairQueue<ReadPtr> backlog_ ABSL_GUARDED_BY(mutex_);
   bool backlog_is_next_ ABSL_GUARDED_BY(mutex_) = false;
-  bool polls_ ABSL_GUARDED_BY(mutex_) = false;  // A timer will call Dispatch.
+  bool poll_posted_ ABSL_GUARDED_BY(mutex_) = false;  // A timer will call Dispatch.
   size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
   std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that run or pause.
   // Under memory pressure, only this read may grow. Otherwise several reads could fill the budget

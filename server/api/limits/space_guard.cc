@@ -28,7 +28,7 @@ constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kLeastCost = 256;
 // Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
-constexpr uint64_t kCarefulShare = 3;
+constexpr uint64_t kEagerReclaimDivisor = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
 // The minimum free space on a disk that stands in for an absent voter (rule 3).
@@ -74,13 +74,13 @@ int64_t SpaceGuard::QuotaBytes() const {
 }
 
 // The size of the data plus the writes in flight.
-uint64_t SpaceGuard::Written() const {
+uint64_t SpaceGuard::ProjectedBytes() const {
   return parts_.machine->data_bytes() + parts_.replica->inflight_bytes();
 }
 
 bool SpaceGuard::HasRoom(int64_t bytes) const {
   if (bytes == 0) return true;
-  const int64_t written = static_cast<int64_t>(Written()) + bytes;
+  const int64_t written = static_cast<int64_t>(ProjectedBytes()) + bytes;
   const int64_t limit = this->limit();
   return (limit == 0 || written < limit) && written < disk_limit_.load(std::memory_order_relaxed);
 }
@@ -115,7 +115,7 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
           disk->used, disk->free);
     }
     was_short_ = is_short;
-    if (disk->used > disk->total() / kCarefulShare) space = Mvcc::Space::kShort;
+    if (disk->used > disk->total() / kEagerReclaimDivisor) space = Mvcc::Space::kShort;
   }
   parts_.machine->Reclaim(space);
   return disk;
@@ -124,8 +124,8 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
 void SpaceGuard::Measure() {
   const MemberId self = parts_.replica->id();
   const raft::Members members = parts_.machine->members();
-  const auto known = parts_.replica->Status().vitals;
-  VitalsByMember vitals = known ? known->members : VitalsByMember();
+  const auto reported = parts_.replica->Status().vitals;
+  VitalsByMember vitals = reported ? reported->members : VitalsByMember();
   vitals[self].disk = MeasureOwnDisk();
   parts_.replica->SetFullStandby(IsFullStandby());
   std::erase_if(voter_disks_, [&](const auto& disk) { return !members.IsVoter(disk.first); });
@@ -154,7 +154,9 @@ void SpaceGuard::Measure() {
                          LimitWithStandIn(needed, present, absent, shares));
   const int64_t limit = std::min(QuotaBytes(), std::max(capacity, disk_limit_.load()));
   limit_ = limit == kUnlimited ? 0 : limit;
-  if (!IsAtDiskLimit() && rejected_bytes_.exchange(0) != 0 && MayLog(recovery_log_limit_))
+  if (IsAtDiskLimit()) return;
+  const bool was_rejecting = rejected_bytes_.exchange(0) != 0;
+  if (was_rejecting && MayLog(resumed_log_limit_))
     spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
 }
 
@@ -217,18 +219,18 @@ void SpaceGuard::LogRejection(int64_t bytes) {
 }
 
 void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done) {
-  auto refuse = [done = std::move(done)](const ProposalResult&) mutable {
+  auto reject = [done = std::move(done)](const ProposalResult&) mutable {
     std::move(done)(ToStatus(Error::kNoSpace));
   };
   if (DataBytes() + bytes >= disk_limit_) rejected_bytes_ = bytes;
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
   if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) {
     LogRejection(bytes);
-    return refuse({});
+    return reject({});
   }
   MARK("quota.member_without_space");
   LogAlarm();
-  parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(refuse));
+  parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(reject));
 }
 
 void SpaceGuard::KeepAlarm() {

@@ -81,7 +81,7 @@ class SpaceGuard {
   std::optional<DiskSpace> MeasureOwnDisk();
   int64_t LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
                            const std::vector<MemberId>& absent, int64_t shares);
-  uint64_t Written() const;
+  uint64_t ProjectedBytes() const;
   int64_t DataBytes() const;
   int64_t QuotaBytes() const;  // The largest int64_t if there is none.
   bool NeedsAlarm(int64_t bytes) const;
@@ -116,7 +116,7 @@ class SpaceGuard {
   Mutex mutex_;  // MayLog holds it while it uses one of these limits.
   LogLimit alarm_log_limit_{.burst = 3};
   LogLimit rejection_log_limit_;
-  LogLimit recovery_log_limit_;
+  LogLimit resumed_log_limit_;
 };
 
 }  // namespace kv::api

@@ -16,7 +16,7 @@ void Throttle::Acquire(const Call& call, uint64_t cost, Begin begin) {
     queue_.Push({{call.client_waits, std::move(begin)}, call.connection, cost, bytes});
   }
   for (Waiting& work : abandoned) std::move(work.begin)(nullptr);
-  BeginWaiting();
+  Dispatch();
 }
 
 bool Throttle::HasPlenty(uint64_t cost) const {
@@ -24,16 +24,16 @@ bool Throttle::HasPlenty(uint64_t cost) const {
   return queue_.empty() && running_cost_ + cost <= kCostMax / 2;
 }
 
-void Throttle::BeginWaiting() {
+void Throttle::Dispatch() {
   for (bool first = true;; first = false) {
     uint64_t cost = 0;
     Waiting work;
     {
       const MutexLock lock(mutex_);
-      if (first && beginning_) return;
-      beginning_ = !queue_.empty() &&
-                   (running_cost_ == 0 || running_cost_ + queue_.front().cost <= kCostMax);
-      if (!beginning_) return;
+      if (first && dispatching_) return;
+      dispatching_ = !queue_.empty() &&
+                     (running_cost_ == 0 || running_cost_ + queue_.front().cost <= kCostMax);
+      if (!dispatching_) return;
       cost = queue_.front().cost;
       running_cost_ += cost;
       work = queue_.Pop();
@@ -49,7 +49,7 @@ void Throttle::Release(uint64_t cost) {
     const MutexLock lock(mutex_);
     running_cost_ -= cost;
   }
-  BeginWaiting();
+  Dispatch();
 }
 
 }  // namespace kv::api

@@ -41,15 +41,15 @@ class Throttle {
     Begin begin;
   };
 
-  void BeginWaiting();
+  void Dispatch();
   void Release(uint64_t cost);
 
   mutable Mutex mutex_;
   FairQueue<Waiting> queue_ ABSL_GUARDED_BY(mutex_);
   uint64_t running_cost_ ABSL_GUARDED_BY(mutex_) = 0;  // The total cost of the existing tickets.
-  // True while a thread loops in BeginWaiting. Other calls of BeginWaiting then return at once.
+  // True while a thread loops in Dispatch. Other calls of Dispatch then return at once.
   // This prevents unbounded recursion when `begin` releases its ticket.
-  bool beginning_ ABSL_GUARDED_BY(mutex_) = false;
+  bool dispatching_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
 }  // namespace kv::api

@@ -89,7 +89,8 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
       outgoing.message = std::move(response.bytes);
       outgoing.tail = std::move(response.tail);
     } else {
-      metrics_->Sent(outgoing.message.emplace(BytesOf(std::move(response))).size());
+      outgoing.message.emplace(BytesOf(std::move(response)));
+      metrics_->Sent(outgoing.message->size());
     }
     if (trace_)
       trace_->OnResponse(absl::OkStatus(), *outgoing.message, runtime_->Uptime() - began_);

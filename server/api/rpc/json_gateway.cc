@@ -283,7 +283,9 @@ JsonGateway::JsonGateway(Runtime* runtime, const HttpOptions& options)
 JsonGateway::~JsonGateway() = default;
 
 JsonGateway::FairPool& JsonGateway::PoolFor(size_t message_bytes) const {
-  return *pools_[message_bytes <= kSmallJsonBytes ? 0 : message_bytes <= kMediumJsonBytes ? 1 : 2];
+  if (message_bytes <= kSmallJsonBytes) return *pools_[0];
+  if (message_bytes <= kMediumJsonBytes) return *pools_[1];
+  return *pools_[2];
 }
 
 void JsonGateway::AddTo(RpcMethods& methods) {

@@ -30,6 +30,14 @@ HttpCall::HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<Connect
 
 HttpCall::~HttpCall() = default;
 
+HttpCall::Verb HttpCall::ParseVerb(std::string_view method) {
+  if (method == "POST") return Verb::kPost;
+  if (method == "GET") return Verb::kGet;
+  if (method == "HEAD") return Verb::kHead;
+  if (method == "OPTIONS") return Verb::kOptions;
+  return Verb::kOther;
+}
+
 void HttpCall::Post(Task task) { event_loop_->Post(std::move(task)); }
 
 bool HttpCall::within_message() const {
@@ -114,11 +122,13 @@ void HttpCall::Recount() {
   size_t bytes = in_.bytes();
   if (plain_ != nullptr) bytes += plain_->splitter.bytes();
   if (out_.message) bytes += out_.message->size();
-  const int64_t before = std::exchange(large_out_bytes_, LargeBytes(out_));
+  const int64_t before = large_out_bytes_;
+  large_out_bytes_ = LargeBytes(out_);
   memory_.connection->ResizeResponse(before, large_out_bytes_);
   if (running_) {
-    bytes += request_bytes_ + (method_->takes_stream ? kStreamCallBytes : 0) +
-             (plain_ != nullptr ? kPlainCallBytes : 0);
+    bytes += request_bytes_;
+    if (method_->takes_stream) bytes += kStreamCallBytes;
+    if (plain_ != nullptr) bytes += kPlainCallBytes;
   }
   if (open_) bytes += status_bytes_;
   if (running_ || open_) bytes += kCallBytes + kept_header_bytes_;

@@ -131,6 +131,8 @@ class HttpCall final : public RpcCall,
 
   enum class Verb { kPost, kGet, kHead, kOptions, kOther };
 
+  static Verb ParseVerb(std::string_view method);
+
   void RunOnLoop(Task task);
   void Deliver(Outgoing outgoing);
   void CountQueued(int64_t before, int64_t after);

@@ -76,12 +76,7 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
   if (name == ":path") {
     OnPath(call, value);
   } else if (name == ":method") {
-    using enum HttpCall::Verb;
-    call.verb_ = value == "POST"      ? kPost
-                 : value == "GET"     ? kGet
-                 : value == "HEAD"    ? kHead
-                 : value == "OPTIONS" ? kOptions
-                                      : kOther;
+    call.verb_ = HttpCall::ParseVerb(value);
   } else if (name == ":authority" || name == "host") {
     const std::vector<std::string>& hosts = loop_->options().allowed_hosts;
     call.host_listed_ = !hosts.empty() && IsHostAllowed(hosts, value);
@@ -238,11 +233,12 @@ void CallSession::Route(HttpCall& call) {
   if (const size_t slash = request.path.rfind('/'); route == routes.end() && slash > 0) {
     route = routes.find(request.path.substr(0, slash + 1));
   }
-  const bool reads = call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
+  const bool is_get_or_head =
+      call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
   // "/" exists only for browsers. A client that posts to it gets etcd's response.
-  if (route == routes.end() || (!reads && request.path == "/"))
+  if (route == routes.end() || (!is_get_or_head && request.path == "/"))
     return Respond(call, {404, "404 page not found\n"});
-  if (!reads) {
+  if (!is_get_or_head) {
     call.plain_->headers.emplace_back("Allow", "GET, HEAD");
     return Respond(call, {405, "Method Not Allowed\n"});
   }
@@ -255,7 +251,8 @@ void CallSession::Route(HttpCall& call) {
 }
 
 void CallSession::Respond(HttpCall& call, HttpResponse response) {
-  if (std::exchange(call.ended_, true)) return;
+  if (call.ended_) return;
+  call.ended_ = true;
   call.last_progress_ = call.out_since_ = loop_->now();
   call.plain_->code = response.code;
   call.plain_->streams = false;
@@ -284,9 +281,9 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
   absl::Status status = call.plain_ == nullptr
                             ? call.in_.Add(bytes, loop_->options().message_bytes_max)
                             : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
-  if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream &&
-      call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
-    status = Unimplemented("this method takes one message, not several");
+  if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream) {
+    const size_t messages_begun = call.in_.count() + (call.in_.within_message() ? 1 : 0);
+    if (messages_begun > 1) status = Unimplemented("this method takes one message, not several");
   }
   if (status.code() == StatusCode::kResourceExhausted) ++loop_->options().counts->too_large;
   if (!status.ok()) return Fail(call, status);
@@ -300,7 +297,8 @@ void CallSession::LimitAnonymous(HttpCall& call) {
   if (!call.method_->authenticate) return memory->SetClient(memory->client());
   const size_t bytes =
       std::max(call.in_.largest(), call.plain_ ? call.plain_->splitter.bytes() : 0);
-  if (bytes <= kAnonymousBytesMax || std::exchange(call.authenticating_, true)) return;
+  if (bytes <= kAnonymousBytesMax || call.authenticating_) return;
+  call.authenticating_ = true;
   const std::shared_ptr<HttpCall> self = call.shared_from_this();
   call.method_->authenticate(self, [self](absl::Status status) {
     self->loop_->Defer([self, status = std::move(status)] {
@@ -327,7 +325,9 @@ void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
 }
 
 void CallSession::OnEndOfStream(HttpCall& call) {
-  if (std::exchange(call.in_closed_, true) || call.ended_) return;
+  if (call.in_closed_) return;
+  call.in_closed_ = true;
+  if (call.ended_) return;
   if (call.plain_ != nullptr) {
     if (call.method_ == nullptr) return Route(call);
     call.plain_->splitter.Finish(call.in_);
@@ -428,7 +428,11 @@ void CallSession::Submit(HttpCall& call) {
   const absl::Status status = call.out_.status.value_or(absl::OkStatus());
   if (plain.code == 0) plain.BeginJson(message ? absl::OkStatus() : status);
   if (!status.ok() && (plain.streams || plain.code != 200)) {
-    (message ? plain.last_line : message.emplace()) = plain.ErrorBody(status);
+    if (message) {
+      plain.last_line = plain.ErrorBody(status);
+    } else {
+      message = plain.ErrorBody(status);
+    }
   }
   if (!call.headers_sent_ && !plain.streams) {
     plain.headers.emplace_back("Content-Length", std::to_string(message ? message->size() : 0));
@@ -449,7 +453,8 @@ void CallSession::OnMessageSent(HttpCall& call) {
 }
 
 void CallSession::Fail(HttpCall& call, const absl::Status& status) {
-  if (std::exchange(call.ended_, true)) return;
+  if (call.ended_) return;
+  call.ended_ = true;
   call.last_progress_ = loop_->now();
   // Reset the stream if no status can be sent: a message is half sent, or flow control blocks it.
   const bool blocked =
@@ -533,8 +538,9 @@ CallSession::Unsent CallSession::Tick() {
     HttpCall& call = *calls_[i];
     if (call.out_.message) {
       unsent.any = true;
-      if (now >= call.out_since_ + kResponseTime ||
-          (now >= call.last_progress_ + kStallTime && IsOwnWindowClosed(call))) {
+      const bool is_stalled = now >= call.out_since_ + kResponseTime ||
+                              (now >= call.last_progress_ + kStallTime && IsOwnWindowClosed(call));
+      if (is_stalled) {
         unsent.stalled_bytes +=
             call.large_out_bytes_ + (call.out_.tail ? std::ssize(call.out_.tail->bytes()) : 0);
       }
@@ -556,8 +562,8 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
     if (now < *call.plain_->respond_by) return absl::OkStatus();
     return Unavailable("no response within {}", absl::FormatDuration(options.handler_timeout));
   }
-  const bool sends = !call.ended_ && (!call.running_ || call.within_message());
-  if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
+  const bool awaits_request = !call.ended_ && (!call.running_ || call.within_message());
+  if (awaits_request && now >= call.last_progress_ + options.idle_call_timeout) {
     return MakeStatus(call.running_ ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded,
                       "the server received only a part of the request within {}",
                       absl::FormatDuration(options.idle_call_timeout));
@@ -565,10 +571,10 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   // An unread response normally needs no timeout, because the memory budget evicts its client if
   // necessary. A server stream does need one, because it can also pin old database files.
   const bool holds_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
-  const bool reads = call.out_.message ? holds_files : call.ended_;
+  const bool must_read = call.out_.message ? holds_files : call.ended_;
   const absl::Duration timeout =
       call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
-  if (reads && now >= call.last_progress_ + timeout) {
+  if (must_read && now >= call.last_progress_ + timeout) {
     return Unavailable("the client did not read the response for {}",
                        absl::FormatDuration(timeout));
   }

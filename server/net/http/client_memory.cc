@@ -26,30 +26,35 @@ void MemoryBudget::Add(int64_t bytes) {
 }
 
 void MemoryBudget::Review() {
-  if (was_short_.exchange(false)) Enforce(/*evict_slow_readers=*/true);
+  const bool was_short = was_short_.exchange(false);
+  if (was_short) Enforce(/*evict_slow_readers=*/true);
   const MutexLock lock(mutex_);
   std::erase_if(clients_, [](const auto& client) { return client.second.use_count() == 1; });
 }
 
 void MemoryBudget::Enforce(bool evict_slow_readers) {
-  Losers losers;  // Must outlive the lock, because ~ConnectionMemory locks `mutex_`.
+  Victims victims;  // Must outlive the lock, because ~ConnectionMemory locks `mutex_`.
   {
     const MutexLock lock(mutex_);
-    if (evict_slow_readers) PickSlowReaders(losers);
+    if (evict_slow_readers) PickSlowReaders(victims);
     int64_t anonymous = 0;
     int64_t others = 0;
     for (const ConnectionMemory* each : connections_) {
-      (each->anonymous() ? anonymous : others) += each->bytes();
+      if (each->anonymous()) {
+        anonymous += each->bytes();
+      } else {
+        others += each->bytes();
+      }
     }
     const int64_t anonymous_max = std::max(bytes_max_ / 2 - others, bytes_max_ / kAnonymousPart);
-    PickLargest(/*anonymous=*/true, anonymous - anonymous_max, losers);
+    PickLargest(/*anonymous=*/true, anonymous - anonymous_max, victims);
     PickLargest(/*anonymous=*/false, others + std::min(anonymous, anonymous_max) - bytes_max_,
-                losers);
+                victims);
   }
-  for (const auto& loser : losers) loser->shed_(loser);
+  for (const auto& victim : victims) victim->shed_(victim);
 }
 
-void MemoryBudget::PickSlowReaders(Losers& losers) {
+void MemoryBudget::PickSlowReaders(Victims& victims) {
   // The serial number breaks ties, so that the choice does not depend on the hash set's order.
   std::vector<std::tuple<int64_t, int64_t, ConnectionMemory*>> slow;
   int64_t slow_bytes = 0;
@@ -58,7 +63,7 @@ void MemoryBudget::PickSlowReaders(Losers& losers) {
     if (each->anonymous()) continue;  // Its responses don't delay anyone else's.
     const int64_t bytes = each->response_bytes();
     all_bytes += bytes;
-    if (each->reads_) continue;
+    if (each->keeps_reading_) continue;
     slow_bytes += bytes;
     slow.emplace_back(bytes, each->serial_, each);
   }
@@ -71,12 +76,12 @@ void MemoryBudget::PickSlowReaders(Losers& losers) {
     slow_bytes -= bytes;
     connections_.erase(connection);
     connection->reason_ = ConnectionMemory::Reason::kSlowReader;
-    if (auto loser = connection->weak_from_this().lock()) losers.push_back(std::move(loser));
+    if (auto victim = connection->weak_from_this().lock()) victims.push_back(std::move(victim));
   }
 }
 
 // Repeatedly picks the largest connection of the largest client, until `excess` bytes are covered.
-void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Losers& losers) {
+void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Victims& victims) {
   if (excess <= 0) return;
   using enum ConnectionMemory::Reason;
   std::vector<std::tuple<int64_t, int64_t, ConnectionMemory*>> ranked;
@@ -88,7 +93,9 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Losers& losers) {
   std::unordered_map<uint64_t, int64_t> clients;
   for (auto& [rank, serial, connection] : ranked) {
     // Age only orders the anonymous connections of one address; addresses are compared by bytes.
-    rank = clients[connection->client()] += anonymous ? connection->bytes() : rank;
+    int64_t& client_total = clients[connection->client()];
+    client_total += anonymous ? connection->bytes() : rank;
+    rank = client_total;
   }
   std::ranges::sort(ranked, std::greater<>());
   for (const auto& [rank, serial, connection] : ranked) {
@@ -96,7 +103,7 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Losers& losers) {
     excess -= connection->bytes();
     connections_.erase(connection);
     connection->reason_ = anonymous ? kAnonymous : kLargestHolder;
-    if (auto loser = connection->weak_from_this().lock()) losers.push_back(std::move(loser));
+    if (auto victim = connection->weak_from_this().lock()) victims.push_back(std::move(victim));
   }
 }
 
@@ -112,12 +119,12 @@ void MemoryBudget::CountResponses(Responses* client, size_t size_class, int64_t 
   if (before + more == 0) --recipients_[size_class];
 }
 
-void MemoryBudget::Enter(ConnectionMemory* connection) {
+void MemoryBudget::AddCandidate(ConnectionMemory* connection) {
   const MutexLock lock(mutex_);
   connections_.insert(connection);
 }
 
-void MemoryBudget::Leave(ConnectionMemory* connection) {
+void MemoryBudget::RemoveCandidate(ConnectionMemory* connection) {
   const MutexLock lock(mutex_);
   connections_.erase(connection);
 }
@@ -128,7 +135,7 @@ ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_
       serial_(budget_->connections_opened_++),
       shed_(std::move(shed)),
       client_(address) {
-  budget_->Enter(this);
+  budget_->AddCandidate(this);
 }
 
 // A legitimate client is anonymous only briefly, so weighting by age distinguishes it from a
@@ -136,7 +143,7 @@ ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_
 int64_t ConnectionMemory::Weight() const {
   constexpr int64_t kAgeMax = 1 << 20;
   if (anonymous_) return bytes() * std::min(budget_->connections_opened_ - serial_, kAgeMax);
-  return reads_ ? bytes() : kUnreadFactor * bytes();
+  return keeps_reading_ ? bytes() : kUnreadFactor * bytes();
 }
 
 void ConnectionMemory::SetClient(uint64_t client) {
@@ -180,18 +187,19 @@ bool ConnectionMemory::HasRoom(size_t bytes) {
   if (client == nullptr) return true;  // Rule 2 limits anonymous connections.
   const int64_t own = (*client)[size_class];
   const int64_t reserve = budget.bytes_max_ / kResponsePart;
-  if (own + wanted <= reserve / (std::max(budget.recipients_[size_class].load(), 0) + 1))
-    return true;
+  const int64_t fair_share = reserve / (std::max(budget.recipients_[size_class].load(), 0) + 1);
+  if (own + wanted <= fair_share) return true;
   // The client's own responses count twice, so the more it holds, the sooner it waits (Choudhury
   // and Hahne, "Dynamic queue length thresholds", 1998).
   const int64_t room = std::max((budget.bytes_max_ - budget.held_bytes()) / 2, reserve);
   if (own + budget.responses_[size_class] <= room) return true;
-  budget.was_short_ = waited_ = true;
+  waited_ = true;
+  budget.was_short_ = true;
   return false;
 }
 
 bool ConnectionMemory::IsBusy(size_t bytes) const {
-  return std::cmp_greater(bytes, kTinyBytes) && reads_ &&
+  return std::cmp_greater(bytes, kTinyBytes) && keeps_reading_ &&
          response_bytes() > budget_->bytes_max_ / 8;
 }
 

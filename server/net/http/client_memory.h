@@ -53,16 +53,16 @@ class MemoryBudget {
   // Unread response bytes. Small and large responses are counted separately, so that a client's
   // gets and events never wait behind its lists.
   using Responses = std::array<std::atomic<int64_t>, 2>;
-  using Losers = std::vector<std::shared_ptr<ConnectionMemory>>;
+  using Victims = std::vector<std::shared_ptr<ConnectionMemory>>;
 
   size_t SizeClass(int64_t bytes) const;
   int64_t response_bytes() const { return responses_[0] + responses_[1]; }
   void CountResponses(Responses* client, size_t size_class, int64_t more);
-  void Enter(ConnectionMemory* connection);
-  void Leave(ConnectionMemory* connection);
+  void AddCandidate(ConnectionMemory* connection);
+  void RemoveCandidate(ConnectionMemory* connection);
   void Enforce(bool evict_slow_readers);
-  void PickSlowReaders(Losers& losers) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void PickLargest(bool anonymous, int64_t excess, Losers& losers)
+  void PickSlowReaders(Victims& victims) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void PickLargest(bool anonymous, int64_t excess, Victims& victims)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int64_t bytes_max_;
@@ -87,7 +87,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
 
   // The connection is anonymous until SetClient. `address` is a RemoteAddress::number.
   ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address, Shed shed);
-  ~ConnectionMemory() { budget_->Leave(this); }
+  ~ConnectionMemory() { budget_->RemoveCandidate(this); }
 
   // A cheaper Add for the connection's own loop. The caller must also call MemoryBudget::Add.
   void AddOnLoop(int64_t bytes) {
@@ -95,12 +95,12 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
                       std::memory_order_relaxed);
   }
   // Records whether the client reads its responses at the minimum rate.
-  void SetReads(bool reads) { reads_.store(reads, std::memory_order_relaxed); }
-  void OnShed() { budget_->Enter(this); }
+  void SetReads(bool value) { keeps_reading_.store(value, std::memory_order_relaxed); }
+  void OnShed() { budget_->AddCandidate(this); }
   // Removes the connection from the candidates for shedding. Running calls may still hold memory.
   void Close() {
     open_ = false;
-    budget_->Leave(this);
+    budget_->RemoveCandidate(this);
   }
   bool open() const { return open_; }
 
@@ -141,7 +141,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   bool open_ = true;  // Only the connection's loop uses it.
   std::atomic<uint64_t> client_;
   std::atomic<bool> anonymous_ = true;
-  std::atomic<bool> reads_ = true;
+  std::atomic<bool> keeps_reading_ = true;
   std::atomic<bool> waited_ = false;
   std::atomic<Reason> reason_ = Reason::kLargestHolder;
   std::atomic<int64_t> loop_bytes_ = 0;

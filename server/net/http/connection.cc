@@ -92,14 +92,22 @@ bool HttpConnection::WantsInput() const {
 }
 
 void HttpConnection::ContinueLater() {
-  if (!std::exchange(continues_later_, true)) loop_->ContinueLater(this);
+  if (continues_later_) return;
+  continues_later_ = true;
+  loop_->ContinueLater(this);
 }
 
 void HttpConnection::Continue() {
   continues_later_ = false;
   if (stage_ == Stage::kClosed) return;
-  if (std::exchange(has_more_input_, false)) Receive();
-  if (std::exchange(has_more_output_, false)) Send();
+  if (has_more_input_) {
+    has_more_input_ = false;
+    Receive();
+  }
+  if (has_more_output_) {
+    has_more_output_ = false;
+    Send();
+  }
 }
 
 void HttpConnection::Receive() {
@@ -109,13 +117,12 @@ void HttpConnection::Receive() {
     if (!Process(std::exchange(unprocessed_, {}), began)) Close();
     return;
   }
-  int reads = 0;
-  do {
+  for (int reads = 0; reads < kReadsMax; ++reads) {
     std::string decrypted;
     const Socket::Input input = socket_.Read(buffer, decrypted);
     if (!Consume(input.bytes, began) || input.ended) return Close();
-    if (input.received < buffer.size() || !WantsInput()) return;
-  } while (++reads < kReadsMax && !has_more_input_);
+    if (input.received < buffer.size() || !WantsInput() || has_more_input_) return;
+  }
 }
 
 // Detects the HTTP version and feeds the session. Returns false if the connection must close.
@@ -146,8 +153,8 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
     const std::string_view piece = plain.substr(0, kPieceBytes);
     if (!session_->Receive(piece)) return false;
     plain.remove_prefix(piece.size());
-    loop_->RunDeferredInShare(began);  // Charges stream messages to this time slice.
-    has_more_input_ = loop_->ShareIsUsed(began);
+    loop_->RunDeferredInTimeSlice(began);  // Charges stream messages to this time slice.
+    has_more_input_ = loop_->TimeSliceUsedUp(began);
     if (plain.empty() || closed()) return true;
   } while (!has_more_input_);
   unprocessed_ = plain;
@@ -165,7 +172,8 @@ std::optional<size_t> HttpConnection::SendNext() {
 }
 
 void HttpConnection::SendSoon() {
-  if (has_more_output_ || std::exchange(sending_soon_, true)) return;
+  if (has_more_output_ || sending_soon_) return;
+  sending_soon_ = true;
   loop_->SendSoon(this);
 }
 
@@ -176,7 +184,7 @@ void HttpConnection::Send() {
   size_t total = 0;
   bool blocked = false;
   while (!blocked) {
-    has_more_output_ = total >= kSendBytesMax || (total > 0 && loop_->ShareIsUsed(began));
+    has_more_output_ = total >= kSendBytesMax || (total > 0 && loop_->TimeSliceUsedUp(began));
     if (has_more_output_) {
       ContinueLater();
       break;
@@ -193,11 +201,15 @@ void HttpConnection::Send() {
     shutdown(fd(), SHUT_WR);
   }
   sent_bytes_ += total;
-  const bool is_tight = loop_->budget()->has_many_responses();
-  if (blocked || sent_bytes_ >= (is_tight ? kLargeBufferBytes : kUncheckedBytes)) CheckSocket();
+  const bool memory_is_tight = loop_->budget()->has_many_responses();
+  if (blocked || sent_bytes_ >= (memory_is_tight ? kLargeBufferBytes : kUncheckedBytes))
+    CheckSocket();
   Recount();
   const uint32_t events = (WantsInput() ? EPOLLIN : 0U) | (blocked ? EPOLLOUT : 0U);
-  if (events != std::exchange(events_, events)) watch_->SetEvents(events);
+  if (events != events_) {
+    events_ = events;
+    watch_->SetEvents(events);
+  }
 }
 
 void HttpConnection::CheckSocket() {
@@ -219,7 +231,10 @@ void HttpConnection::Recount() {
 }
 
 void HttpConnection::Tick() {
-  if (loop_->now() >= close_at_) return stage_ == Stage::kClosing ? Close() : Abort();
+  if (loop_->now() >= close_at_) {
+    if (stage_ == Stage::kClosing) return Close();
+    return Abort();
+  }
   if (tls() != nullptr && stage_ == Stage::kOpen) {
     const absl::Status trusted = socket_.tls()->Recheck(loop_->options().tls->context());
     if (!trusted.ok()) {
@@ -233,23 +248,23 @@ void HttpConnection::Tick() {
     Recount();
   }
   // If the tick is late, this loop has stalled, and that is not the client's fault.
-  const absl::Duration elapsed =
-      std::min(loop_->now() - std::exchange(ticked_at_, loop_->now()), kReadingPause / 2);
-  behind_ += elapsed;
-  starved_ = memory_->TakeWaited() ? starved_ + elapsed : absl::ZeroDuration();
-  if (starved_ >= Refusals::kLongWait) {
-    starved_ = absl::ZeroDuration();
+  const absl::Duration elapsed = std::min(loop_->now() - ticked_at_, kReadingPause / 2);
+  ticked_at_ = loop_->now();
+  slow_for_ += elapsed;
+  starved_for_ = memory_->TakeWaited() ? starved_for_ + elapsed : absl::ZeroDuration();
+  if (starved_for_ >= Refusals::kLongWait) {
+    starved_for_ = absl::ZeroDuration();
     Report(Refusals::Kind::kDelayed, "client memory");
   }
   const CallSession::Unsent unsent = session_->Tick();
-  const bool waits = unsent.any || unread_bytes_ > 0;
-  const int64_t due = std::max(kReadingBytes, memory_->response_bytes() / kReadingPart);
-  if (!waits || progress_bytes_ >= due) {
+  const bool has_unread_output = unsent.any || unread_bytes_ > 0;
+  const int64_t required_bytes = std::max(kReadingBytes, memory_->response_bytes() / kReadingPart);
+  if (!has_unread_output || progress_bytes_ >= required_bytes) {
     progress_bytes_ = 0;
-    behind_ = absl::ZeroDuration();
+    slow_for_ = absl::ZeroDuration();
   }
   // Also count a client as a slow reader if it reads some responses but leaves most bytes stalled.
-  memory_->SetReads(behind_ < kReadingPause &&
+  memory_->SetReads(slow_for_ < kReadingPause &&
                     unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }
 
@@ -271,8 +286,8 @@ void HttpConnection::Shed() {
   }
   ReportRefusal("client memory");
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
-  const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;
-  if (by_socket || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
+  const bool socket_holds_much = buffered >= memory_->bytes() / kHeavyPart;
+  if (socket_holds_much || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
     return Abort();
   }
   SendSoon();

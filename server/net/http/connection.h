@@ -81,9 +81,9 @@ class HttpConnection {
   size_t waiting_bytes_ = 0;  // Input that waits while the session accepts none.
   size_t sent_bytes_ = 0;     // Output that was sent since the last CheckSocket.
   absl::Duration ticked_at_;
-  absl::Duration behind_;           // How long it has read below the minimum rate.
+  absl::Duration slow_for_;         // How long it has read below the minimum rate.
   int64_t progress_bytes_ = 0;      // The output that it has received in that time.
-  absl::Duration starved_;          // How long its responses have been waiting for memory.
+  absl::Duration starved_for_;      // How long its responses have been waiting for memory.
   int64_t large_output_bytes_ = 0;  // The buffered output, as reported to ResizeResponse.
   size_t held_bytes_ = 0;           // The memory that the loop counts for this connection.
   uint32_t events_;                 // The events that epoll watches for.

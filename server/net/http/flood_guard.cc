@@ -41,9 +41,11 @@ double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t ope
     case NGHTTP2_PING:
     case NGHTTP2_GOAWAY:
       return calls_ == Calls::kOne ? 1 : 0;
-    case NGHTTP2_RST_STREAM:
-      return calls_ == Calls::kMany && free_resets_ > 0 && StreamOfFrame() != newest_stream_ ? 0
-                                                                                             : 1;
+    case NGHTTP2_RST_STREAM: {
+      const bool is_free =
+          calls_ == Calls::kMany && free_resets_ > 0 && StreamOfFrame() != newest_stream_;
+      return is_free ? 0 : 1;
+    }
     case NGHTTP2_WINDOW_UPDATE:
       return 0;
     case NGHTTP2_DATA:

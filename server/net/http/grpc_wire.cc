@@ -145,7 +145,8 @@ size_t MessageDeframer::bytes() const {
 std::string MessageDeframer::Take() {
   std::string message = std::move(messages_[taken_]);
   bytes_ -= message.size() + sizeof(std::string);
-  if (++taken_ == messages_.size()) {
+  ++taken_;
+  if (taken_ == messages_.size()) {
     messages_.clear();
     taken_ = 0;
   }

@@ -41,10 +41,10 @@ bool IsUriText(std::string_view text, std::string_view more) {
   };
   for (size_t i = 0; i < text.size(); ++i) {
     const char c = text[i];
-    if (!absl::ascii_isalnum(static_cast<unsigned char>(c)) && kPunctuation.find(c) == text.npos &&
-        more.find(c) == text.npos && !(c == '%' && is_hex(i + 1) && is_hex(i + 2))) {
-      return false;
-    }
+    if (absl::ascii_isalnum(static_cast<unsigned char>(c))) continue;
+    if (kPunctuation.find(c) != text.npos || more.find(c) != text.npos) continue;
+    const bool is_escape = c == '%' && is_hex(i + 1) && is_hex(i + 2);
+    if (!is_escape) return false;
   }
   return true;
 }
@@ -70,9 +70,13 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
 
   size_t Parse(std::string_view input) override {
     size_t used = 0;
-    while (used < input.size() && !is_done() && refusal_code_ == 0) {
-      used += data_left_ > 0 ? Put(input.substr(used)) : TakeLine(input.substr(used));
-      if (refusal_code_ != 0) listener_->OnRequestRefused(refusal_code_, refusal_);
+    while (used < input.size() && !is_done() && error_code_ == 0) {
+      if (data_left_ > 0) {
+        used += Put(input.substr(used));
+      } else {
+        used += TakeLine(input.substr(used));
+      }
+      if (error_code_ != 0) listener_->OnRequestRefused(error_code_, error_reason_);
     }
     return used;
   }
@@ -95,22 +99,27 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
       if (lines_ == kCrlf) lines_.clear();
       return part.size();
     }
-    if (!std::exchange(begun_, true)) listener_->OnRequestBegin();
-    const bool begins_line = std::exchange(at_line_start_, part.ends_with('\n'));
+    if (!begun_) {
+      begun_ = true;
+      listener_->OnRequestBegin();
+    }
+    const bool begins_line = at_line_start_;
+    const bool ends_line = part.ends_with('\n');
+    at_line_start_ = ends_line;
     if (too_long && in_body_) {
-      Refuse(400, fmt::format("chunk extensions and trailers are limited to {} bytes",
+      Reject(400, fmt::format("chunk extensions and trailers are limited to {} bytes",
                               kChunkLinesBytesMax));
     } else if (too_long) {
-      Refuse(431, fmt::format("request line and headers are limited to {} bytes", kHeadBytesMax));
+      Reject(431, fmt::format("request line and headers are limited to {} bytes", kHeadBytesMax));
     } else if (begins_line && (part.front() == ' ' || part.front() == '\t')) {
-      Refuse(400, "a line must not begin with white space");
-    } else if (at_line_start_ && !lines_.ends_with(kCrlf)) {
-      Refuse(400, "a line must end with CR LF");
-    } else if (at_line_start_) {
+      Reject(400, "a line must not begin with white space");
+    } else if (ends_line && !lines_.ends_with(kCrlf)) {
+      Reject(400, "a line must end with CR LF");
+    } else if (ends_line) {
       lines_.erase(0, Put(lines_));
       if (lines_.empty()) lines_.shrink_to_fit();
       // Reject if Beast still waits after an empty line, as it does for an unclosed quoted string.
-      if (lines_.ends_with("\r\n\r\n")) Refuse(400, "a line is incomplete");
+      if (lines_.ends_with("\r\n\r\n")) Reject(400, "a line is incomplete");
     }
     return part.size();
   }
@@ -118,15 +127,15 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   size_t Put(std::string_view input) {
     Error error;
     const size_t used = put(boost::asio::const_buffer(input.data(), input.size()), error);
-    if (error && error != beast::http::error::need_more) Refuse(400, error.message());
+    if (error && error != beast::http::error::need_more) Reject(400, error.message());
     return used;
   }
 
   // Records the first error. Beast keeps parsing, but the listener gets no more of the request.
-  void Refuse(int code, std::string reason) {
-    if (refusal_code_ != 0) return;
-    refusal_code_ = code;
-    refusal_ = std::move(reason);
+  void Reject(int code, std::string reason) {
+    if (error_code_ != 0) return;
+    error_code_ = code;
+    error_reason_ = std::move(reason);
   }
 
   // Validates the request target, and reduces a URL to its path and query (RFC 9112, section 3.2).
@@ -141,15 +150,15 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
       target.erase(0, url_host_.size());
       if (!target.starts_with('/')) target.insert(target.begin(), '/');
       if (url_host_.empty() || url_host_.starts_with(':') || !IsHostAndPort(url_host_)) {
-        return Refuse(400, "the host of the URL is invalid");
+        return Reject(400, "the host of the URL is invalid");
       }
     }
-    if (verb == beast::http::verb::connect) return Refuse(400, "CONNECT is not supported");
+    if (verb == beast::http::verb::connect) return Reject(400, "CONNECT is not supported");
     if (!target.starts_with('/') && (target != "*" || verb != beast::http::verb::options)) {
-      return Refuse(400, "the target must be a path that begins with /, or a URL");
+      return Reject(400, "the target must be a path that begins with /, or a URL");
     }
     if (!IsUriText(target, ":@/?")) {
-      return Refuse(400, "the target has a character that must be percent-encoded");
+      return Reject(400, "the target has a character that must be percent-encoded");
     }
     listener_->OnRequestLine(StdView(method), target);
   }
@@ -158,31 +167,32 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     if (in_body_) return;  // Trailers are ignored.
     std::string_view value = StdView(sent_value);
     if (field == beast::http::field::host) {
-      if (std::exchange(has_host_, true)) Refuse(400, "the header Host must appear only once");
-      if (!IsHostAndPort(value)) Refuse(400, "the header Host must be HOST or HOST:PORT");
+      if (has_host_) Reject(400, "the header Host must appear only once");
+      has_host_ = true;
+      if (!IsHostAndPort(value)) Reject(400, "the header Host must be HOST or HOST:PORT");
       if (!url_host_.empty()) value = url_host_;
     } else if (field == beast::http::field::content_length) {
-      if (!std::ranges::all_of(value, IsDigit)) Refuse(400, "Content-Length must be one number");
+      if (!std::ranges::all_of(value, IsDigit)) Reject(400, "Content-Length must be one number");
     } else if (field == beast::http::field::transfer_encoding) {
       CheckTransferEncoding(absl::AsciiStrToLower(std::string(value)));
     } else if (field == beast::http::field::expect) {
       head_.expects_continue = head_.is_http11 && beast::iequals(sent_value, "100-continue");
     }
-    if (refusal_code_ != 0) return;
+    if (error_code_ != 0) return;
     listener_->OnRequestHeader(absl::AsciiStrToLower(std::string(StdView(name))), value);
   }
 
   // Allows only "chunked" (RFC 9112, sections 6.1 and 6.3). Beast itself rejects a repeated
   // "chunked", and "chunked" together with Content-Length.
   void CheckTransferEncoding(std::string_view value) {
-    if (!head_.is_http11) return Refuse(400, "HTTP/1.0 has no Transfer-Encoding");
+    if (!head_.is_http11) return Reject(400, "HTTP/1.0 has no Transfer-Encoding");
     // A list such as "gzip, chunked" is valid but unsupported (501). Anything else gets 400.
-    if (value != "chunked") Refuse(chunked() ? 501 : 400, "Transfer-Encoding must be \"chunked\"");
+    if (value != "chunked") Reject(chunked() ? 501 : 400, "Transfer-Encoding must be \"chunked\"");
   }
 
   void on_header_impl(Error&) override {
-    if (!has_host_ && head_.is_http11) Refuse(400, "HTTP/1.1 requires the header Host");
-    if (refusal_code_ != 0) return;
+    if (!has_host_ && head_.is_http11) Reject(400, "HTTP/1.1 requires the header Host");
+    if (error_code_ != 0) return;
     if (!has_host_ && !url_host_.empty()) listener_->OnRequestHeader("host", url_host_);
     in_body_ = true;
     line_bytes_ = 0;
@@ -194,7 +204,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
 
   void on_chunk_header_impl(uint64_t size, Text extensions, Error&) override {
     if (std::ranges::any_of(StdView(extensions), IsControl)) {
-      Refuse(400, "a chunk extension has a control character");
+      Reject(400, "a chunk extension has a control character");
     }
     data_left_ = size;
   }
@@ -210,7 +220,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   }
 
   void on_finish_impl(Error&) override {
-    if (refusal_code_ == 0) listener_->OnRequestEnd();
+    if (error_code_ == 0) listener_->OnRequestEnd();
   }
 
   void on_response_impl(int, Text, int, Error&) override {}
@@ -231,8 +241,8 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   bool has_host_ = false;
   std::string url_host_;  // The host of a target that is a URL. It replaces the header Host.
 
-  int refusal_code_ = 0;  // The HTTP error status, or 0 if the request is valid so far.
-  std::string refusal_;
+  int error_code_ = 0;  // The HTTP error status, or 0 if the request is valid so far.
+  std::string error_reason_;
 };
 
 }  // namespace

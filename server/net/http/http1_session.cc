@@ -15,10 +15,9 @@ constexpr size_t kEarlyBytesMax = 16 << 10;  // The limit for pipelined requests
 
 // The close frame carries no reason, because the last message has already reported the error.
 std::string CloseFrameFor(const absl::Status& status) {
-  return websocket::CloseFrame(status.ok()                   ? websocket::kNormalClosure
-                               : absl::IsUnavailable(status) ? websocket::kGoingAway
-                                                             : websocket::kPolicyViolation,
-                               "");
+  if (status.ok()) return websocket::CloseFrame(websocket::kNormalClosure, "");
+  if (absl::IsUnavailable(status)) return websocket::CloseFrame(websocket::kGoingAway, "");
+  return websocket::CloseFrame(websocket::kPolicyViolation, "");
 }
 
 }  // namespace
@@ -34,7 +33,10 @@ bool Http1Session::Receive(std::string_view bytes) {
 
 void Http1Session::Parse() {
   if (input_.empty() || (draining_ && call_ == nullptr)) return;
-  if (frames_ == nullptr) input_.substr(parser_->Parse(input_)).swap(input_);
+  if (frames_ == nullptr) {
+    const size_t used = parser_->Parse(input_);
+    input_.substr(used).swap(input_);  // Unlike erase, frees the old buffer.
+  }
   if (frames_ != nullptr) frames_->Parse(std::exchange(input_, {}));
 }
 
@@ -67,7 +69,11 @@ void Http1Session::OnRequestLine(std::string_view method, std::string_view targe
 
 void Http1Session::OnRequestHeader(std::string_view name, std::string_view value) {
   const std::string_view token = handshake_.OnHeader(name, value);
-  token.empty() ? OnHeader(*call_, name, value) : OnHeader(*call_, "token", token);
+  if (token.empty()) {
+    OnHeader(*call_, name, value);
+  } else {
+    OnHeader(*call_, "token", token);
+  }
 }
 
 void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
@@ -76,9 +82,9 @@ void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
   is_http11_ = head.is_http11;
   if (!loop_->options().reuse_connections || !head.keep_alive) draining_ = true;
   connection_->CloseAt(absl::InfiniteDuration());
-  if (head.upgrades && handshake_.requested() && call_->verb_ == HttpCall::Verb::kGet &&
-      call_->plain_->target.starts_with("/v3"))
-    return Upgrade();
+  const bool wants_websocket =
+      head.upgrades && handshake_.requested() && call_->verb_ == HttpCall::Verb::kGet;
+  if (wants_websocket && call_->plain_->target.starts_with("/v3")) return Upgrade();
   OnPlainHeaders(*call_);
   if (head.expects_continue && !call_->headers_sent_) framing_ += "HTTP/1.1 100 Continue\r\n\r\n";
 }
@@ -96,11 +102,12 @@ void Http1Session::OnRequestRefused(int code, std::string_view reason) {
 
 void Http1Session::Upgrade() {
   draining_ = true;
-  if (auto refusal = handshake_.Refusal()) return Respond(*call_, *std::move(refusal));
+  if (auto rejection = handshake_.Refusal()) return Respond(*call_, *std::move(rejection));
   // Any web page may open a WebSocket, so the request must pass all checks of a POST.
   call_->verb_ = HttpCall::Verb::kPost;
   OnPlainHeaders(*call_);
-  if (call_->method_ == nullptr || std::exchange(call_->headers_sent_, true)) return;
+  if (call_->method_ == nullptr || call_->headers_sent_) return;
+  call_->headers_sent_ = true;
   call_->plain_->code = 101;
   chunked_ = false;
   framing_ += handshake_.Response();
@@ -128,7 +135,8 @@ void Http1Session::OnCloseFrame(uint16_t code, std::string_view reason) {
 }
 
 void Http1Session::SubmitOutput(HttpCall& call) {
-  if (std::exchange(call.headers_sent_, true)) return;
+  if (call.headers_sent_) return;
+  call.headers_sent_ = true;
   const PlainHttp& plain = *call.plain_;
   chunked_ = plain.streams && is_http11_;
   if (plain.streams && !chunked_) draining_ = true;  // In HTTP/1.0, a stream ends with the socket.
@@ -175,7 +183,8 @@ size_t Http1Session::Write(std::string_view bytes) {
 void Http1Session::WriteMessage(HttpCall& call) {
   std::string_view message = *call.out_.message;
   if (frames_ != nullptr && message.ends_with('\n')) message.remove_suffix(1);
-  if ((chunked_ || frames_ != nullptr) && !std::exchange(in_chunk_, true)) {
+  if ((chunked_ || frames_ != nullptr) && !in_chunk_) {
+    in_chunk_ = true;
     framing_ += chunked_ ? fmt::format("{:x}\r\n", message.size())
                          : websocket::FrameHeader(websocket::Opcode::kText, message.size());
     return;
@@ -184,7 +193,8 @@ void Http1Session::WriteMessage(HttpCall& call) {
   call.Progress(written);
   call.sent_bytes += written;
   if (call.sent_bytes < message.size()) return;
-  if (std::exchange(in_chunk_, false) && chunked_) framing_ += "\r\n";
+  if (in_chunk_ && chunked_) framing_ += "\r\n";
+  in_chunk_ = false;
   OnMessageSent(call);
 }
 

@@ -243,8 +243,13 @@ Http2Endpoint::Http2Endpoint(Owner* owner, const Options& options)
     nghttp2_option_set_max_settings(option, 32);
     nghttp2_option_set_stream_reset_rate_limit(option, uint64_t{1} << 32, uint64_t{1} << 32);
   }
-  const auto create = options.is_client ? nghttp2_session_client_new2 : nghttp2_session_server_new2;
-  KV_CHECK(create(&session_, Callbacks::Table(), this, option) == 0, kNoMemory);
+  if (options.is_client) {
+    KV_CHECK(nghttp2_session_client_new2(&session_, Callbacks::Table(), this, option) == 0,
+             kNoMemory);
+  } else {
+    KV_CHECK(nghttp2_session_server_new2(&session_, Callbacks::Table(), this, option) == 0,
+             kNoMemory);
+  }
   nghttp2_option_del(option);
   const std::array<nghttp2_settings_entry, 3> settings = {
       {{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, options.streams_max},
@@ -310,7 +315,10 @@ void Http2Endpoint::OnRequestFrame(Http2Stream& stream, const nghttp2_frame& fra
 }
 
 bool Http2Endpoint::Require(Http2Stream& stream, bool valid) {
-  if (!valid && !std::exchange(stream.malformed, true)) owner_->OnMalformed(stream);
+  if (!valid && !stream.malformed) {
+    stream.malformed = true;
+    owner_->OnMalformed(stream);
+  }
   return !stream.malformed;
 }
 
@@ -322,7 +330,10 @@ bool Http2Endpoint::FillOutput(std::string& output, size_t room) {
 }
 
 bool Http2Endpoint::HasRoomFor(size_t bytes) {
-  return (output_->empty() || output_->size() + bytes <= room_) && frames_left_-- > 0;
+  const bool fits = output_->empty() || output_->size() + bytes <= room_;
+  if (!fits || frames_left_ <= 0) return false;
+  --frames_left_;
+  return true;
 }
 
 void Http2Endpoint::Request(Http2Stream& stream, std::string_view method,
@@ -392,7 +403,8 @@ void Http2Endpoint::GoAway(uint32_t code, std::string_view reason) {
 }
 
 void Http2Endpoint::RejectFlood(std::string_view reason) {
-  if (std::exchange(flooded_, true)) return;
+  if (flooded_) return;
+  flooded_ = true;
   GoAway(NGHTTP2_ENHANCE_YOUR_CALM, reason);
   owner_->OnFlood(reason);
 }

@@ -3,7 +3,6 @@
 #include <nghttp2/nghttp2.h>
 
 #include <algorithm>
-#include <utility>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
@@ -35,7 +34,10 @@ bool Http2RequestCheck::AddHeader(std::string_view name, std::string_view value)
   if (name == "host") return AddOnce(kHost);
   if (name == "content-length") {
     const std::optional<uint64_t> length = ParseNumber<uint64_t>(value);
-    return length && !std::exchange(data_left_, length).has_value();
+    if (!length) return false;
+    const bool is_duplicate = data_left_.has_value();
+    data_left_ = length;
+    return !is_duplicate;
   }
   return Passes(nghttp2_check_header_name, name) && name != "connection" && name != "keep-alive" &&
          name != "proxy-connection" && name != "transfer-encoding" && name != "upgrade";
@@ -57,7 +59,9 @@ bool Http2RequestCheck::AddPseudoHeader(std::string_view name, std::string_view 
 }
 
 bool Http2RequestCheck::AddOnce(unsigned header) {
-  return (std::exchange(seen_, seen_ | header) & header) == 0;
+  const bool is_duplicate = (seen_ & header) != 0;
+  seen_ |= header;
+  return !is_duplicate;
 }
 
 bool Http2RequestCheck::EndHeaders() {

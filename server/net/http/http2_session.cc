@@ -37,8 +37,8 @@ bool Http2Session::wants_input() const { return endpoint_.queued_frames() <= kQu
 bool Http2Session::FillOutput() {
   std::string& output = loop_->out_buffer();
   // Socket buffers whatever the kernel doesn't accept, so write less at a time if memory is short.
-  const bool is_tight = loop_->budget()->has_many_responses();
-  return endpoint_.FillOutput(output, is_tight ? kTightOutputBytes : output.capacity());
+  const bool memory_is_tight = loop_->budget()->has_many_responses();
+  return endpoint_.FillOutput(output, memory_is_tight ? kTightOutputBytes : output.capacity());
 }
 
 bool Http2Session::finished() const {
@@ -46,7 +46,8 @@ bool Http2Session::finished() const {
 }
 
 void Http2Session::Drain() {
-  if (std::exchange(draining_, true)) return;
+  if (draining_) return;
+  draining_ = true;
   // Reset streams whose response is complete, instead of waiting for the rest of their request.
   for (const auto& call : calls_) {
     if (endpoint_.HasSentAll(*call)) endpoint_.Reset(*call);
@@ -130,8 +131,9 @@ void Http2Session::OnData(Http2Stream& stream, std::string_view bytes) {
 
 // Grants flow-control credit, unless the service has yet to read a message (backpressure).
 void Http2Session::OpenWindow(HttpCall& call) {
-  const bool waits = call.method_ != nullptr && call.method_->takes_stream && call.in_.count() > 0;
-  if (!waits && !call.authenticating_) endpoint_.OpenWindow(call);
+  const bool has_unread_message =
+      call.method_ != nullptr && call.method_->takes_stream && call.in_.count() > 0;
+  if (!has_unread_message && !call.authenticating_) endpoint_.OpenWindow(call);
 }
 
 void Http2Session::OnMalformed(Http2Stream& stream) {
@@ -142,9 +144,9 @@ void Http2Session::OnMalformed(Http2Stream& stream) {
 void Http2Session::SubmitOutput(HttpCall& call) {
   const bool has_body = call.out_.message.has_value();
   const CustomMetadata* metadata = call.call_.metadata.get();
-  if (std::exchange(call.headers_sent_, true)) {
-    endpoint_.Resume(call);
-  } else if (call.plain_ != nullptr) {
+  if (call.headers_sent_) return endpoint_.Resume(call);
+  call.headers_sent_ = true;
+  if (call.plain_ != nullptr) {
     endpoint_.RespondPlain(call, call.plain_->code, call.plain_->headers, has_body);
   } else if (metadata != nullptr && !(metadata->headers.empty() && metadata->trailers.empty())) {
     endpoint_.Respond(call, metadata->headers);

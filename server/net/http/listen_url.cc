@@ -51,26 +51,28 @@ int Listen(const sockaddr* address, socklen_t size, std::vector<Descriptor>* soc
 bool IsAbsent(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
 
 absl::Status CannotListen(const Url& url, int error) {
-  const char* advice = error == EADDRINUSE
-                           ? "; another process has this port: stop it, or choose another port"
-                       : error == EADDRNOTAVAIL            ? "; this machine has no such address"
-                       : error == EACCES && !url.is_unix() ? "; ports below 1024 need privileges"
-                                                           : "";
+  const char* advice = "";
+  if (error == EADDRINUSE) {
+    advice = "; another process has this port: stop it, or choose another port";
+  } else if (error == EADDRNOTAVAIL) {
+    advice = "; this machine has no such address";
+  } else if (error == EACCES && !url.is_unix()) {
+    advice = "; ports below 1024 need privileges";
+  }
   return Unavailable("cannot listen on {}: {}{}", url.Text(), std::strerror(error), advice);
 }
 
 absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
-  const std::optional<sockaddr_un> fitted = UnixAddress(url);
-  if (!fitted) return CannotListen(url, ENAMETOOLONG);
-  const sockaddr_un& path = *fitted;
+  const std::optional<sockaddr_un> unix_address = UnixAddress(url);
+  if (!unix_address) return CannotListen(url, ENAMETOOLONG);
+  const sockaddr_un& path = *unix_address;
   const auto* address = reinterpret_cast<const sockaddr*>(&path);
   const Descriptor probe(socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   struct stat file{};
   if (lstat(path.sun_path, &file) == 0) {
-    const bool left_behind = S_ISSOCK(file.st_mode) &&
-                             connect(probe.get(), address, sizeof path) != 0 &&
-                             errno == ECONNREFUSED;
-    if (!left_behind) {
+    const bool is_stale = S_ISSOCK(file.st_mode) &&
+                          connect(probe.get(), address, sizeof path) != 0 && errno == ECONNREFUSED;
+    if (!is_stale) {
       return Unavailable(
           "cannot listen on {}: the file exists, and another process uses it or it is no socket; "
           "stop that process, or choose another path",
@@ -121,9 +123,10 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   hints.ai_flags = AI_PASSIVE;
   addrinfo* found = nullptr;
   // As in etcd, both 0.0.0.0 and :: mean IPv4 and IPv6, because a pod may have either.
-  const bool every = url.host == "0.0.0.0" || url.host == "::";
-  const char* host = every ? nullptr : url.host.c_str();
-  if (const int error = getaddrinfo(host, every ? "0" : nullptr, &hints, &found); error != 0) {
+  const bool is_wildcard = url.host == "0.0.0.0" || url.host == "::";
+  const char* host = is_wildcard ? nullptr : url.host.c_str();
+  if (const int error = getaddrinfo(host, is_wildcard ? "0" : nullptr, &hints, &found);
+      error != 0) {
     return InvalidArgument("cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
                            gai_strerror(error));
   }

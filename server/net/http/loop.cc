@@ -22,7 +22,7 @@ constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 // Only a tick notices that a socket has drained, so tick faster while responses need the memory.
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
-constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
+constexpr absl::Duration kBusyTime = absl::Milliseconds(5);  // The time per batch for `busy_`.
 constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
 constexpr size_t kAnonymousPart = 16;   // Anonymous clients may always keep 1/16 of them.
 
@@ -81,7 +81,7 @@ void HttpLoop::Listen(Descriptor listener, std::function<void(Descriptor)> on_ac
   });
 }
 
-void HttpLoop::Adopt(tls::Established connection, Serves serves) {
+void HttpLoop::AddConnection(tls::Established connection, Serves serves) {
   event_loop_->Post([this, serves, connection = std::move(connection)]() mutable {
     if (stage_ != Stage::kServing) return;
     MakeRoom();
@@ -105,35 +105,38 @@ void HttpLoop::MakeRoom() {
   // Close several connections at once, to amortize the scan over all connections below.
   const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
   // Anonymous connections go first, unless they are few. Otherwise idle ones go before busy ones.
-  const auto count_open = [this](auto is) {
+  const auto count_open = [this](auto matches) {
     return std::ranges::count_if(connections_,
-                                 [&](const auto& c) { return !c->closed() && is(*c); });
+                                 [&](const auto& c) { return !c->closed() && matches(*c); });
   };
-  std::function<bool(const HttpConnection&)> loses = [](const HttpConnection& connection) {
+  std::function<bool(const HttpConnection&)> is_evictable = [](const HttpConnection& connection) {
     return connection.memory()->anonymous();
   };
-  if (std::cmp_less_equal(count_open(loses), open / kAnonymousPart)) loses = &HttpConnection::idle;
-  if (count_open(loses) < count) loses = [](const HttpConnection&) { return true; };
+  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousPart))
+    is_evictable = &HttpConnection::idle;
+  if (count_open(is_evictable) < count) is_evictable = [](const HttpConnection&) { return true; };
   // Close the oldest connections of the clients that have the most. Idle and busy ones are counted
   // separately, so that a flood of one kind can't evict the other kind at the same address.
   struct Candidate {
     size_t newer;  // The number of newer connections of the same client and kind.
     size_t index;
   };
-  std::vector<Candidate> group;
+  std::vector<Candidate> candidates;
   std::unordered_map<uint64_t, std::array<size_t, 2>> seen;
   for (size_t i = connections_.size(); i-- > 0;) {
     const HttpConnection& connection = *connections_[i];
-    if (connection.closed() || !loses(connection)) continue;
-    group.push_back({seen[connection.memory()->client()][connection.idle() ? 0 : 1]++, i});
+    if (connection.closed() || !is_evictable(connection)) continue;
+    size_t& newer = seen[connection.memory()->client()][connection.idle() ? 0 : 1];
+    candidates.push_back({newer, i});
+    ++newer;
   }
-  const auto last = group.begin() + count;
-  std::ranges::nth_element(group, last, [](const Candidate& a, const Candidate& b) {
+  const auto last = candidates.begin() + count;
+  std::ranges::nth_element(candidates, last, [](const Candidate& a, const Candidate& b) {
     return a.newer != b.newer ? a.newer > b.newer : a.index < b.index;
   });
-  for (auto loser = group.begin(); loser != last; ++loser) {
-    connections_[loser->index]->ReportRefusal("open files");
-    connections_[loser->index]->Close();
+  for (auto victim = candidates.begin(); victim != last; ++victim) {
+    connections_[victim->index]->ReportRefusal("open files");
+    connections_[victim->index]->Close();
   }
 }
 
@@ -183,13 +186,14 @@ void HttpLoop::FinishBatch() {
     stopped_.set_value();
   }
   // Poll only after a response, because its client may send the next request at once.
-  if (!std::exchange(responded_, false) && own_thread) event_loop_->SkipPoll();
+  if (!responded_ && own_thread) event_loop_->SkipPoll();
+  responded_ = false;
   now_.reset();
 }
 
 void HttpLoop::ContinueBusy() {
   const absl::Duration began = Clock();
-  for (size_t left = busy_.size(); left > 0 && Clock() - began < kBusyShare; --left) {
+  for (size_t left = busy_.size(); left > 0 && Clock() - began < kBusyTime; --left) {
     HttpConnection* const connection = busy_.front();
     busy_.pop_front();
     connection->Continue();
@@ -206,10 +210,12 @@ void HttpLoop::RunDeferred(absl::Duration until) {
 // Runs until nothing is deferred and each connection has sent what it can in this batch. A stream
 // can defer new work with each message that it sends, so deferred work has a time limit.
 void HttpLoop::RunDeferredAndSend() {
-  const absl::Duration until = Clock() + kBusyShare;
-  for (RunDeferred(until); !sending_.empty() && !event_loop_->MustYield(); RunDeferred(until)) {
+  const absl::Duration until = Clock() + kBusyTime;
+  RunDeferred(until);
+  while (!sending_.empty() && !event_loop_->MustYield()) {
     sending_.front()->Send();
     sending_.pop_front();
+    RunDeferred(until);
   }
 }
 
@@ -236,7 +242,7 @@ void HttpLoop::Tick() {
   tick_at_ = absl::InfiniteDuration();
   while (ticked_ < connections_.size()) {
     connections_[ticked_++]->Tick();
-    if (ShareIsUsed(began)) return TickAfter(absl::ZeroDuration());
+    if (TimeSliceUsedUp(began)) return TickAfter(absl::ZeroDuration());
   }
   ticked_ = 0;
   budget_->Review();

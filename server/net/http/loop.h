@@ -43,7 +43,7 @@ class HttpLoop {
   // Other threads may call the next five functions.
   // Listen calls `on_accept` on this loop with each new connection.
   void Listen(Descriptor listener, std::function<void(Descriptor)> on_accept);
-  void Adopt(tls::Established connection, Serves serves);  // Serves the connection on this loop.
+  void AddConnection(tls::Established connection, Serves serves);
   void AskClientsToReconnect();
   void BeginStop(absl::Duration grace);
   void Join();  // Blocks until the last connection and call have ended. Call BeginStop first.
@@ -59,7 +59,7 @@ class HttpLoop {
   absl::Duration now() { return now_ ? *now_ : now_.emplace(Clock()); }
   absl::Duration Clock() const { return runtime_->Uptime(); }
   // Whether work that started at `began` has used up a connection's time slice.
-  bool ShareIsUsed(absl::Duration began) const { return Clock() - began >= kShare; }
+  bool TimeSliceUsedUp(absl::Duration began) const { return Clock() - began >= kTimeSlice; }
   std::vector<char>& in_buffer() { return in_buffer_; }
   std::string& out_buffer() { return out_buffer_; }
 
@@ -72,7 +72,7 @@ class HttpLoop {
     });
   }
   // Runs the deferred tasks now, as far as they fit into the time slice that started at `began`.
-  void RunDeferredInShare(absl::Duration began) { RunDeferred(began + kShare); }
+  void RunDeferredInTimeSlice(absl::Duration began) { RunDeferred(began + kTimeSlice); }
   void SendSoon(HttpConnection* connection) { sending_.push_back(connection); }
   // Queues a busy connection, and calls its Continue later. It must not be in the queue already.
   void ContinueLater(HttpConnection* connection) { busy_.push_back(connection); }
@@ -93,7 +93,7 @@ class HttpLoop {
   void Responded() { responded_ = true; }
 
  private:
-  static constexpr absl::Duration kShare = absl::Milliseconds(1);
+  static constexpr absl::Duration kTimeSlice = absl::Milliseconds(1);
   static constexpr int64_t kReportedBytes = 128 << 10;
 
   enum class Stage { kServing, kStopping, kStopped };

@@ -44,10 +44,14 @@ std::string PercentDecode(std::string_view text) {
 absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
                                MessageDeframer& messages) {
   while (!bytes.empty()) {
-    size_t size = done_ ? bytes.size() : 0;
-    if (!done_ && depth_ == 0) size = std::min(bytes.find_first_not_of(" \t\r\n"), bytes.size());
-    const bool ignored = size > 0;
-    if (!ignored) size = Scan(bytes);
+    size_t skipped = 0;
+    if (done_) {
+      skipped = bytes.size();
+    } else if (depth_ == 0) {
+      skipped = std::min(bytes.find_first_not_of(" \t\r\n"), bytes.size());
+    }
+    const bool ignored = skipped > 0;
+    const size_t size = ignored ? skipped : Scan(bytes);
     received_ += size;
     if (received_ > bytes_max) {
       return ResourceExhausted("the JSON text of the request is larger than {} bytes", bytes_max);
@@ -62,11 +66,15 @@ absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
 size_t JsonSplitter::Scan(std::string_view bytes) {
   const auto is_special = [](char c) { return c == '"' || c == '\\'; };
   for (auto at = bytes.begin(); at != bytes.end(); ++at) {
-    if (std::exchange(escaped_, false)) continue;
+    if (escaped_) {
+      escaped_ = false;
+      continue;
+    }
     if (in_string_) {
       at = std::find_if(at, bytes.end(), is_special);
       if (at == bytes.end()) break;
-      in_string_ = escaped_ = *at == '\\';
+      escaped_ = *at == '\\';
+      in_string_ = escaped_;  // Anything but a backslash is the closing quote.
       continue;
     }
     // Stop at invalid JSON. That includes single quotes: protobuf accepts them, so they could hide

@@ -24,20 +24,21 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
   urls.insert(urls.end(), options.listen_http_urls.begin(), options.listen_http_urls.end());
   for (size_t i = 0; i < urls.size(); ++i) {
     const std::string& text = urls[i];
-    const Serves serves = options.listen_http_urls.empty() ? Serves::kAll
-                          : i < options.listen_urls.size() ? Serves::kOnlyGrpc
-                                                           : Serves::kOnlyHttp;
+    Serves serves = Serves::kAll;
+    if (!options.listen_http_urls.empty()) {
+      serves = i < options.listen_urls.size() ? Serves::kOnlyGrpc : Serves::kOnlyHttp;
+    }
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
     const bool https = url.has_tls();
     if (https && options.tls == nullptr) {
       return InvalidArgument("cannot listen on {}: there is no certificate; set --cert-file", text);
     }
-    const bool both = (url.port != 0 || url.is_unix()) &&
-                      std::ranges::count(urls, url.WithTls(!https).Text()) > 0;
-    if (both && !https) continue;
+    const bool both_schemes = (url.port != 0 || url.is_unix()) &&
+                              std::ranges::count(urls, url.WithTls(!https).Text()) > 0;
+    if (both_schemes && !https) continue;  // The https:// listener serves both.
     ASSIGN_OR_RETURN(Listeners opened, OpenListeners(url));
     for (Descriptor& socket : opened.sockets) {
-      listeners.emplace_back(std::move(socket), Acceptor(https, both, serves));
+      listeners.emplace_back(std::move(socket), Acceptor(https, both_schemes, serves));
     }
     if (port_ == 0) port_ = opened.port;
     if (!https || handshaker_ != nullptr) continue;
@@ -72,10 +73,11 @@ HttpLoop& HttpServer::NextLoop() { return *loops_[next_loop_++ % loops_.size()];
 std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool plaintext_ok,
                                                      Serves serves) {
   return [this, with_tls, plaintext_ok, serves](Descriptor socket) {
-    if (!with_tls) return NextLoop().Adopt({std::move(socket)}, serves);
+    if (!with_tls) return NextLoop().AddConnection({std::move(socket)}, serves);
     handshaker_->Accept(std::move(socket), plaintext_ok,
                         [this, serves](absl::StatusOr<tls::Established> connection) {
-                          if (connection.ok()) NextLoop().Adopt(*std::move(connection), serves);
+                          if (connection.ok())
+                            NextLoop().AddConnection(*std::move(connection), serves);
                         });
   };
 }
@@ -94,8 +96,8 @@ void HttpServer::Stop(absl::Duration grace) {
 }
 
 int FrontLoops(uint64_t processors) {
-  constexpr uint64_t kMost = 8;
-  return static_cast<int>(std::clamp<uint64_t>(processors / 2, 1, kMost));
+  constexpr uint64_t kLoopsMax = 8;
+  return static_cast<int>(std::clamp<uint64_t>(processors / 2, 1, kLoopsMax));
 }
 
 }  // namespace kv::api

@@ -10,7 +10,8 @@ TraceParent ParseTraceParent(std::string_view text) {
   // The fields are version, trace, span and flags.
   constexpr std::string_view kForm = "vv-tttttttttttttttttttttttttttttttt-ssssssssssssssss-ff";
   const auto fits = [](char form, char c) {
-    return form == '-' ? c == '-' : (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+    if (form == '-') return c == '-';
+    return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
   };
   if (!std::ranges::equal(kForm, text.substr(0, kForm.size()), fits)) return {};
   // Version ff is forbidden. Versions after 00 may append fields.

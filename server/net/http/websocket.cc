@@ -96,8 +96,9 @@ void Parser::Parse(std::string_view bytes) {
     bytes.remove_prefix(taken.size());
     if (payload_left_ > 0) {
       ReadPayload(std::string(taken));
-    } else if (header_.append(taken).size() >= 2) {
-      ReadHeader();
+    } else {
+      header_.append(taken);
+      if (header_.size() >= 2) ReadHeader();
     }
   }
 }
@@ -116,7 +117,8 @@ void Parser::ReadHeader() {
     return Close(kProtocolError, "a control frame must be one fragment of at most 125 bytes");
   if (!is_control && message_.has_value() != (opcode_ == Opcode::kContinuation))
     return Close(kProtocolError, "only the first fragment of a message must have its type");
-  const size_t length_bytes = length <= kShortLengthMax ? 0 : length == 126 ? 2 : 8;
+  size_t length_bytes = 0;
+  if (length > kShortLengthMax) length_bytes = length == 126 ? 2 : 8;
   if (header_.size() < 2 + length_bytes + kMaskBytes) return;
   payload_left_ = length_bytes == 0 ? length : FromBigEndian(header_.substr(2, length_bytes));
   mask_offset_ = 0;

@@ -33,25 +33,25 @@ absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
   return list.empty() ? "ECDHE+AESGCM:ECDHE+CHACHA20" : list + "!aNULL:!eNULL";
 }
 
-absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) {
+absl::StatusOr<Owned<SSL_CTX>> NewSslContext(const Protocol& protocol, bool has_keys) {
   ASSIGN_OR_RETURN(const std::string ciphers, CipherList(protocol.cipher_suites));
   Owned<SSL_CTX> owner(SSL_CTX_new(TLS_method()));
-  SSL_CTX* const side = owner.get();
-  if (side == nullptr || SSL_CTX_set_cipher_list(side, ciphers.c_str()) != 1) {
+  SSL_CTX* const ctx = owner.get();
+  if (ctx == nullptr || SSL_CTX_set_cipher_list(ctx, ciphers.c_str()) != 1) {
     return InvalidArgument("cannot use the cipher suites {}: {}", ciphers, TakeError());
   }
-  SSL_CTX_set_min_proto_version(side, NumberOf(protocol.min));
-  SSL_CTX_set_max_proto_version(side, NumberOf(has_keys ? Version::kTls13 : protocol.max));
+  SSL_CTX_set_min_proto_version(ctx, NumberOf(protocol.min));
+  SSL_CTX_set_max_proto_version(ctx, NumberOf(has_keys ? Version::kTls13 : protocol.max));
   // Force a SHA-256 suite, because the pre-shared keys are bound to it. OpenSSL prefers SHA-384.
-  if (has_keys) SSL_CTX_set_ciphersuites(side, "TLS_AES_128_GCM_SHA256");
+  if (has_keys) SSL_CTX_set_ciphersuites(ctx, "TLS_AES_128_GCM_SHA256");
   // Allow only elliptic curves. Finite-field groups let an attacker cause 100 times the work.
-  SSL_CTX_ctrl(side, SSL_CTRL_SET_GROUPS_LIST, 0, std::string("X25519:P-256:P-384:P-521").data());
-  SSL_CTX_set_options(side, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
-  SSL_CTX_clear_options(side, SSL_OP_ALLOW_NO_DHE_KEX);
-  SSL_CTX_set_num_tickets(side, 0);
-  SSL_CTX_set_session_cache_mode(side, SSL_SESS_CACHE_OFF);
-  SSL_CTX_set_mode(side, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
-  Stream::SetCallbacks(side);
+  SSL_CTX_ctrl(ctx, SSL_CTRL_SET_GROUPS_LIST, 0, std::string("X25519:P-256:P-384:P-521").data());
+  SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
+  SSL_CTX_clear_options(ctx, SSL_OP_ALLOW_NO_DHE_KEX);
+  SSL_CTX_set_num_tickets(ctx, 0);
+  SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
+  SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+  Stream::SetCallbacks(ctx);
   return owner;
 }
 
@@ -60,35 +60,38 @@ absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) 
 absl::StatusOr<std::shared_ptr<const Context>> Context::Make(const Settings& settings,
                                                              const Protocol& protocol,
                                                              const Files& files) {
-  std::shared_ptr<Context> made(new Context(settings));
+  std::shared_ptr<Context> context(new Context(settings));
   if (!files.secret.path.empty()) {
     absl::StatusOr<std::vector<SecretKey>> keys = ParsePeerSecret(files.secret.content);
     if (!keys.ok()) {
       return MakeStatus(keys.status().code(), "{}: {}", files.secret.path, Message(keys.status()));
     }
-    made->keys_ = *std::move(keys);
+    context->keys_ = *std::move(keys);
   }
-  ASSIGN_OR_RETURN(made->callee_, NewSide(protocol, !made->keys_.empty()));
-  ASSIGN_OR_RETURN(made->caller_, NewSide(protocol, !made->keys_.empty()));
-  RETURN_IF_ERROR(made->Show(made->callee(), files.cert, files.key));
-  RETURN_IF_ERROR(files.client_cert.path.empty()
-                      ? made->Show(made->caller(), files.cert, files.key)
-                      : made->Show(made->caller(), files.client_cert, files.client_key));
-  RETURN_IF_ERROR(made->Trust(files.trusted_ca));
+  ASSIGN_OR_RETURN(context->server_ctx_, NewSslContext(protocol, !context->keys_.empty()));
+  ASSIGN_OR_RETURN(context->client_ctx_, NewSslContext(protocol, !context->keys_.empty()));
+  RETURN_IF_ERROR(context->SetCertificate(context->callee(), files.cert, files.key));
+  if (files.client_cert.path.empty()) {
+    RETURN_IF_ERROR(context->SetCertificate(context->caller(), files.cert, files.key));
+  } else {
+    RETURN_IF_ERROR(
+        context->SetCertificate(context->caller(), files.client_cert, files.client_key));
+  }
+  RETURN_IF_ERROR(context->SetTrustedCas(files.trusted_ca));
   if (!files.crl.path.empty()) {
-    ASSIGN_OR_RETURN(made->revocation_lists_, ParseRevocationLists(files.crl));
+    ASSIGN_OR_RETURN(context->revocation_lists_, ParseRevocationLists(files.crl));
   }
-  return made;
+  return context;
 }
 
-absl::Status Context::Show(SSL_CTX* side, const File& cert, const File& key) {
+absl::Status Context::SetCertificate(SSL_CTX* ctx, const File& cert, const File& key) {
   if (cert.path.empty()) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const Chain chain, UseCertificate(*side, cert, key));
+  ASSIGN_OR_RETURN(const Chain chain, UseCertificate(*ctx, cert, key));
   certificates_expire_ = std::min(certificates_expire_, ExpiryOf(chain));
   return absl::OkStatus();
 }
 
-absl::Status Context::Trust(const File& trusted_ca) {
+absl::Status Context::SetTrustedCas(const File& trusted_ca) {
   if (!trusted_ca.path.empty()) {
     ASSIGN_OR_RETURN(authorities_, ParseCertificates(trusted_ca));
   }

@@ -39,8 +39,8 @@ class Context {
                                                              const Protocol& protocol,
                                                              const Files& files);
 
-  SSL_CTX* callee() const { return callee_.get(); }
-  SSL_CTX* caller() const { return caller_.get(); }
+  SSL_CTX* callee() const { return server_ctx_.get(); }
+  SSL_CTX* caller() const { return client_ctx_.get(); }
 
   // The pre-shared keys, in the order that outgoing connections try them.
   const std::vector<SecretKey>& keys() const { return keys_; }
@@ -62,12 +62,12 @@ class Context {
 
  private:
   explicit Context(Settings settings) : settings_(std::move(settings)) {}
-  absl::Status Show(SSL_CTX* side, const File& cert, const File& key);
-  absl::Status Trust(const File& trusted_ca);
+  absl::Status SetCertificate(SSL_CTX* ctx, const File& cert, const File& key);
+  absl::Status SetTrustedCas(const File& trusted_ca);
 
   const Settings settings_;
-  Owned<SSL_CTX> callee_;
-  Owned<SSL_CTX> caller_;
+  Owned<SSL_CTX> server_ctx_;
+  Owned<SSL_CTX> client_ctx_;
   Chain authorities_;  // The certificates of the CA file.
   Owned<X509_STORE> trusted_;
   std::vector<SecretKey> keys_;

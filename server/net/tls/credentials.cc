@@ -34,13 +34,13 @@ std::string Date(absl::Time time) {
 
 absl::Status WriteKeyFile(const File& file) {
   // Pre-create the temporary file of WriteFileAtomically, so that the key file gets mode 0600.
-  const std::string first = file.path + ".tmp";
-  const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(first);
-  if (!pinned) return Unavailable("cannot create {}: the data directory was emptied", first);
+  const std::string temporary = file.path + ".tmp";
+  const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(temporary);
+  if (!pinned) return Unavailable("cannot create {}: the data directory was emptied", temporary);
   unlink(pinned->path.c_str());
   const Descriptor out(open(pinned->path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
-  return Unavailable("cannot create {}: {}", first, std::strerror(errno));
+  return Unavailable("cannot create {}: {}", temporary, std::strerror(errno));
 }
 
 absl::Status Credentials::Load() {
@@ -55,8 +55,9 @@ void Credentials::Reload() {
   if (current == nullptr) return;
   // Ignore a failed renewal. UpdateWarnings reports the certificate once it has expired.
   if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
-  const absl::StatusOr<Files> before = std::exchange(seen_, Read());
-  if (seen_ == before && seen_ != tried_) Use(seen_).IgnoreError();  // An error becomes a warning.
+  const absl::StatusOr<Files> before = std::exchange(last_read_, Read());
+  // An error is reported as a warning.
+  if (last_read_ == before && last_read_ != last_tried_) Use(last_read_).IgnoreError();
   UpdateWarnings();
 }
 
@@ -64,12 +65,12 @@ absl::Status Credentials::RenewSelfSigned() const {
   if (!options_.settings.auto_tls) return absl::OkStatus();
   const std::string& path = options_.settings.cert_file;
   const auto old = ParseCertificates(ReadKeyFile(path).value_or(File()));
-  const bool good = old.ok() &&
-                    TimeOf(X509_get0_notAfter(old->front().get())) >= absl::Now() + kRenewBefore &&
-                    std::ranges::all_of(options_.hosts, [&old](const std::string& host) {
-                      return IsValidFor(*old->front(), host);
-                    });
-  if (good) return absl::OkStatus();
+  const bool still_valid =
+      old.ok() && TimeOf(X509_get0_notAfter(old->front().get())) >= absl::Now() + kRenewBefore &&
+      std::ranges::all_of(options_.hosts, [&old](const std::string& host) {
+        return IsValidFor(*old->front(), host);
+      });
+  if (still_valid) return absl::OkStatus();
   CertificateRequest request{
       .kind = CertificateRequest::Kind::kAutoTls,
       .hosts = options_.hosts,
@@ -93,7 +94,7 @@ absl::StatusOr<Files> Credentials::Read() const {
 }
 
 absl::Status Credentials::Use(const absl::StatusOr<Files>& files) {
-  tried_ = files;
+  last_tried_ = files;
   const absl::StatusOr<std::shared_ptr<const Context>> made =
       files.ok() ? Context::Make(options_.settings, options_.protocol, *files) : files.status();
   result_ = made.status();
@@ -131,8 +132,8 @@ std::vector<std::string> Credentials::FindWarnings() const {
   }
   for (const std::string& path :
        {settings.key_file, settings.client_key_file, settings.secret_file}) {
-    struct stat about{};
-    if (path.empty() || stat(path.c_str(), &about) != 0 || (about.st_mode & S_IROTH) == 0) continue;
+    struct stat info{};
+    if (path.empty() || stat(path.c_str(), &info) != 0 || (info.st_mode & S_IROTH) == 0) continue;
     found.push_back(fmt::format("every user may read the key in {0}; run: chmod o-r {0}", path));
   }
   X509* const certificate = current->certificate();

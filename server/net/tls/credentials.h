@@ -58,9 +58,9 @@ class Credentials {
   void UpdateWarnings();
 
   const Options options_;
-  absl::StatusOr<Files> seen_;   // The files that the last Reload has read.
-  absl::StatusOr<Files> tried_;  // The files that the last Use has tried.
-  absl::Status result_;          // The result of the last Use.
+  absl::StatusOr<Files> last_read_;   // The files that the last Reload has read.
+  absl::StatusOr<Files> last_tried_;  // The files that the last Use has tried.
+  absl::Status result_;               // The result of the last Use.
   std::vector<std::string> warnings_;
   std::atomic<bool> tls_required_ = false;
 

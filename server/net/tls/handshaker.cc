@@ -23,11 +23,11 @@ namespace {
 constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
 constexpr size_t kReceivedMax = 64 << 10;
 // How long a handshake may keep its slot while others wait for one.
-constexpr absl::Duration kPatience = absl::Seconds(1);
+constexpr absl::Duration kSlotStallTime = absl::Seconds(1);
 constexpr absl::Duration kWaitMax = absl::Minutes(1);  // The longest wait for a slot.
 constexpr absl::Duration kTick = absl::Milliseconds(100);
 // The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
-constexpr uint64_t kOwnCalls = UINT64_MAX;
+constexpr uint64_t kOutgoingAddress = UINT64_MAX;
 
 // Whether `bytes` begin with a complete TLS record: type, version, length (RFC 8446 §5.1) and data.
 bool HasWholeRecord(std::string_view bytes) {
@@ -61,17 +61,17 @@ struct Handshaker::Handshake {
   bool plaintext_ok = false;
   absl::Duration deadline;
   Done done;
-  RemoteAddress from = {.number = kOwnCalls};
+  RemoteAddress from = {.number = kOutgoingAddress};
   uint64_t number = 0;
   bool ready = false;
-  bool has_sent = false;   // False for a load balancer's probe, which sends nothing.
-  bool has_asked = false;  // Whether it has requested a slot.
+  bool has_sent = false;  // False for a load balancer's probe, which sends nothing.
+  bool requested_slot = false;
   std::optional<absl::Duration> slot_since = {};  // The uptime at which it got its slot.
   size_t received = 0;
   std::string unsent = {};
   std::shared_ptr<void> watch = nullptr;  // It must be destroyed before the socket.
 
-  bool calls() const { return !options.host.empty(); }
+  bool is_outgoing() const { return !options.host.empty(); }
 };
 
 Handshaker::Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options)
@@ -104,28 +104,33 @@ void Handshaker::Connect(Descriptor socket, std::string host, size_t key, absl::
 
 void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
   loop_->Post([this, handshake = std::move(handshake)]() mutable {
-    const uint64_t number = handshake->number = ++last_number_;
+    const uint64_t number = ++last_number_;
+    handshake->number = number;
     const int socket = handshake->connection.socket.get();
     const int on = 1;
     setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     handshake->watch = AsEventLoop(*loop_).Watch(socket, [this, number] { OnReady(number); });
     by_address_[handshake->from.number].insert(number);
     open_[number] = std::move(handshake);
-    if (!std::exchange(ticks_, true)) loop_->PostAfter(kTick, [this] { Tick(); });
+    if (!tick_posted_) {
+      tick_posted_ = true;
+      loop_->PostAfter(kTick, [this] { Tick(); });
+    }
     if (open_.size() > options_.open_max) MakeRoom();
   });
 }
 
 // Drops the oldest handshake from the address that has the most, preferring one without a slot.
 void Handshaker::MakeRoom() {
-  const std::set<uint64_t>& most =
-      std::ranges::max_element(by_address_, {}, [](const auto& entry) {
-        const auto& [address, open] = entry;
-        return std::pair(address == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
-      })->second;
-  const auto idle =
-      std::ranges::find_if(most, [this](uint64_t each) { return !open_.at(each)->slot_since; });
-  Evict(idle != most.end() ? *idle : *most.begin(),
+  const auto by_count_then_age = [](const auto& entry) {
+    const auto& [address, open] = entry;
+    return std::pair(address == kOutgoingAddress ? 0 : open.size(), UINT64_MAX - *open.begin());
+  };
+  const std::set<uint64_t>& numbers =
+      std::ranges::max_element(by_address_, {}, by_count_then_age)->second;
+  const auto without_slot =
+      std::ranges::find_if(numbers, [this](uint64_t each) { return !open_.at(each)->slot_since; });
+  Evict(without_slot != numbers.end() ? *without_slot : *numbers.begin(),
         ResourceExhausted("{} handshakes are open, and its address has begun the most",
                           options_.open_max));
 }
@@ -137,15 +142,18 @@ void Handshaker::Evict(uint64_t number, const absl::Status& reason) {
 
 void Handshaker::OnReady(uint64_t number) {
   const auto found = open_.find(number);
-  if (found == open_.end() || std::exchange(found->second->ready, true)) return;
+  if (found == open_.end() || found->second->ready) return;
+  found->second->ready = true;
   ready_.Push({.item = number, .from = {.client = found->second->from.number}});
-  if (!std::exchange(runs_, true)) loop_->Post([this] { RunNext(); });
+  if (run_posted_) return;
+  run_posted_ = true;
+  loop_->Post([this] { RunNext(); });
 }
 
 // Runs one handshake step and reposts itself, so that the loop sees new connections in between.
 void Handshaker::RunNext() {
-  runs_ = !ready_.empty();
-  if (!runs_) return;
+  run_posted_ = !ready_.empty();
+  if (!run_posted_) return;
   loop_->Post([this] { RunNext(); });
   const auto found = open_.find(ready_.Pop());
   if (found == open_.end()) return;
@@ -166,15 +174,15 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   }
   std::string_view received(buffer.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
   if (stream == nullptr) {
-    if (!handshake.calls() && received.empty()) return false;
+    if (!handshake.is_outgoing() && received.empty()) return false;
     handshake.has_sent = true;
     std::shared_ptr<const Context> context = credentials_->context();
     if (context == nullptr) return absl::UnavailableError("this process has no TLS keys yet");
-    if (!handshake.calls() && received.front() != kHandshakeRecord) {
+    if (!handshake.is_outgoing() && received.front() != kHandshakeRecord) {
       if (handshake.plaintext_ok && !credentials_->tls_required()) return true;
       return absl::UnauthenticatedError("it does not use TLS");
     }
-    if (!handshake.calls()) {
+    if (!handshake.is_outgoing()) {
       if (HasWholeRecord(received) || received.size() > kWaitingBytesMax) AskForSlot(handshake);
       if (!handshake.slot_since) {
         RETURN_IF_ERROR(CheckWaiting(socket.get(), received.size()));
@@ -193,7 +201,8 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
     OnReady(handshake.number);  // The socket may hold more.
   }
   handshake.received += used;
-  std::string& unsent = handshake.unsent += stream->TakeOutput();
+  std::string& unsent = handshake.unsent;
+  unsent += stream->TakeOutput();
   const ssize_t sent = send(socket.get(), unsent.data(), unsent.size(), MSG_NOSIGNAL);
   if (sent > 0) unsent.erase(0, static_cast<size_t>(sent));
   RETURN_IF_ERROR(status);
@@ -202,7 +211,8 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
 }
 
 void Handshaker::AskForSlot(Handshake& handshake) {
-  if (std::exchange(handshake.has_asked, true)) return;
+  if (handshake.requested_slot) return;
+  handshake.requested_slot = true;
   handshake.deadline = runtime_->Uptime() + kWaitMax;
   waiting_[handshake.from.number].insert(handshake.number);
   FillSlots();
@@ -232,7 +242,8 @@ void Handshaker::End(uint64_t number, const absl::Status& result) {
   if (result.ok()) return std::move(handshake->done)(std::move(handshake->connection));
 
   std::move(handshake->done)(result);
-  if (handshake->calls() || (!handshake->has_sent && !absl::IsResourceExhausted(result))) return;
+  const bool is_probe = !handshake->has_sent && !absl::IsResourceExhausted(result);
+  if (handshake->is_outgoing() || is_probe) return;
   if (!log_limits_[std::string(Message(result))].Allow(runtime_->Uptime())) return;
   spdlog::warn("TLS handshake with {} {} failed: {}", credentials_->options().port,
                handshake->from.text, Message(result));
@@ -246,7 +257,7 @@ void Handshaker::Tick() {
   for (const auto& [number, handshake] : open_) {
     if (now >= handshake->deadline) {
       late.push_back(number);
-    } else if (!handshake->ready && now >= handshake->slot_since.value_or(now) + kPatience) {
+    } else if (!handshake->ready && now >= handshake->slot_since.value_or(now) + kSlotStallTime) {
       stalled.push_back(number);
     }
   }
@@ -257,8 +268,8 @@ void Handshaker::Tick() {
     if (waiting_.empty()) break;
     Evict(number, absl::DeadlineExceededError("it stalled while other handshakes were waiting"));
   }
-  ticks_ = !open_.empty();
-  if (ticks_) loop_->PostAfter(kTick, [this] { Tick(); });
+  tick_posted_ = !open_.empty();
+  if (tick_posted_) loop_->PostAfter(kTick, [this] { Tick(); });
 }
 
 }  // namespace kv::tls

@@ -93,8 +93,8 @@ class Handshaker {
   uint64_t last_served_ = 0;                                 // The address that last got a slot.
   size_t running_ = 0;                                       // The slots that are in use.
   FairQueue<uint64_t> ready_;  // Handshakes with socket events. Tick removes finished ones.
-  bool runs_ = false;          // RunNext is posted.
-  bool ticks_ = false;         // Tick is posted.
+  bool run_posted_ = false;
+  bool tick_posted_ = false;
   std::map<std::string, LogLimit> log_limits_;  // Keyed by error message (a small set).
   const std::unique_ptr<Loop> loop_;
 };

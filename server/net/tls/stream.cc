@@ -118,17 +118,17 @@ struct Stream::Callbacks {
   static int Verify(X509_STORE_CTX* store, void*) {
     Stream& self = Of(
         static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
-    X509* const holder = X509_STORE_CTX_get0_cert(store);
+    X509* const leaf = X509_STORE_CTX_get0_cert(store);
     const STACK_OF(X509)* all = X509_STORE_CTX_get0_untrusted(store);
-    self.shown_.clear();
-    self.shown_.push_back(Share(*holder));
+    self.presented_.clear();
+    self.presented_.push_back(Share(*leaf));
     for (int i = 0; i < sk_X509_num(all); ++i) {
-      if (X509* each = sk_X509_value(all, i); each != holder) self.shown_.push_back(Share(*each));
+      if (X509* each = sk_X509_value(all, i); each != leaf) self.presented_.push_back(Share(*each));
     }
     self.fault_ = self.VerifyOtherEnd(*self.context_, absl::Now());
     X509_STORE_CTX_set_error(store, self.fault_.code);
     if (self.fault_) return 0;
-    self.common_name_ = CommonName(*holder);
+    self.common_name_ = CommonName(*leaf);
     return 1;
   }
 
@@ -142,14 +142,14 @@ struct Stream::Callbacks {
   }
 };
 
-void Stream::SetCallbacks(SSL_CTX* side) {
-  SSL_CTX_set_session_id_context(side, Unsigned(kApplication), kApplication.size());
-  SSL_CTX_set_msg_callback(side, Callbacks::OnMessage);
-  SSL_CTX_set_psk_use_session_callback(side, Callbacks::OfferKey);
-  SSL_CTX_set_psk_find_session_callback(side, Callbacks::FindKey);
-  SSL_CTX_set_cert_verify_callback(side, Callbacks::Verify, nullptr);
-  SSL_CTX_set_alpn_select_cb(side, Callbacks::SelectProtocol, nullptr);
-  SSL_CTX_set_alpn_protos(side, Unsigned(kOnlyHttp2), kOnlyHttp2.size());
+void Stream::SetCallbacks(SSL_CTX* ctx) {
+  SSL_CTX_set_session_id_context(ctx, Unsigned(kApplication), kApplication.size());
+  SSL_CTX_set_msg_callback(ctx, Callbacks::OnMessage);
+  SSL_CTX_set_psk_use_session_callback(ctx, Callbacks::OfferKey);
+  SSL_CTX_set_psk_find_session_callback(ctx, Callbacks::FindKey);
+  SSL_CTX_set_cert_verify_callback(ctx, Callbacks::Verify, nullptr);
+  SSL_CTX_set_alpn_select_cb(ctx, Callbacks::SelectProtocol, nullptr);
+  SSL_CTX_set_alpn_protos(ctx, Unsigned(kOnlyHttp2), kOnlyHttp2.size());
 }
 
 Stream::Stream(std::shared_ptr<const Context> context, Options options)
@@ -186,14 +186,14 @@ absl::Status Stream::Handshake(std::string_view& received) {
 Fault Stream::VerifyOtherEnd(const Context& context, std::optional<absl::Time> now) {
   using enum Requirements::Role;
   Verification result = Verify(
-      context.trusted(), shown_,
+      context.trusted(), presented_,
       {.role = options_.host.empty() ? kClient : kServer, .now = now, .host = options_.host});
   if (result.fault) return result.fault;
   // As in etcd, reject if any presented certificate is revoked, even one outside the verified path.
-  if (context.AnyIsRevoked(result.path) || context.AnyIsRevoked(shown_)) {
-    return {X509_V_ERR_CERT_REVOKED, !context.AnyIsRevoked(std::span(shown_).first(1))};
+  if (context.AnyIsRevoked(result.path) || context.AnyIsRevoked(presented_)) {
+    return {X509_V_ERR_CERT_REVOKED, !context.AnyIsRevoked(std::span(presented_).first(1))};
   }
-  if (!context.AllowsNameOf(*shown_.front())) return {X509_V_ERR_CERT_REJECTED};
+  if (!context.AllowsNameOf(*presented_.front())) return {X509_V_ERR_CERT_REJECTED};
   path_ = std::move(result.path);
   expiry_ = ExpiryOf(path_);
   return {};
@@ -270,7 +270,7 @@ absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
   // Repeat the costly verification only if `path_` has become invalid. It may find another path,
   // for example through a CA that was renewed with the same key.
   if (has_certificate() && (!IsTrusted(newest->trusted(), *path_.back()) ||
-                            newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(shown_))) {
+                            newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(presented_))) {
     if (const Fault fault = VerifyOtherEnd(*newest, /*now=*/std::nullopt)) {
       return absl::UnauthenticatedError(fault.Describe("its certificate"));
     }

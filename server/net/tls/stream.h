@@ -62,7 +62,7 @@ class Stream {
   const std::string& common_name() const { return common_name_; }
   absl::Time expiry() const { return expiry_; }
 
-  static void SetCallbacks(SSL_CTX* side);  // Context calls it for each SSL_CTX.
+  static void SetCallbacks(SSL_CTX* ctx);  // Context calls it for each SSL_CTX.
 
  private:
   struct Callbacks;
@@ -75,7 +75,7 @@ class Stream {
   std::string output_;
   std::string key_id_;        // The ID of the pre-shared key that the client offered.
   std::string key_identity_;  // The PSK identity that a client sends: "KEY-ID DISK".
-  Chain shown_;               // The certificates that the other end has presented.
+  Chain presented_;           // The certificates that the other end has presented.
   Chain path_;                // The path from the other end's certificate to a trusted one.
   Fault fault_;               // Why the certificate verification has failed.
   absl::Time expiry_ = absl::InfiniteFuture();

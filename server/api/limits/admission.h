@@ -3,6 +3,7 @@
 //
 // Most writes are admitted from the request alone. The rest get a dry run (TryWrite) against a
 // linearizable view. Keys can change after that, so the state machine enforces the limits again.
+// Quota rate limits are enforced in between, by the RateLimiter (server/kv/rate_limiter.h).
 //
 // A large deletion is a DeleteRange above the usual limits. It delays all writes for seconds, so
 // only root may send one, and every member must first report that it has the memory.

@@ -7,5 +7,5 @@ kv_module(process COLD
        tls_enforcer.cc
   DEPS kv_process_log kv_node kv_kube kv_replay kv_services)
 
-kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing)
+kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing kv_console kv_monitor kv_etcd_files)
 add_subdirectory(config)

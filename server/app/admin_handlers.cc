@@ -254,7 +254,6 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                         });
   };
   handlers.describe = std::bind_front(DescribeProcess, node, security, SettingsOf(config));
-  handlers.disk_health = [node] { return DiskHealthOf(*node); };
   return handlers;
 }
 

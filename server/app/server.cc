@@ -25,11 +25,12 @@
 #include "server/app/restart.h"
 #include "server/member/refusal.h"
 #include "server/net/http/listen_url.h"
+#include "server/ops/console/console.h"
 #include "server/ops/monitor/diagnosis.h"
-#include "server/ops/monitor/monitor.h"
 #include "server/replica/peers/tcp_transport.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_watch.h"
+#include "storage/etcd/export.h"
 
 namespace kv {
 namespace {
@@ -183,8 +184,12 @@ api::AdminOptions Server::MakeAdminOptions() {
   options.stopping = [this] {
     return phase_ == Phase::kWaiting ? shutdown_driver_->waits_for() : "";
   };
-  if (config_.services.console) options.console = std::bind_front(&Server::ReadClusterJson, this);
-  options.console_read_only = config_.console_read_only;
+  if (config_.services.console) {
+    options.console = [this](const std::string& folder) {
+      return api::ConsoleRoutes(folder, config_.console_read_only,
+                                std::bind_front(&Server::ReadClusterJson, this));
+    };
+  }
   return options;
 }
 
@@ -350,7 +355,7 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
   }
   loop_->Post([this, done = std::move(done)]() mutable {
     if (!serving_) return ReadClusterJson(std::move(done));
-    services_->monitor().ClusterStatus(api::Monitor::Encoding::kJson, std::move(done));
+    monitor_->ClusterStatus(api::Monitor::Encoding::kJson, std::move(done));
   });
 }
 
@@ -381,6 +386,18 @@ void Server::Serve() {
                            last = std::optional<DiskSpace>()]() mutable {
     return last = MeasureDiskSpace(directory, last);
   };
+  options_.export_to_etcd = ExportToEtcd;
+  activity_ = std::make_unique<api::Activity>(runtime_.Uptime());
+  monitor_ = std::make_unique<api::Monitor>(
+      api::Monitor::Parts{.runtime = &runtime_,
+                          .network = &network_,
+                          .replica = &node_.replica(),
+                          .machine = &node_.machine(),
+                          .metrics = &metrics_,
+                          .activity = activity_.get(),
+                          .now = auth::CoarseNow,
+                          .disk_health = [this] { return DiskHealthOf(node_); },
+                          .slow_tolerance = options_.slow_tolerance});
   const auto journal_keeps = [uploader = node_.uploader()](Index index) {
     return uploader != nullptr && uploader->JournalKeeps(index);
   };
@@ -391,6 +408,8 @@ void Server::Serve() {
                                      .metrics = &metrics_,
                                      .probes = &admin_.probes(),
                                      .leases = &node_.leases(),
+                                     .activity = activity_.get(),
+                                     .monitor = monitor_.get(),
                                      .admin = MakeHandlers(),
                                      .jwt = logins_.jwt(),
                                      .service_accounts = logins_.service_accounts(),
@@ -514,6 +533,7 @@ void Server::StopAll() {
   node_.Stop(kDrainGrace, [done = std::move(stopped)]() mutable { done.set_value(); });
   node_stopped.wait();
   services_.reset();
+  monitor_.reset();
   network_.Stop();
   admin_.Stop();
   if (spans_) spans_->Drain();

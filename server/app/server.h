@@ -28,6 +28,7 @@
 #include "server/app/processor_meter.h"
 #include "server/member/cluster/shutdown_driver.h"
 #include "server/member/node.h"
+#include "server/ops/monitor/monitor.h"
 #include "server/ops/tracing/span_exporter.h"
 #include "server/replica/peers/peer_network.h"
 
@@ -114,8 +115,10 @@ class Server {
   std::atomic<bool> removed_ = false;
   Node node_;
 
-  // After Start, the next three fields are used only on `loop_`.
+  // After Start, the next five fields are used only on `loop_`.
   api::Options options_ = config_.services;  // A copy, because Reload changes the quota.
+  std::unique_ptr<api::Activity> activity_;
+  std::unique_ptr<api::Monitor> monitor_;
   std::unique_ptr<api::Services> services_;
   std::unique_ptr<api::WaitingPort> waiting_port_;
 

@@ -11,10 +11,6 @@ namespace kv {
 
 class View;
 
-inline constexpr char kEtcdFormatLacksQuotas[] =
-    "the backup lacks the quotas of prefixes, because etcd's format has none; to keep them, "
-    "declare them in the settings, or use a backup with --snapshot-format=kvd";
-
 // Verifies the snapshot file `path` and converts it to `target`, which etcdutl 3.6 and 3.7 can
 // restore. `target` appears only once it is complete and durable; until then, the directory
 // `target`.part holds the extracted snapshot, a sorted copy of its keys and the output. Blocks, and
@@ -25,7 +21,6 @@ absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string&
 // Streams the same format from a view of the latest revision. It creates the directory `scratch`
 // for a sorted copy of the keys and of values smaller than kApartBytesMin, which grows only during
 // kSortingStep. The result owns `scratch`; after an error, the caller must remove it. Blocks.
-inline constexpr std::string_view kSortingStep = "sorting";
 absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* env,
                                                                  const View& view,
                                                                  const std::string& scratch,

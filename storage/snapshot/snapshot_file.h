@@ -97,6 +97,13 @@ inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
   return absl::OkStatus();
 }
 
+// The step in which an export to etcd's format (storage/etcd/export.h) writes temporary files.
+inline constexpr std::string_view kSortingStep = "sorting";
+// The warning for such an export of a state that has quotas.
+inline constexpr char kEtcdFormatLacksQuotas[] =
+    "the backup lacks the quotas of prefixes, because etcd's format has none; to keep them, "
+    "declare them in the settings, or use a backup with --snapshot-format=kvd";
+
 // Whether the SHA-256 at the end of the file must match its content.
 enum class SumCheck { kYes, kNo };
 

@@ -28,6 +28,7 @@
 #include "server/member/node.h"
 #include "server/net/http/websocket.h"
 #include "server/net/tls/stream.h"
+#include "server/ops/monitor/monitor.h"
 #include "server/replica/forward.h"
 #include "server/replica/peer_codec.h"
 #include "server/replica/peers/grpc_stream.h"
@@ -55,6 +56,15 @@ class FuzzedMember {
     options.auth.bcrypt_cost = 4;
     api::Services::Parts parts{&runtime_, &node_.replica(), &node_.machine(), &metrics_};
     parts.leases = &node_.leases();
+    parts.activity = &activity_;
+    parts.monitor =
+        &monitor_.emplace(api::Monitor::Parts{.runtime = &runtime_,
+                                              .replica = &node_.replica(),
+                                              .machine = &node_.machine(),
+                                              .metrics = &metrics_,
+                                              .activity = &activity_,
+                                              .now = auth::CoarseNow,
+                                              .slow_tolerance = options.slow_tolerance});
     const auto refuse = [](auto done) { std::move(done)(absl::UnavailableError("not a process")); };
     parts.admin = {.node_status = refuse,
                    .plan = [refuse](const auto&, auto, auto done) { refuse(std::move(done)); },
@@ -105,6 +115,8 @@ class FuzzedMember {
   api::Metrics metrics_;
   NoNetwork network_;
   Node node_;
+  api::Activity activity_{runtime_.Uptime()};
+  std::optional<api::Monitor> monitor_;
   std::optional<api::Services> services_;
 };
 

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "server/api/services/service_set.h"
 #include "server/member/node.h"
+#include "server/ops/monitor/activity.h"
 #include "storage/disk/files.h"
 
 namespace kv::sim {
@@ -16,7 +17,8 @@ constexpr uint64_t kClientAddresses = 3;  // For the fair queues.
 
 absl::Status ConnectionBroke() { return absl::UnavailableError("the connection broke"); }
 
-api::Services::Parts PartsOf(SimRuntime* runtime, Node* node, const PortOptions& port) {
+api::Services::Parts PartsOf(SimRuntime* runtime, Node* node, api::ActivityRecorder* activity,
+                             const PortOptions& port) {
   // One for all members, because nothing reads them and they take long to make.
   static auto* const metrics = new api::Metrics();
   const auto now = [runtime] {
@@ -32,6 +34,7 @@ api::Services::Parts PartsOf(SimRuntime* runtime, Node* node, const PortOptions&
           .machine = &node->machine(),
           .metrics = metrics,
           .leases = &node->leases(),
+          .activity = activity,
           .sources = {.now = now, .secret = secret, .read_file = port.read_file},
           .network = port.network};
 }
@@ -198,7 +201,9 @@ MemberPort::MemberPort(SimRuntime* runtime, Node* node, const api::Options& opti
       budget_bytes_(static_cast<int64_t>(port.budget_bytes)),
       others_bytes_(port.crowded ? budget_bytes_ / 2 + 1 : 0),
       budget_(std::make_shared<api::MemoryBudget>(port.budget_bytes)),
-      services_(std::make_unique<api::ServiceSet>(options, PartsOf(runtime, node, port),
+      activity_(std::make_unique<api::Activity>(runtime->Uptime())),
+      services_(std::make_unique<api::ServiceSet>(options,
+                                                  PartsOf(runtime, node, activity_.get(), port),
                                                   api::ServiceSet::Environment{.watch = watch})),
       methods_(services_->TakeMethods()),
       loop_(runtime->NewLoop("front")) {

@@ -29,6 +29,7 @@ struct WatchHubOptions;
 }  // namespace kv
 
 namespace kv::api {
+class ActivityRecorder;
 struct Options;
 class ServiceSet;
 }  // namespace kv::api
@@ -158,6 +159,7 @@ class MemberPort {
   const int64_t budget_bytes_;
   const int64_t others_bytes_;  // See PortOptions::crowded.
   const std::shared_ptr<api::MemoryBudget> budget_;
+  const std::unique_ptr<api::ActivityRecorder> activity_;
   const std::unique_ptr<api::ServiceSet> services_;
   const api::RpcMethods methods_;
   uint64_t last_number_ = 0;

@@ -2,4 +2,4 @@
 kv_module(admin
   SRCS admin_server.cc metrics.cc probes.cc
   DEPS kv_http kv_watch kv_kv kv_replica kv_raft kv_entry absl::status absl::statusor absl::time
-       kv_console kv_limits absl::any_invocable fmt::fmt prometheus-cpp::core)
+       kv_limits absl::any_invocable fmt::fmt prometheus-cpp::core)

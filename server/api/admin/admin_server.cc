@@ -49,8 +49,7 @@ std::string Remarks() {
 
 HttpRoutes AdminServer::Routes(const std::string& console_folder) {
   HttpRoutes routes;
-  if (options_.console)
-    routes = ConsoleRoutes(console_folder, options_.console_read_only, options_.console);
+  if (options_.console) routes = options_.console(console_folder);
   for (const ProbeKind kind : {ProbeKind::kLive, ProbeKind::kReady}) {
     const HttpHandler handler = std::bind_front(&AdminServer::AnswerProbes, this, kind);
     routes[fmt::format("/{}", NameOf(kind))] = handler;

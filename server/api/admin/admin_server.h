@@ -15,8 +15,8 @@
 #include "base/runtime/runtime.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/admin/probes.h"
+#include "server/net/http/routes.h"
 #include "server/net/http/server.h"
-#include "server/ops/console/console.h"
 
 namespace kv::api {
 
@@ -27,7 +27,6 @@ struct AdminOptions {
   absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of probers.
   std::shared_ptr<MemoryBudget> budget = nullptr;     // See HttpOptions.
-  bool console_read_only = false;
   // The functions below are optional, and run on any thread.
   //
   // Whether the process waits for other founders, a leader or an operator. /startupz then succeeds,
@@ -37,7 +36,8 @@ struct AdminOptions {
   std::function<std::string()> waits_for = {};
   // Why a stopping process still waits, shown by /readyz?verbose. Empty if it does not wait.
   std::function<std::string()> stopping = {};
-  ReadClusterJson console = {};  // Empty if the console is off.
+  // Returns the console's routes below the URL path `folder`. Empty if the console is off.
+  std::function<HttpRoutes(const std::string& folder)> console = {};
 };
 
 class AdminServer {

@@ -9,5 +9,5 @@ kv_module(services
        cluster/cluster_service.cc cluster/member_changes.cc grpc/health_service.cc grpc/reflection_service.cc
        kv/browse_service.cc kv/quota_service.cc maintenance/auto_compactor.cc maintenance/eraser.cc
        maintenance/maintenance_service.cc maintenance/snapshot_streams.cc middleware/log_json.cc
-  DEPS kv_monitor kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
-       kv_etcd_files kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)
+  DEPS kv_admin kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
+       kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)

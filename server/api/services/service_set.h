@@ -44,7 +44,6 @@ class ServiceSet {
   SpaceGuard& space() { return space_; }
   QuotaGuard& quota_guard() { return quota_guard_; }
   QuotaKeeper& quota_keeper() { return quota_keeper_; }
-  Activity& activity() { return activity_; }
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
   const AuthService& auth_service() const { return auth_; }
@@ -70,7 +69,7 @@ class ServiceSet {
                     options_.quota_bytes};
   QuotaGuard quota_guard_{parts_.machine};
   QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.machine}, options_.quotas};
-  Activity activity_{parts_.runtime->Uptime()};
+  ActivityRecorder& activity_ = *parts_.activity;
   WaitingCalls waiting_;
   ServiceContext context_;
   WatchHub hub_;

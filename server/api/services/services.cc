@@ -14,7 +14,6 @@
 #include "server/api/rpc/json_gateway.h"
 #include "server/api/services/service_set.h"
 #include "server/net/tls/credentials.h"
-#include "server/ops/monitor/monitor.h"
 #include "server/replica/forward.h"
 
 namespace kv::api {
@@ -89,7 +88,9 @@ class Services::Running {
     if (options_.json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods);
     RETURN_IF_ERROR(server_.Start(parts_.runtime, http, std::move(methods), options_.routes));
     started_ = true;
-    monitor_.Start();
+    monitor_.Start({.hub = &services_.hub(),
+                    .describe = std::bind_front(&Running::Describe, this),
+                    .quotas = [this] { return ReadQuotaReport(); }});
     parts_.metrics->Watch([this] { return ReadGauges(); });
     if (parts_.probes != nullptr) OpenProbes();
     services_.Start();
@@ -120,7 +121,7 @@ class Services::Running {
     parts.admin.is_root = [this](const Principal& principal) {
       return context_.PermissionsOf(principal).unlimited();
     };
-    parts.admin.monitor = &monitor_;
+    parts.admin.monitor = parts.monitor;
     return parts;
   }
 
@@ -342,18 +343,7 @@ class Services::Running {
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
   const UserKeeper& user_keeper_ = services_.auth_service().user_keeper();
-  Monitor monitor_{{.runtime = parts_.runtime,
-                    .network = parts_.network,
-                    .replica = parts_.replica,
-                    .machine = parts_.machine,
-                    .hub = &services_.hub(),
-                    .metrics = parts_.metrics,
-                    .activity = &services_.activity(),
-                    .now = parts_.sources.now,
-                    .describe = std::bind_front(&Running::Describe, this),
-                    .disk_health = parts_.admin.disk_health,
-                    .slow_tolerance = options_.slow_tolerance,
-                    .quotas = [this] { return ReadQuotaReport(); }}};
+  ClusterMonitor& monitor_ = *parts_.monitor;
   std::optional<JsonGateway> json_;
   HttpServer server_;
   bool started_ = false;
@@ -369,7 +359,6 @@ void Services::DeclareQuotas(const std::vector<Quota>& quotas) {
   running_->services_.quota_keeper().Declare(quotas);
 }
 void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
-Monitor& Services::monitor() { return running_->monitor_; }
 int Services::port() const { return running_->server_.port(); }
 
 }  // namespace kv::api

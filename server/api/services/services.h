@@ -14,8 +14,11 @@
 #include <vector>
 
 #include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/runtime/runtime.h"
+#include "server/api/admin/activity_recorder.h"
+#include "server/api/admin/cluster_monitor.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/admin/probes.h"
 #include "server/api/auth/secrets.h"
@@ -29,10 +32,12 @@
 #include "storage/disk/disk_space.h"
 #include "storage/mvcc/keys.h"
 #include "storage/mvcc/quotas.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv {
 class KvMachine;
 class LeaseManager;
+class View;
 }  // namespace kv
 
 namespace kv::auth {
@@ -43,6 +48,10 @@ class ServiceAccounts;
 namespace kv::api {
 
 enum class SnapshotFormat { kKvd, kEtcd };
+
+// Streams `view` as a snapshot file of etcd. See ExportToEtcd in storage/etcd/export.h.
+using EtcdExporter = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>(
+    rocksdb::Env* env, const View& view, const std::string& scratch, const OnProgress& progress)>;
 
 struct Options {
   // The client port. Services::Start sets the fields that follow from the options below.
@@ -70,6 +79,7 @@ struct Options {
   // The same for a large deletion (deletions.h). The machine's available memory limits it too.
   uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
   SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
+  EtcdExporter export_to_etcd = {};                       // Required for SnapshotFormat::kEtcd.
   bool etcd_probes = false;  // /readyz makes only etcd's checks, as tools for etcd expect.
   auth::Settings auth = {};
   bool certificates_name_users = false;                   // --client-cert-auth
@@ -92,13 +102,15 @@ class Services {
     Metrics* metrics = nullptr;
     Probes* probes = nullptr;  // Optional. Start registers the health checks here.
     LeaseManager* leases = nullptr;
+    ActivityRecorder* activity = nullptr;
+    ClusterMonitor* monitor = nullptr;  // May be null for a ServiceSet without a client port.
     AdminHandlers admin = {};
     // These two verifiers of tokens are null unless Options::auth enables them.
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
-    Network* network = nullptr;  // The Monitor and the UserKeeper query other members with it.
-    SpanSink* spans = nullptr;   // Null if distributed tracing is off.
+    Network* network = nullptr;                     // The UserKeeper queries other members with it.
+    SpanSink* spans = nullptr;                      // Null if distributed tracing is off.
     std::function<bool(Index)> journal_keeps = {};  // Optional. See backup::Journal::Keeps.
   };
   Services(const Options& options, const Parts& parts);
@@ -118,7 +130,6 @@ class Services {
   // Blocks until no service is running.
   void Stop(absl::Duration grace);
 
-  Monitor& monitor();
   int port() const;  // The port of the first URL.
 
  private:

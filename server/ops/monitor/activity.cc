@@ -22,14 +22,6 @@ double Uniform(uint64_t n) {
 
 }  // namespace
 
-kvd::v1::Client ToWire(const ClientName& client) {
-  kvd::v1::Client wire;
-  wire.set_address(std::string(client.address));
-  wire.set_port(client.port);
-  wire.set_user(std::string(client.user.substr(0, kActivityNameBytesMax)));
-  return wire;
-}
-
 void Activity::Count(Kind kind, const ClientName& client, std::string_view key, size_t count,
                      size_t bytes) {
   const auto index = static_cast<size_t>(kind);

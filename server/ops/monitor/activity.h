@@ -20,6 +20,7 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "proto/kvd/v1/admin.pb.h"
+#include "server/api/admin/activity_recorder.h"
 #include "server/net/http/call_context.h"
 
 namespace kvd::internal {
@@ -28,15 +29,12 @@ class Report;
 
 namespace kv::api {
 
-inline constexpr size_t kActivityNameBytesMax = 256;  // Longer keys and user names are cut.
 inline constexpr int kSlowRequestsMax = 50;
 
 // The load of `count` requests or events with `bytes` in total. 4 KiB cost about one request.
 inline double LoadOf(double count, double bytes) { return count + bytes / 4096; }
 
-kvd::v1::Client ToWire(const ClientName& client);
-
-class Activity {
+class Activity final : public ActivityRecorder {
  public:
   static constexpr absl::Duration kWindow = absl::Seconds(2);
 
@@ -44,11 +42,11 @@ class Activity {
   explicit Activity(absl::Duration now) { windows_.push_back({now}); }
 
   // Each kind has a sample of its own, so that many reads do not hide few writes.
-  enum class Kind { kRead, kWrite, kEvent };
-  void Count(Kind kind, const ClientName& client, std::string_view key, size_t count, size_t bytes);
-  void AddSlowRequest(kvd::v1::SlowRequest request);
+  void Count(Kind kind, const ClientName& client, std::string_view key, size_t count,
+             size_t bytes) override;
+  void AddSlowRequest(kvd::v1::SlowRequest request) override;
 
-  void Tick(absl::Duration now);  // Call it about once a second.
+  void Tick(absl::Duration now) override;
   void AddTo(kvd::internal::Report& report, absl::Duration now) const;
 
  private:

@@ -164,23 +164,7 @@ void MergeQuotas(const std::vector<kvd::internal::Report>& reports,
   });
 }
 
-void HideLongNumbers(std::string& key) {
-  constexpr char kDigits[] = "0123456789abcdefABCDEF";
-  constexpr size_t kDigitsMin = 12;  // Only one of 500 000 random IDs is shorter.
-  for (size_t at = 0; at < key.size(); ++at) {
-    const size_t digits = std::min(key.find_first_not_of(kDigits, at), key.size()) - at;
-    if (digits >= kDigitsMin) key.replace(at, digits, 1, '*');
-  }
-}
-
 }  // namespace
-
-void HideLeaseIds(kvd::v1::ActivityResponse& response) {
-  for (auto& row : *response.mutable_prefixes()) HideLongNumbers(*row.mutable_prefix());
-  for (auto& row : *response.mutable_clients()) HideLongNumbers(*row.mutable_busiest_prefix());
-  for (auto& row : *response.mutable_slow_requests()) HideLongNumbers(*row.mutable_key());
-  for (auto& row : *response.mutable_lagging_watchers()) HideLongNumbers(*row.mutable_key());
-}
 
 kvd::v1::ActivityResponse FindHeavyHitters(const std::vector<kvd::internal::Report>& reports) {
   kvd::v1::ActivityResponse response;

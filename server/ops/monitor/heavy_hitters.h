@@ -16,8 +16,4 @@ inline constexpr int kLaggingWatchersMax = 20;
 
 kvd::v1::ActivityResponse FindHeavyHitters(const std::vector<kvd::internal::Report>& reports);
 
-// Replaces each run of 12 or more hexadecimal digits in the keys with "*". The key of a lock has
-// the ID of its lease, and whoever knows that ID can revoke the lease once it has no keys.
-void HideLeaseIds(kvd::v1::ActivityResponse& response);
-
 }  // namespace kv::api

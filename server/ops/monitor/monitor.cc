@@ -89,7 +89,8 @@ struct Monitor::Survey {
   size_t awaited = 0;
 };
 
-void Monitor::Start() {
+void Monitor::Start(MonitoredServices services) {
+  services_ = std::move(services);
   const uint64_t cluster_id = parts_.replica->cluster_id();
   if (const auto restore = RestoreRecord::Read(parts_.machine->Latest(), cluster_id))
     events_.RecordRestore(*restore);
@@ -235,7 +236,7 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
                                 kvd::v1::ClusterStatusResponse cluster) {
   share_.compacted = parts_.machine->applied_state().compacted;
   Diagnose(members, cluster, share_);
-  const QuotaReport report = parts_.quotas();
+  const QuotaReport report = services_.quotas();
   DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
   if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
@@ -286,7 +287,7 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
     *report.mutable_events() = events_.List();
     return caller.Answer(report.SerializeAsString());
   }
-  for (kvd::v1::QuotaStatus& quota : parts_.quotas().quotas) report.add_quotas()->Swap(&quota);
+  for (kvd::v1::QuotaStatus& quota : services_.quotas().quotas) report.add_quotas()->Swap(&quota);
   auto complete = [this, report = std::move(report), caller = std::move(caller)](
                       const std::vector<LaggingWatcher>& watchers) mutable {
     parts_.activity->AddTo(report, parts_.runtime->Uptime());
@@ -299,7 +300,7 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
     }
     caller.Answer(report.SerializeAsString());
   };
-  parts_.hub->FindLagging(kLaggingWatchersMax, OnLoop(handle_, std::move(complete)));
+  services_.hub->FindLagging(kLaggingWatchersMax, OnLoop(handle_, std::move(complete)));
 }
 
 MemberStatus Monitor::OwnStatus() const {
@@ -345,14 +346,14 @@ MemberStatus Monitor::OwnStatus() const {
     const EntryPtr& entry = replica.vitals->long_entry;
     if (entry && entry->index == parts_.machine->applying()) AddLongRequest(*entry, status);
   }
-  parts_.describe(status);
+  services_.describe(status);
   return status;
 }
 
 void Monitor::RecordHistory() {
   constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // A margin for the coarse clock.
   const absl::Time now = parts_.now();
-  history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), parts_.hub->counts()});
+  history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
   const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;
   loop_->PostAfter(left + kClockStep, [this] { RecordHistory(); });
 }

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/runtime/loop_handle.h"
+#include "server/api/admin/cluster_monitor.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/rpc/call.h"
 #include "server/kv/watch/watch_hub.h"
@@ -25,36 +26,27 @@
 
 namespace kv::api {
 
-class Monitor {
+class Monitor final : public ClusterMonitor {
  public:
   struct Parts {  // Dependencies. They must be valid until Stop returns.
     Runtime* runtime = nullptr;
     Network* network = nullptr;  // May be null if the cluster has only this member.
     Replica* replica = nullptr;
     const KvMachine* machine = nullptr;
-    WatchHub* hub = nullptr;
     Metrics* metrics = nullptr;
     const Activity* activity = nullptr;
     std::function<absl::Time()> now;
-    // Adds limits, disk, memory, certificates and warnings to this member's status.
-    std::function<void(kvd::v1::MemberStatus&)> describe;
-    std::function<kvd::v1::DiskHealth()> disk_health;  // May be empty.
-    absl::Duration slow_tolerance;                     // --slow-member-tolerance
-    std::function<QuotaReport()> quotas = [] { return QuotaReport(); };
+    std::function<kvd::v1::DiskHealth()> disk_health = {};  // May be empty.
+    absl::Duration slow_tolerance;                          // --slow-member-tolerance
   };
   explicit Monitor(Parts parts) : parts_(std::move(parts)) {}
-  ~Monitor() { Stop(); }
+  ~Monitor() override { Stop(); }
 
-  void Start();
-  void Stop();  // Answers the callers that wait, and all later ones, with an error.
-  // Sends the event of this member's shutdown to the others. Call it once, right after Stop. The
-  // result becomes ready when all calls have ended. It has no value, so only wait for it.
-  std::future<void> AnnounceStop();
-
-  // Only kWithClients names clients. It is in protobuf, for callers that may observe the load.
-  enum class Encoding { kProtobuf, kWithClients, kJson };
-  void ClusterStatus(Encoding encoding, Done<std::string> done);  // A kvd.v1.ClusterStatusResponse.
-  void ClusterActivity(Done<std::string> done);                   // A kvd.v1.ActivityResponse.
+  void Start(MonitoredServices services) override;
+  void Stop() override;
+  std::future<void> AnnounceStop() override;
+  void ClusterStatus(Encoding encoding, Done<std::string> done) override;
+  void ClusterActivity(Done<std::string> done) override;
 
  private:
   using Report = kvd::internal::Report;
@@ -96,6 +88,7 @@ class Monitor {
   void ServeEvents(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 
   const Parts parts_;
+  MonitoredServices services_;  // Start sets it.
   EventLog events_{parts_.replica->id()};
   History history_;
   HistoryShare share_;

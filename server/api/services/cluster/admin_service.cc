@@ -1,9 +1,12 @@
 #include "server/api/services/cluster/admin_service.h"
 
+#include <algorithm>
+#include <string>
+
+#include "base/status.h"
+#include "server/api/admin/cluster_monitor.h"
 #include "server/api/services/common/answers.h"
 #include "server/api/services/middleware/rpc_service.h"
-#include "server/ops/monitor/heavy_hitters.h"
-#include "server/ops/monitor/monitor.h"
 
 namespace kv::api {
 namespace {
@@ -12,6 +15,24 @@ template <typename Response>
 Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
   return Mapped<std::string>(std::move(done),
                              [](std::string bytes) { return Encoded<Response>{std::move(bytes)}; });
+}
+
+void HideLongNumbers(std::string& key) {
+  constexpr char kDigits[] = "0123456789abcdefABCDEF";
+  constexpr size_t kDigitsMin = 12;  // Only one of 500 000 random IDs is shorter.
+  for (size_t at = 0; at < key.size(); ++at) {
+    const size_t digits = std::min(key.find_first_not_of(kDigits, at), key.size()) - at;
+    if (digits >= kDigitsMin) key.replace(at, digits, 1, '*');
+  }
+}
+
+// Replaces each run of 12 or more hexadecimal digits in the keys with "*". The key of a lock has
+// the ID of its lease, and whoever knows that ID can revoke the lease once it has no keys.
+void HideLeaseIds(kvd::v1::ActivityResponse& response) {
+  for (auto& row : *response.mutable_prefixes()) HideLongNumbers(*row.mutable_prefix());
+  for (auto& row : *response.mutable_clients()) HideLongNumbers(*row.mutable_busiest_prefix());
+  for (auto& row : *response.mutable_slow_requests()) HideLongNumbers(*row.mutable_key());
+  for (auto& row : *response.mutable_lagging_watchers()) HideLongNumbers(*row.mutable_key());
 }
 
 std::string WithoutLeaseIds(const std::string& encoded) {
@@ -77,7 +98,7 @@ void AdminService::DebugInfo(const Call&, const kvd::v1::DebugInfoRequest&,
 void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest&,
                                  Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
   auto survey = [this, done = std::move(done)](const absl::Status& may_observe) mutable {
-    using enum Monitor::Encoding;
+    using enum ClusterMonitor::Encoding;
     handlers_.monitor->ClusterStatus(may_observe.ok() ? kWithClients : kProtobuf,
                                      AsEncoded(std::move(done)));
   };

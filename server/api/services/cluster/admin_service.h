@@ -10,7 +10,7 @@
 
 namespace kv::api {
 
-class Monitor;
+class ClusterMonitor;
 class RpcService;
 
 // Each handler may be called from any thread, does not block, and calls its `Done` once.
@@ -22,13 +22,13 @@ struct AdminHandlers {
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
   // Adds the backup, the certificates and the warnings of a member. Optional.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
-  std::function<kvd::v1::DiskHealth()> disk_health = {};                  // Optional.
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
   // These two are required with `monitor`. See ServiceContext::CheckObserver.
   std::function<void(const Principal&, absl::AnyInvocable<void(absl::Status) &&>)> check_observer =
       {};
   std::function<bool(const Principal&)> is_root = {};
-  Monitor* monitor = nullptr;  // If null, the methods about the whole cluster are not served.
+  // If null, the methods about the whole cluster are not served.
+  ClusterMonitor* monitor = nullptr;
 };
 
 class AdminService {

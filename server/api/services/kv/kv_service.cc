@@ -14,6 +14,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "server/api/admin/cluster_monitor.h"
 #include "server/api/limits/admission.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/services/common/answers.h"
@@ -24,7 +25,6 @@
 #include "server/kv/range.h"
 #include "server/kv/txn.h"
 #include "server/net/http/client_memory.h"
-#include "server/ops/monitor/monitor.h"
 
 namespace kv::api {
 namespace {
@@ -171,9 +171,11 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
   serializable ? answer(absl::OkStatus()) : parts.context.Read(call, std::move(answer));
 }
 
-Task<uint64_t> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
-  const absl::StatusOr<std::string> answer = co_await Await<absl::StatusOr<std::string>>(
-      [&](auto done) { monitor.ClusterStatus(Monitor::Encoding::kProtobuf, std::move(done)); });
+Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
+  const absl::StatusOr<std::string> answer =
+      co_await Await<absl::StatusOr<std::string>>([&](auto done) {
+        monitor.ClusterStatus(ClusterMonitor::Encoding::kProtobuf, std::move(done));
+      });
   CO_RETURN_IF_ERROR(answer.status());
   kvd::v1::ClusterStatusResponse cluster;
   if (!cluster.ParseFromString(*answer))

@@ -29,7 +29,7 @@ class KvService {
     SpaceGuard& space;
     QuotaGuard& quotas;
     WaitingCalls& waiting;
-    Monitor* monitor;  // If null, large deletions are refused.
+    ClusterMonitor* monitor;  // If null, large deletions are refused.
   };
   explicit KvService(const Parts& parts) : parts_(parts) {}
 

@@ -116,7 +116,7 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void OnRequest(int64_t id) {
-    parts_.activity.Count(Activity::Kind::kRead, {address_, port_, principal_.user},
+    parts_.activity.Count(ActivityRecorder::Kind::kRead, {address_, port_, principal_.user},
                           /*key=*/{},
                           /*count=*/1, /*bytes=*/0);
     if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));

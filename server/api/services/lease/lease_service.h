@@ -7,13 +7,13 @@
 #include <cstdint>
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/api/admin/activity_recorder.h"
 #include "server/api/limits/read_scheduler.h"
 #include "server/api/limits/space_guard.h"
 #include "server/api/limits/throttle.h"
 #include "server/api/rpc/call.h"
 #include "server/api/services/common/context.h"
 #include "server/api/services/common/waiting_calls.h"
-#include "server/ops/monitor/activity.h"
 
 namespace kv::api {
 
@@ -30,7 +30,7 @@ class LeaseService {
     LeaseManager& leases;
     ReadScheduler& reads;
     SpaceGuard& space;
-    Activity& activity;
+    ActivityRecorder& activity;
     WaitingCalls& waiting;
     const Authenticator& authenticator;
   };

@@ -18,7 +18,6 @@
 #include "server/kv/kv_machine.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
-#include "storage/etcd/export.h"
 #include "storage/snapshot/snapshot_file.h"
 
 namespace kv::api {
@@ -67,7 +66,8 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
   if (parts.machine.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);
-  return ExportToEtcd(parts.machine.options().env, parts.machine.Latest(), path, may_continue);
+  return parts.options.export_to_etcd(parts.machine.options().env, parts.machine.Latest(), path,
+                                      may_continue);
 }
 
 OpenedFile OpenInKvdFormat(const MaintenanceService::Parts& parts, const std::string& path) {

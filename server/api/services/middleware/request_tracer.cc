@@ -30,9 +30,10 @@ class RequestTracer::Trace final : public CallTrace {
   void OnResponse(const absl::Status& status, std::string_view message,
                   absl::Duration took) override {
     const bool first = !std::exchange(responded_, true);
-    if (Activity* activity = tracer_.parts_.activity) {
-      activity->Count(writes_ ? Activity::Kind::kWrite : Activity::Kind::kRead, call_.client(),
-                      key_, first ? 1 : 0, (first ? request_bytes_ : 0) + message.size());
+    if (ActivityRecorder* activity = tracer_.parts_.activity) {
+      using Kind = ActivityRecorder::Kind;
+      activity->Count(writes_ ? Kind::kWrite : Kind::kRead, call_.client(), key_, first ? 1 : 0,
+                      (first ? request_bytes_ : 0) + message.size());
     }
     if (sampled_) AddToSpan(status, message, took);
     if (!status.ok() && Message(status) == Error::kTooManyRequests.text) ReportRefusal();

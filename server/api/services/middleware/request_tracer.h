@@ -1,4 +1,4 @@
-// Traces requests for the audit log, the slow request log, the Activity statistics and distributed
+// Traces requests for the audit log, the slow request log, the activity statistics and distributed
 // tracing. Thread-safe. RpcService traces all methods except client streams.
 #pragma once
 
@@ -13,11 +13,11 @@
 #include "absl/time/time.h"
 #include "base/log_limit.h"
 #include "base/mutex.h"
+#include "server/api/admin/activity_recorder.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/rpc/call.h"
 #include "server/api/rpc/span_sink.h"
 #include "server/api/services/middleware/audit_log.h"
-#include "server/ops/monitor/activity.h"
 
 namespace kv::api {
 
@@ -37,7 +37,7 @@ class RequestTracer {
     Metrics* metrics = nullptr;
     AuditLog* audit = nullptr;
     // `activity` and `now` are unset in a process that is not a member.
-    Activity* activity = nullptr;
+    ActivityRecorder* activity = nullptr;
     std::function<absl::Time()> now = {};
     SpanSink* spans = nullptr;  // Null if distributed tracing is off.
   };

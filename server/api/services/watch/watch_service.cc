@@ -192,7 +192,7 @@ class WatchService::Stream final : public WaitingCall,
       AddEvents(events, batch.previous, bytes, response);
       // The statistics attribute the whole message to the key of one sampled event.
       const SharedEvent* const sampled = events[static_cast<size_t>(batch.revision) % count];
-      parts_.activity.Count(Activity::Kind::kEvent, client(), sampled->key(), count,
+      parts_.activity.Count(ActivityRecorder::Kind::kEvent, client(), sampled->key(), count,
                             response.size());
       Put(std::move(response));
     }

@@ -15,11 +15,11 @@
 #include <vector>
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/api/admin/activity_recorder.h"
 #include "server/api/rpc/call.h"
 #include "server/api/services/common/context.h"
 #include "server/api/services/common/waiting_calls.h"
 #include "server/kv/watch/watch_hub.h"
-#include "server/ops/monitor/activity.h"
 
 namespace kv::api {
 
@@ -35,7 +35,7 @@ class WatchService {
     const Options& options;
     ServiceContext& context;
     Runtime& runtime;
-    Activity& activity;
+    ActivityRecorder& activity;
     WaitingCalls& waiting;
     WatchHub& hub;
     const Authenticator& authenticator;

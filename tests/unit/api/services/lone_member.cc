@@ -11,6 +11,7 @@
 
 #include "base/status.h"
 #include "server/member/node.h"
+#include "server/ops/monitor/monitor.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 #include "storage/db/database.h"
@@ -126,14 +127,29 @@ LoneMember::LoneMember(Options options, Cluster cluster)
     if (leads.get_future().get() != ReplicaError::kNone) throw std::runtime_error("no leader");
   }
 
+  StartServices();
+  Connect();
+}
+
+void LoneMember::StartServices() {
   if (options_.http.listen_urls.empty()) options_.http.listen_urls = {"http://127.0.0.1:0"};
+  auto activity = std::make_unique<Activity>(runtime_.Uptime());
+  monitor_ = std::make_unique<Monitor>(Monitor::Parts{.runtime = &runtime_,
+                                                      .replica = replica_.get(),
+                                                      .machine = machine_.get(),
+                                                      .metrics = &metrics_,
+                                                      .activity = activity.get(),
+                                                      .now = auth::CoarseNow,
+                                                      .slow_tolerance = options_.slow_tolerance});
+  activity_ = std::move(activity);
   services_ = std::make_unique<Services>(options_, Services::Parts{.runtime = &runtime_,
                                                                    .replica = replica_.get(),
                                                                    .machine = machine_.get(),
                                                                    .metrics = &metrics_,
-                                                                   .leases = leases_.get()});
+                                                                   .leases = leases_.get(),
+                                                                   .activity = activity_.get(),
+                                                                   .monitor = monitor_.get()});
   Must(services_->Start());
-  Connect();
 }
 
 void LoneMember::Connect() {
@@ -155,6 +171,7 @@ LoneMember::~LoneMember() {
   replica_->Stop(absl::ZeroDuration(), [&] { stopped.set_value(); });
   stopped.get_future().wait();
   services_.reset();
+  monitor_.reset();
   leases_->Close();
   replica_.reset();
   leases_.reset();

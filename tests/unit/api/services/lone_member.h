@@ -48,6 +48,7 @@ class LoneMember {
   grpc::Status Put(const std::string& key, const std::string& value);
 
  private:
+  void StartServices();
   void Connect();
 
   const test::TemporaryDirectory directory_;
@@ -59,6 +60,8 @@ class LoneMember {
   std::unique_ptr<KvMachine> machine_;
   std::unique_ptr<LeaseManager> leases_;
   std::unique_ptr<Replica> replica_;
+  std::unique_ptr<ActivityRecorder> activity_;
+  std::unique_ptr<ClusterMonitor> monitor_;
   std::unique_ptr<Services> services_;
   std::shared_ptr<grpc::Channel> channel_;
   std::unique_ptr<etcdserverpb::KV::Stub> kv_;

@@ -163,7 +163,7 @@ Server::Server(Config config, std::function<void(int exit_status)> ended)
       admin_(&runtime_, MakeAdminOptions(), &metrics_),
       network_(&runtime_, std::make_unique<TcpTransport>(&runtime_, security_.peer()),
                MakeNetworkOptions()),
-      node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
+      node_(runtime_, network_, WatchedDisk(), *this, MakeNodeConfig()),
       loop_(runtime_.NewSequence("server")) {}
 
 Server::~Server() {
@@ -245,41 +245,50 @@ NodeConfig Server::MakeNodeConfig() {
   node.desired = platform_.desired.get();
   node.names = platform_.names.get();
   node.marker = platform_.marker.get();
-  node.disk_taken = [this] {
-    RememberDataDirectory(config_);
-    RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
-    logins_.OnDiskTaken(config_.data_dir);
-    return network_.Listen();
-  };
-  node.log = [](LineLevel level, std::string_view line) {
-    spdlog::log(level == LineLevel::kInfo ? spdlog::level::info : spdlog::level::warn, "{}", line);
-  };
   backup_store_.AddTo(node);
   node.now = absl::Now;
   node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
   node.processor_load = [this] { return processor_.load(); };
   node.disk_was_full = RestartedForFullDisk();
-  node.fatal = EndAfterDiskError;
-  node.disk_full = [this](std::string_view error) {
-    RestartForFullDisk(error);
-    EndAfterDiskError(error);
-  };
   TheDiskErrorHook() = [this](const absl::Status& error) {
     const auto text =
         fmt::format("disk error: the state cannot be read or written: {}", Message(error));
     if (IsOutOfDiskSpace(error)) RestartForFullDisk(text);
     EndAfterDiskError(text);
   };
-  node.restart = [](std::string_view reason) { RestartProcess(reason, /*disk_full=*/false); };
-  node.removed = [this](std::string_view message) {
-    spdlog::warn("{}", message);
-    removed_ = true;
-    ended_(0);
-  };
-  node.superseded = [this] { loop_->Post([this] { StopServing(); }); };
   node.metrics = metrics_.ForReplica();
   node.lease_metrics = metrics_.ForLeases();
   return node;
+}
+
+void Server::Log(LineLevel level, std::string_view line) {
+  spdlog::log(level == LineLevel::kInfo ? spdlog::level::info : spdlog::level::warn, "{}", line);
+}
+
+void Server::Fatal(std::string_view message) { EndAfterDiskError(message); }
+
+void Server::DiskFull(std::string_view message) {
+  RestartForFullDisk(message);
+  EndAfterDiskError(message);
+}
+
+void Server::Removed(std::string_view message) {
+  spdlog::warn("{}", message);
+  removed_ = true;
+  ended_(0);
+}
+
+void Server::Restart(std::string_view message) { RestartProcess(message, /*disk_full=*/false); }
+
+absl::Status Server::OnDiskLocked() {
+  RememberDataDirectory(config_);
+  RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
+  logins_.OnDiskTaken(config_.data_dir);
+  return network_.Listen();
+}
+
+void Server::OnSuperseded() {
+  loop_->Post([this] { StopServing(); });
 }
 
 // After a failed write, only a new start knows what the disk has. That start waits for free space.

@@ -10,6 +10,7 @@
 #include <functional>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "absl/status/status.h"
@@ -28,13 +29,14 @@
 #include "server/app/processor_meter.h"
 #include "server/member/cluster/shutdown_driver.h"
 #include "server/member/node.h"
+#include "server/member/process_hooks.h"
 #include "server/ops/monitor/monitor.h"
 #include "server/ops/tracing/span_exporter.h"
 #include "server/replica/peers/peer_network.h"
 
 namespace kv {
 
-class Server {
+class Server final : private ProcessHooks {
  public:
   // Calls `ended` at most once, from any thread, if the process must exit by itself. The exit
   // status is 1 if it cannot start, 2 if the settings or the program do not fit the disk, and 0
@@ -42,7 +44,7 @@ class Server {
   // After a failed write to the disk, the process exits at once instead. The log must be open
   // (process_log.h).
   Server(Config config, std::function<void(int exit_status)> ended);
-  ~Server();
+  ~Server() override;
   Server(const Server&) = delete;
   Server& operator=(const Server&) = delete;
 
@@ -68,6 +70,15 @@ class Server {
     kWaiting,  // Stop was called, and `shutdown_driver_` decides when the shutdown begins.
     kShuttingDown,
   };
+
+  // ProcessHooks, for `node_`.
+  void Log(LineLevel level, std::string_view line) override;
+  void Fatal(std::string_view message) override;
+  void DiskFull(std::string_view message) override;
+  void Removed(std::string_view message) override;
+  void Restart(std::string_view message) override;
+  absl::Status OnDiskLocked() override;
+  void OnSuperseded() override;
 
   api::AdminOptions MakeAdminOptions();
   api::AdminHandlers MakeHandlers();

@@ -23,6 +23,7 @@
 #include "server/kv/lease_manager.h"
 #include "server/member/cluster/bootstrap.h"
 #include "server/member/cluster/slots.h"
+#include "server/member/process_hooks.h"
 #include "server/ops/backup/options.h"
 #include "server/replica/replica.h"
 #include "storage/disk/disk_error.h"
@@ -30,8 +31,6 @@
 #include "storage/snapshot/restore.h"
 
 namespace kv {
-
-enum class LineLevel { kInfo, kWarn };
 
 inline constexpr std::string_view kRestoreFromKvctl = "-";
 
@@ -99,22 +98,6 @@ struct NodeConfig {
   std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
   bool disk_was_full = false;  // A full disk has ended the last process, so wait for free space.
   OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
-  // Optional callback that opens the ports. Called after the identity is read, before any traffic.
-  std::function<absl::Status()> disk_taken;
-  // Writes a log line. Used instead of spdlog, so that tests can tell their nodes' lines apart.
-  std::function<void(LineLevel, std::string_view line)> log;
-  // Called on any loop when the process must exit, for example after a disk failure. The function
-  // may return. The node then sends nothing that other members could rely on.
-  std::function<void(std::string_view message)> fatal;
-  // Called instead of `fatal`, if it is set, when a write fails because the disk is full.
-  std::function<void(std::string_view message)> disk_full;
-  // Called once the disk has recorded the member's removal. If empty, `fatal` is called.
-  std::function<void(std::string_view message)> removed;
-  // Restarts the process at once, as after a crash. If empty, `fatal` is called.
-  std::function<void(std::string_view message)> restart;
-  // Called on the node's loop, if it is set, when the cluster was given up for another one. The
-  // process stays up, but must stop serving clients.
-  std::function<void()> superseded;
   ReplicaMetrics metrics;
   LeaseMetrics lease_metrics;
 
@@ -139,13 +122,17 @@ enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
 class NodeContext {
  public:
   NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
-              NodeConfig settings)
-      : runtime(its_runtime), network(its_network), env(its_env), config(std::move(settings)) {
+              ProcessHooks& its_process, NodeConfig settings)
+      : runtime(its_runtime),
+        network(its_network),
+        env(its_env),
+        process(its_process),
+        config(std::move(settings)) {
     handle->Open(loop.get());
   }
 
-  void Info(std::string_view line) const { config.log(LineLevel::kInfo, line); }
-  void Warn(std::string_view line) const { config.log(LineLevel::kWarn, line); }
+  void Info(std::string_view line) const { process.Log(LineLevel::kInfo, line); }
+  void Warn(std::string_view line) const { process.Log(LineLevel::kWarn, line); }
 
   NodePhase phase() const { return phase_; }                     // Thread-safe.
   bool active() const { return phase_ <= NodePhase::kRunning; }  // Whether new work may start.
@@ -157,11 +144,8 @@ class NodeContext {
   }
   // Ends the process after a disk error. Thread-safe.
   void Fail(const absl::Status& error) const {
-    (IsOutOfDiskSpace(error) && config.disk_full ? config.disk_full : config.fatal)(Message(error));
-  }
-  // Ends the process, and starts it again.
-  void Restart(std::string_view why) const {
-    (config.restart ? config.restart : config.fatal)(why);
+    if (IsOutOfDiskSpace(error)) return process.DiskFull(Message(error));
+    process.Fatal(Message(error));
   }
 
   // Runs `task` on the loop after `delay`, unless the node is past the phase `last` by then.
@@ -210,6 +194,7 @@ class NodeContext {
   Runtime& runtime;
   Network& network;
   rocksdb::Env* const env;
+  ProcessHooks& process;
   const NodeConfig config;
   const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
   const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);

@@ -509,7 +509,7 @@ void DataDirectory::EndAsDamaged() {
   std::string message =
       fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
   RecordEnd(cluster::State::kStale, message);
-  context_.Restart(message);
+  context_.process.Restart(message);
 }
 
 void DataDirectory::SetSupersededBy(uint64_t by) {
@@ -527,9 +527,9 @@ std::string DataDirectory::GiveUpForSuccessor() {
 
 void DataDirectory::EndAs(cluster::State state, std::string message) {
   if (!context_.active() || identity_.state != cluster::State::kMember) return;
-  const bool in_order =
-      RecordEnd(state, message) && state == cluster::State::kRemoved && config_.removed;
-  (in_order ? config_.removed : config_.fatal)(message);
+  const bool recorded = RecordEnd(state, message);
+  if (recorded && state == cluster::State::kRemoved) return context_.process.Removed(message);
+  context_.process.Fatal(message);
 }
 
 // Stores `state` in the identity. If that fails, appends the error to `message` and returns false.

@@ -40,8 +40,9 @@ std::string RaiseClusterVersion(uint32_t version) {
   return EncodeCommand(kvd::internal::CLUSTER_VERSION, body.SerializeAsString());
 }
 
-Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig config)
-    : context_(runtime, network, env, std::move(config)),
+Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, ProcessHooks& process,
+           NodeConfig config)
+    : context_(runtime, network, env, process, std::move(config)),
       disk_(
           context_,
           [this](std::vector<LeaseChange> changes) {
@@ -202,7 +203,7 @@ void Node::OnSuperseded(uint64_t by) {
          for (Index at = log.base().index; at < log.last_index();) entries.push_back(log.At(++at));
          AwaitSuccessor(log.base(), std::move(entries)).Start([](const absl::Status&) {});
        });
-  if (context_.config.superseded) context_.config.superseded();
+  context_.process.OnSuperseded();
 }
 
 // Runs instead of the replica after the cluster was given up. If the successor has all writes of
@@ -223,7 +224,7 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
       const cluster::Ancestor* own = cluster::FindAncestor(successor->ancestors(), cluster_id);
       if (!cluster::MayHaveWritesAfter(cluster::ToPosition(own->kept()), base, entries)) {
         MARK("recovery.successor_has_all");
-        context_.config.fatal(disk_.GiveUpForSuccessor());
+        context_.process.Fatal(disk_.GiveUpForSuccessor());
         co_return absl::OkStatus();
       }
       MARK("recovery.fork");
@@ -253,8 +254,9 @@ absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
   }
   if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
     return absl::OkStatus();
-  context_.loop->PostAfter(kResponseTime,
-                           std::bind_front(context_.config.fatal, disk_.GiveUpForSuccessor()));
+  context_.loop->PostAfter(kResponseTime, [this, message = disk_.GiveUpForSuccessor()] {
+    context_.process.Fatal(message);
+  });
   return absl::OkStatus();
 }
 

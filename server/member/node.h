@@ -43,7 +43,8 @@ std::string RaiseClusterVersion(uint32_t version);
 class Node {
  public:
   // The arguments must outlive the node. Calls to a destroyed node get "the member is stopping".
-  Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig config);
+  Node(Runtime& runtime, Network& network, rocksdb::Env* env, ProcessHooks& process,
+       NodeConfig config);
   // Unless Stop was called, this leaves the disk as a crash would.
   ~Node();
   Node(const Node&) = delete;

@@ -94,7 +94,7 @@ void Probation::OnCallerStatus(const Seen& seen) {
   std::string message = DescribeClaim(identity, context_.config);
   if (const absl::Status written = disk_.Write(std::move(identity)); !written.ok())
     message += fmt::format(" (this could not be recorded: {})", Message(written));
-  context_.config.fatal(message);
+  context_.process.Fatal(message);
 }
 
 void Probation::End() {

@@ -146,7 +146,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   // A stalled machine has dropped entries. A start replays them, so it needs a sound log.
   if (disk_.log_damaged() && !log_is_sound) return false;
   MARK("repair.stall_has_passed");
-  context_.Restart("repair: the state can be read again; kvd restarts");
+  context_.process.Restart("repair: the state can be read again; kvd restarts");
   return true;
 }
 

@@ -49,7 +49,7 @@ void Startup::Start() {
   const StartPlan plan = DecideStart(facts_, context_.config, failing_for);
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)
-    return context_.Restart("the cause of the halt has gone; kvd restarts");
+    return context_.process.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
   if (std::exchange(plan_, plan) != plan) Execute();
   if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
@@ -154,7 +154,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
   const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
   if (context_.runtime.Uptime() >= earliest && disk.free >= mib << 20 &&
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
-    return context_.Restart("the disk has free space again; kvd restarts");
+    return context_.process.Restart("the disk has free space again; kvd restarts");
   }
   kvd::v1::DiskHealth health;
   health.set_awaited_free_bytes(mib << 20);
@@ -360,7 +360,7 @@ absl::Status Startup::Listen() {
             : "it holds a restored backup and waits to create a new cluster; to take "
               "part in that, an empty disk needs --initial-cluster-state=new"));
   });
-  return context_.config.disk_taken ? context_.config.disk_taken() : absl::OkStatus();
+  return context_.process.OnDiskLocked();
 }
 
 absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {

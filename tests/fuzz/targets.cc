@@ -45,9 +45,9 @@ namespace kv::test {
 namespace {
 
 // A cluster of one. It has no network, so it calls nobody, whatever the requests say.
-class FuzzedMember {
+class FuzzedMember final : private ProcessHooks {
  public:
-  FuzzedMember() : node_(runtime_, network_, rocksdb::Env::Default(), MakeConfig()) {
+  FuzzedMember() : node_(runtime_, network_, rocksdb::Env::Default(), *this, MakeConfig()) {
     spdlog::set_level(spdlog::level::off);
     std::promise<absl::Status> started;
     node_.Start([&started](absl::Status status) { started.set_value(std::move(status)); });
@@ -73,7 +73,7 @@ class FuzzedMember {
     KV_CHECK(services_->Start().ok(), "the client port does not open");
     Propose(RaiseClusterVersion(kMachineVersion));  // Waits until the member is the leader.
   }
-  ~FuzzedMember() {
+  ~FuzzedMember() override {
     services_->Stop(absl::ZeroDuration());
     std::promise<void> stopped;
     node_.Stop(absl::ZeroDuration(), [&stopped] { stopped.set_value(); });
@@ -98,14 +98,15 @@ class FuzzedMember {
   KvMachine& machine() { return node_.machine(); }
 
  private:
+  void Log(LineLevel, std::string_view) override {}
+  void Fatal(std::string_view message) override { KV_CHECK(false, message); }
+
   NodeConfig MakeConfig() const {
     NodeConfig config;
     config.data_dir = directory_.path() + "/data";
     config.peer_urls = {"http://127.0.0.1:1"};
     config.initial_cluster = {{.name = config.name, .peer_urls = config.peer_urls}};
     config.command_fields_max = 100;
-    config.log = [](LineLevel, std::string_view) {};
-    config.fatal = [](std::string_view why) { KV_CHECK(false, why); };
     return config;
   }
 

@@ -157,6 +157,32 @@ Cluster::~Cluster() {
   }
 }
 
+// Turns what a node asks of its process into events of the simulation.
+class Cluster::Hooks final : public ProcessHooks {
+ public:
+  Hooks(Cluster& owner, const Process& process) : cluster_(owner), process_(process) {}
+
+  void Log(LineLevel, std::string_view line) override {
+    if (cluster_.tracing()) cluster_.Note(process_.host, std::string(line));
+  }
+  void Fatal(std::string_view message) override {
+    // RocksDB's own threads may notice the power loss at any time. The process is ending anyway.
+    if (std::this_thread::get_id() == thread_) cluster_.Exit(process_, message);
+  }
+  void Restart(std::string_view message) override {
+    if (cluster_.tracing()) cluster_.Note(process_.host, fmt::format("restarts: {}", message));
+    cluster_.AfterIfAlive(*process_.host, 0, [owner = &cluster_](Host& same) {
+      owner->Crash(same);
+      owner->Start(same);
+    });
+  }
+
+ private:
+  Cluster& cluster_;
+  const Process& process_;
+  const std::thread::id thread_ = std::this_thread::get_id();
+};
+
 NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   NodeConfig config;
   config.name = host.name;
@@ -214,20 +240,6 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.memtable_bytes = size_t{1} << 20;
   config.block_cache_bytes = size_t{1} << 20;
   config.open_database = host.disk->opener();
-  config.log = [this, number = host.number](LineLevel, std::string_view line) {
-    if (tracing()) Note(&this->host(number), std::string(line));
-  };
-  config.fatal = [this, process, thread = std::this_thread::get_id()](std::string_view sentence) {
-    // RocksDB's own threads may notice the power loss at any time. The process is ending anyway.
-    if (std::this_thread::get_id() == thread) Exit(*process, sentence);
-  };
-  config.restart = [this, process](std::string_view sentence) {
-    if (tracing()) Note(process->host, fmt::format("restarts: {}", sentence));
-    AfterIfAlive(*process->host, 0, [this](Host& same) {
-      Crash(same);
-      Start(same);
-    });
-  };
   if (configure) configure(host, config);
   process->priority = config.replica.leader_priority;
   return config;
@@ -269,8 +281,9 @@ void Cluster::Start(Host& host) {
   process->runtime = std::make_unique<SimRuntime>(&scheduler_, scheduler_.Draw(), delays_);
   process->runtime->owner = process;
   Connect(host, *process);
+  process->hooks = std::make_unique<Hooks>(*this, *process);
   process->node = std::make_unique<Node>(*process->runtime, *process->network, host.disk->env(),
-                                         ConfigOf(host, process));
+                                         *process->hooks, ConfigOf(host, process));
   process->node->Start([this, process, number = host.number](absl::Status status) {
     Host& started = this->host(number);
     process->started = status;

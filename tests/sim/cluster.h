@@ -75,6 +75,7 @@ struct Process {
   std::unique_ptr<SimRuntime> runtime;
   std::unique_ptr<Network> network;
   std::function<void()> unplug;  // Nothing is sent or received any more.
+  std::unique_ptr<ProcessHooks> hooks;
   std::unique_ptr<Node> node;
   std::unique_ptr<MemberPort> port;  // Null until it serves.
   std::optional<absl::Status> started;
@@ -204,6 +205,8 @@ class Cluster {
   std::string Timeline() const;
 
  private:
+  class Hooks;
+
   void Connect(const Host& host, Process& process);
   void Serve(Host& host);
   NodeConfig ConfigOf(const Host& host, Process* process);

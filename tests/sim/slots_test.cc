@@ -14,6 +14,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <cstdlib>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <set>
@@ -117,7 +118,11 @@ class Run {
   }
 
  private:
-  struct Process {
+  struct Process final : ProcessHooks {
+    void Log(LineLevel, std::string_view) override {}
+    void Fatal(std::string_view message) override { end(message); }
+
+    std::function<void(std::string_view why)> end;
     uint64_t number = 0;
     std::unique_ptr<SimRuntime> runtime;
     std::unique_ptr<SimNetwork> network;
@@ -182,12 +187,11 @@ class Run {
     config.memtable_bytes = size_t{1} << 20;
     config.block_cache_bytes = size_t{1} << 20;
     config.open_database = host.disk->opener();
-    config.log = [](LineLevel, std::string_view) {};
-    config.fatal = [this, number = host.number, life = process->number](std::string_view why) {
+    process->end = [this, number = host.number, life = process->number](std::string_view why) {
       EndLater(number, life, why);
     };
     process->node = std::make_unique<Node>(*process->runtime, *process->network, host.disk->env(),
-                                           std::move(config));
+                                           *process, std::move(config));
     process->node->Start([this, process, number = host.number](absl::Status status) {
       process->started = status;
       if (!status.ok()) EndLater(number, process->number, kv::Describe(status));

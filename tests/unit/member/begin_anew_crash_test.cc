@@ -17,6 +17,7 @@
 #include "tests/support/seed.h"
 #include "tests/unit/member/fake_platform.h"
 #include "tests/unit/member/hub_network.h"
+#include "tests/unit/member/recording_hooks.h"
 #include "tests/unit/storage/says.h"
 
 namespace kv::test {
@@ -47,21 +48,19 @@ class LonePod {
     config.memtable_bytes = size_t{64} << 10;
     config.block_cache_bytes = size_t{1} << 20;
     config.record_cache_bytes = size_t{64} << 10;
-    config.log = [](LineLevel, std::string_view) {};
-    config.fatal = [this](std::string_view sentence) { failure_ = sentence; };
     network_ = std::make_unique<HubNetwork>(&hub_, "http://kvd-0:2380");
-    node_ = std::make_unique<Node>(runtime_, *network_, disk.env(), std::move(config));
+    node_ = std::make_unique<Node>(runtime_, *network_, disk.env(), hooks_, std::move(config));
     node_->Start([this](absl::Status status) { started_ = std::move(status); });
   }
 
   // Describes the problem, unless the member leads and none of its old data is left.
   std::string AwaitNewLife() {
-    const auto over = [this] { return started_.has_value() || !failure_.empty(); };
+    const auto over = [this] { return started_.has_value() || !hooks_.fatal.empty(); };
     if (!runtime_.RunUntil(over, absl::Seconds(60))) {
       const MembershipStatus node_status = node_->membership_status();
       return "it does not start: " + (node_status.waits.empty() ? "" : node_status.waits.front());
     }
-    if (!failure_.empty()) return failure_;
+    if (!hooks_.fatal.empty()) return hooks_.fatal;
     if (!started_->ok()) return Describe(*started_);
     const bool gone = runtime_.RunUntil([this] { return Copies() == 0; }, absl::Seconds(30));
     return gone ? "" : "a copy stays although it votes";
@@ -87,7 +86,7 @@ class LonePod {
   FakeNames names_{{"kvd-0"}};
   std::unique_ptr<HubNetwork> network_;
   std::optional<absl::Status> started_;
-  std::string failure_;
+  RecordingHooks hooks_;
   std::unique_ptr<Node> node_;
 };
 

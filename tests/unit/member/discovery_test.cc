@@ -17,6 +17,7 @@
 #include "tests/unit/member/cluster/messages.h"
 #include "tests/unit/member/fake_platform.h"
 #include "tests/unit/member/hub_network.h"
+#include "tests/unit/member/recording_hooks.h"
 
 namespace kv::test {
 namespace {
@@ -31,11 +32,9 @@ std::vector<std::string> UrlsOf(const std::string& name) { return {"http://" + n
 
 class Slots {
  public:
-  struct Process {
+  struct Process : RecordingHooks {
     std::unique_ptr<HubNetwork> network;
     std::optional<absl::Status> started;
-    std::string fatal;
-    std::vector<std::string> lines;
     std::unique_ptr<Node> node;
 
     bool serves() const { return started && started->ok(); }
@@ -90,11 +89,9 @@ class Slots {
     config.memtable_bytes = size_t{64} << 10;
     config.block_cache_bytes = size_t{1} << 20;
     config.record_cache_bytes = size_t{64} << 10;
-    config.log = [&process](LineLevel, std::string_view line) { process.lines.emplace_back(line); };
-    config.fatal = [&process](std::string_view sentence) { process.fatal = sentence; };
     process.network = std::make_unique<HubNetwork>(&hub_, UrlsOf(name).front());
-    process.node =
-        std::make_unique<Node>(runtime_, *process.network, disk(name).env(), std::move(config));
+    process.node = std::make_unique<Node>(runtime_, *process.network, disk(name).env(), process,
+                                          std::move(config));
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
   }
   void StartAll() {

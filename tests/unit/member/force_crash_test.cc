@@ -20,6 +20,7 @@
 #include "tests/support/fault_disk.h"
 #include "tests/support/seed.h"
 #include "tests/unit/member/hub_network.h"
+#include "tests/unit/member/recording_hooks.h"
 
 namespace kv::test {
 namespace {
@@ -52,11 +53,9 @@ class Members {
     config.memtable_bytes = size_t{64} << 10;
     config.block_cache_bytes = size_t{1} << 20;
     config.record_cache_bytes = size_t{64} << 10;
-    config.log = [](LineLevel, std::string_view) {};
-    config.fatal = [&process](std::string_view sentence) { process.fatal = sentence; };
     process.network = std::make_unique<HubNetwork>(&hub_, UrlOf(name));
     process.node =
-        std::make_unique<Node>(runtime_, *process.network, disk.env(), std::move(config));
+        std::make_unique<Node>(runtime_, *process.network, disk.env(), process, std::move(config));
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
   }
   // Describes the problem, unless the member serves reads and writes.
@@ -95,10 +94,9 @@ class Members {
   Hub& hub() { return hub_; }
 
  private:
-  struct Process {
+  struct Process : RecordingHooks {
     std::unique_ptr<HubNetwork> network;
     std::optional<absl::Status> started;
-    std::string fatal;
     std::unique_ptr<Node> node;
   };
   FakeRuntime runtime_;

@@ -17,6 +17,7 @@
 #include "tests/support/fault_disk.h"
 #include "tests/support/seed.h"
 #include "tests/unit/member/hub_network.h"
+#include "tests/unit/member/recording_hooks.h"
 
 namespace kv::test {
 namespace {
@@ -31,7 +32,6 @@ NodeConfig ConfigWith(MembersFrom from) {
   config.memtable_bytes = size_t{64} << 10;
   config.block_cache_bytes = size_t{1} << 20;
   config.record_cache_bytes = size_t{64} << 10;
-  config.log = [](LineLevel, std::string_view) {};
   if (from != MembersFrom::kNowhere) config.name = "a";
   std::vector<cluster::ListedMember>& members =
       from == MembersFrom::kJoin ? config.discovery.emplace().slots : config.initial_cluster;
@@ -48,16 +48,17 @@ std::string StartOnce(FaultDisk& disk, MembersFrom from, uint64_t seed) {
   Hub hub(&runtime);
   HubNetwork network(&hub, "http://a:2380");
   std::string outcome;
-  NodeConfig config = ConfigWith(from);
-  config.fatal = [&outcome](std::string_view message) { outcome = message; };
-  Node node(runtime, network, disk.env(), std::move(config));
+  RecordingHooks hooks;
+  Node node(runtime, network, disk.env(), hooks, ConfigWith(from));
   node.Start([&outcome](const absl::Status& status) {
     outcome = status.ok() ? "serves" : Describe(status);
   });
   const auto waits = [&] {
     return from != MembersFrom::kNowhere && !node.membership_status().waits.empty();
   };
-  runtime.RunUntil([&] { return !outcome.empty() || waits(); }, absl::Seconds(60));
+  runtime.RunUntil([&] { return !outcome.empty() || !hooks.fatal.empty() || waits(); },
+                   absl::Seconds(60));
+  if (!hooks.fatal.empty()) return hooks.fatal;
   return outcome.empty() ? std::string(ToString(node.membership_status().state)) : outcome;
 }
 

@@ -29,6 +29,7 @@
 #include "tests/support/fault_disk.h"
 #include "tests/support/temporary_directory.h"
 #include "tests/unit/member/hub_network.h"
+#include "tests/unit/member/recording_hooks.h"
 
 namespace kv::test {
 namespace {
@@ -55,13 +56,11 @@ std::string GrantCommand(int64_t id, int64_t ttl) {
 // The processes and disks of one test.
 class Nodes {
  public:
-  struct Process {
+  struct Process : RecordingHooks {
     std::unique_ptr<HubNetwork> network;
     std::unique_ptr<Node> node;
     std::optional<absl::Status> started;
     bool stopped = false;
-    std::string fatal;
-    std::vector<std::string> lines;
   };
 
   // With `dead_url`, the first peer URL of each process is unreachable.
@@ -94,10 +93,8 @@ class Nodes {
   void Start(const std::string& key, NodeConfig config) {
     Process& process = processes_[key];
     process = Process();
-    config.log = [&process](LineLevel, std::string_view line) { process.lines.emplace_back(line); };
-    config.fatal = [&process](std::string_view sentence) { process.fatal = sentence; };
     process.network = std::make_unique<HubNetwork>(&hub_, config.peer_urls.back());
-    process.node = std::make_unique<Node>(runtime_, *process.network, env, config);
+    process.node = std::make_unique<Node>(runtime_, *process.network, env, process, config);
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
   }
   void StartAll() {

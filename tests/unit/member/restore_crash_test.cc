@@ -21,6 +21,7 @@
 #include "tests/support/fault_disk.h"
 #include "tests/support/seed.h"
 #include "tests/unit/member/hub_network.h"
+#include "tests/unit/member/recording_hooks.h"
 #include "tests/unit/storage/says.h"
 
 namespace kv::test {
@@ -44,10 +45,8 @@ class Lone {
     config.memtable_bytes = size_t{64} << 10;
     config.block_cache_bytes = size_t{1} << 20;
     config.record_cache_bytes = size_t{64} << 10;
-    config.log = [](LineLevel, std::string_view) {};
-    config.fatal = [this](std::string_view sentence) { fatal_ = sentence; };
     network_ = std::make_unique<HubNetwork>(&hub_, url);
-    node_ = std::make_unique<Node>(runtime_, *network_, disk.env(), std::move(config));
+    node_ = std::make_unique<Node>(runtime_, *network_, disk.env(), hooks_, std::move(config));
     node_->Start([this](absl::Status status) { started_ = std::move(status); });
     runtime_.RunUntil([this] { return started_.has_value(); });
   }
@@ -91,7 +90,7 @@ class Lone {
   Hub hub_{&runtime_};
   std::unique_ptr<HubNetwork> network_;
   std::optional<absl::Status> started_;
-  std::string fatal_;
+  RecordingHooks hooks_;
   std::unique_ptr<Node> node_;
 };
 

@@ -180,8 +180,9 @@ absl::StatusOr<kv::CommandLine> Configure(const kv::ConfigSources& sources) {
   kv::StoredMembers stored{
       .has_member = sources.exists(data_dir + "/member"),
       .restored = sources.read_file(fmt::format("{}/{}", data_dir, kv::kInitialClusterFile))};
-  if (const kv::NodeConfig& node = line.config.node; !node.etcd_dir.empty())
-    stored.pending = kv::ReadPendingMembers(kv::WatchedDisk(), node.etcd_dir, node.etcd_wal_dir);
+  if (const kv::Config& config = line.config; !config.etcd_dir.empty())
+    stored.pending =
+        kv::ReadPendingMembers(kv::WatchedDisk(), config.etcd_dir, config.etcd_wal_dir);
   RETURN_IF_ERROR(kv::CompleteConfig(sources, stored, line.config));
   return line;
 }
@@ -274,8 +275,7 @@ int DryRun(kv::Config config) {
 // Fails if root would follow another user's symlink, or create files that the data's owner cannot
 // open. A member whose identity file belongs to root may always start.
 absl::Status CheckRootMayUseData(const kv::Config& config) {
-  const std::string& data_dir =
-      config.node.etcd_dir.empty() ? config.data_dir : config.node.etcd_dir;
+  const std::string& data_dir = config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
   struct stat about{};
   const std::string identity = config.data_dir + "/identity";
   const bool has_identity = lstat(identity.c_str(), &about) == 0;
@@ -407,7 +407,7 @@ int main(int argc, char** argv) {
   }
   if (line->dry_run) return DryRun(std::move(line->config));
   // Other users of the machine must not read the data. Audits of etcd expect the mode 0700.
-  umask(umask(0) | S_IRWXO | (line->config.node.etcd_dir.empty() ? 0 : S_IRWXG));
+  umask(umask(0) | S_IRWXO | (line->config.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();
   files.StopWaiting();
   const kv::ConfigSources periodic = ReadingOnly(line->config.runtime_config_file, sources, files);

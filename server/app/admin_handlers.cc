@@ -178,7 +178,7 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
 void DescribeProcess(const Node* node, const PortSecurity* security,
                      const kvd::v1::MemberSettings& settings, kvd::v1::MemberStatus& status) {
   *status.mutable_settings() = settings;
-  if (node->uploader() != nullptr) node->uploader()->Describe(*status.mutable_backup());
+  node->DescribeTasks(status);
   for (const std::string& warning : security->warnings()) status.add_warnings(warning);
   const MembershipStatus membership = node->membership_status();
   for (const std::string& warning : membership.warnings) status.add_warnings(warning);
@@ -220,7 +220,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       .name = config.name,
       .data_dir = std::filesystem::absolute(config.data_dir, ignored),
       .discovers = config.discovery.on(),
-      .restores = !config.node.restore_from.empty(),
+      .restores = !config.node.restore.from.empty(),
       .statefulset = config.discovery.statefulset,
       .kubernetes_namespace = config.discovery.kubernetes_namespace,
       .helm_chart = config.discovery.helm_chart.empty()

@@ -16,12 +16,14 @@
 #include <cstring>
 #include <filesystem>
 #include <fstream>
+#include <utility>
 
 #include "absl/strings/str_replace.h"
 #include "absl/time/clock.h"
 #include "base/descriptor.h"
 #include "base/log_limit.h"
 #include "base/same_file.h"
+#include "server/member/node_backup.h"
 #include "server/ops/backup/restore.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
@@ -160,20 +162,23 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
 }  // namespace
 
 void BackupStore::AddTo(NodeConfig& node) {
-  if (node.restore_from.empty() || IsObjectStoreUrl(node.restore_from)) {
-    node.restore_backup = std::bind_front(&BackupStore::Restore, this);
+  backup::Options options = config_.backup.options;
+  if (node.restore.from.empty() || IsObjectStoreUrl(node.restore.from)) {
+    options.restore = std::bind_front(&BackupStore::Restore, this);
   }
-  node.backup.now = absl::Now;  // Snapshot files need timestamps even without a backup.
-  if (config_.backup.url.empty()) return;
-  // value() cannot fail, because LoadConfig has checked the URL.
-  store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
-  node.backup.store = store_.get();
-  std::error_code ignored;  // An empty path stays empty.
-  node.backup.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
-  node.backup.read_keys =
-      std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
-  node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
-  node.backup.verify = std::bind_front(VerifyInChild, config_.backup, store_.get());
+  options.now = absl::Now;  // Snapshot files need timestamps even without a backup.
+  if (!config_.backup.url.empty()) {
+    // value() cannot fail, because LoadConfig has checked the URL.
+    store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
+    options.store = store_.get();
+    std::error_code ignored;  // An empty path stays empty.
+    options.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
+    options.read_keys =
+        std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
+    options.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
+    options.verify = std::bind_front(VerifyInChild, config_.backup, store_.get());
+  }
+  backup::AddToNode(std::move(options), node);
 }
 
 absl::Status BackupStore::CheckKeys() const {
@@ -181,8 +186,8 @@ absl::Status BackupStore::CheckKeys() const {
 }
 
 absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions restore) const {
-  const bool is_own = config_.node.restore_from.empty();
-  const std::string& url = is_own ? config_.backup.url : config_.node.restore_from;
+  const bool is_own = config_.node.restore.from.empty();
+  const std::string& url = is_own ? config_.backup.url : config_.node.restore.from;
   const uint64_t id = is_own ? restore.cluster_id : config_.backup.restore_cluster_id;
   ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessVariables(), &cancelled_));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));

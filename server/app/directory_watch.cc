@@ -13,7 +13,7 @@ namespace kv {
 namespace {
 
 const std::string& DataDirFlag(const Config& config) {
-  return config.node.etcd_dir.empty() ? config.data_dir : config.node.etcd_dir;
+  return config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
 }
 
 // Identifies a data directory by its lock file. The time is included because inodes are reused.

@@ -407,9 +407,7 @@ void Server::Serve() {
                           .now = auth::CoarseNow,
                           .disk_health = [this] { return DiskHealthOf(node_); },
                           .slow_tolerance = options_.slow_tolerance});
-  const auto journal_keeps = [uploader = node_.uploader()](Index index) {
-    return uploader != nullptr && uploader->JournalKeeps(index);
-  };
+  const auto journal_keeps = [this](Index index) { return node_.TasksKeepEntriesThrough(index); };
   services_ = std::make_unique<api::Services>(
       options_, api::Services::Parts{.runtime = &runtime_,
                                      .replica = &node_.replica(),

@@ -8,11 +8,11 @@
 #include "storage/backup/restorable_end.h"
 #include "storage/backup/succession.h"
 
-namespace kv {
+namespace kv::backup {
 namespace {
 
-cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_id,
-                               const absl::StatusOr<backup::RestorableEnd>& found) {
+cluster::BackupEnd ToBackupEnd(const Options& options, uint64_t cluster_id,
+                               const absl::StatusOr<RestorableEnd>& found) {
   cluster::BackupEnd end{
       .url = options.url, .key_file = options.key_file, .cluster_id = cluster_id};
   if (!found.ok()) {
@@ -29,21 +29,19 @@ cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_
 
 // Whether the backup diverges from `own`, this member's history. Checks the backup's `head` object,
 // its newest base snapshot, and the last log segment that `own` can be compared with.
-bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd& end,
-               const Lineage& own) {
+bool IsForeign(const Repository& repository, const RestorableEnd& end, const Lineage& own) {
   const auto differs = [&own](const EntryClaim& claim) {
     return own.Compare(claim) == Lineage::Match::kDiverged;
   };
   const auto found = repository.ReadHead();
-  const auto head = found.ok() && found->authentic.ok() ? *found->head : backup::BackupHead();
+  const auto head = found.ok() && found->authentic.ok() ? *found->head : BackupHead();
   if (differs(end.base) || differs({head.last.index, 0, head.digest, head.landmark})) return true;
-  auto segments = repository.ListSegments(0).value_or(std::vector<backup::Segment>());
-  std::erase_if(segments, [&own](const backup::Segment& one) {
-    return own.LandmarkAt(one.from.index + 1) == 0;
-  });
+  auto segments = repository.ListSegments(0).value_or(std::vector<Segment>());
+  std::erase_if(segments,
+                [&own](const Segment& one) { return own.LandmarkAt(one.from.index + 1) == 0; });
   const std::string bytes =
       segments.empty() ? "" : repository.ReadSegment(segments.back()).value_or("");
-  for (std::string_view rest = bytes; const auto entry = backup::TakeEntry(rest);) {
+  for (std::string_view rest = bytes; const auto entry = TakeEntry(rest);) {
     if (differs({entry->at.index, entry->term, entry->digest})) return true;
   }
   return false;
@@ -52,20 +50,20 @@ bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd
 }  // namespace
 
 // Tasks on `reader_` may use only `deadline` and `own`.
-struct BackupSurvey::Request {
+struct StoreSurvey::Request {
   const uint64_t restore_setting;
   const absl::Duration deadline;
   const Lineage own;
   Done done;
   std::vector<cluster::BackupEnd> ends{};
-  std::vector<backup::ClusterBackup> heads{};
+  std::vector<ClusterBackup> heads{};
   Revision highest = 0;
 
   void Finish() {
-    for (const backup::ClusterBackup& one : heads) {
+    for (const ClusterBackup& one : heads) {
       cluster::BackupEnd& end = *std::ranges::find(ends, one.id, &cluster::BackupEnd::cluster_id);
-      end.continued_by = backup::FindSuccessor(one, heads);
-      end.used_restore_setting = backup::MayHaveUsedSetting(one, heads, restore_setting);
+      end.continued_by = FindSuccessor(one, heads);
+      end.used_restore_setting = MayHaveUsedSetting(one, heads, restore_setting);
       if (one.head.relations && !one.head.relations->sources.empty())
         end.restored_from = one.head.relations->sources.back();
     }
@@ -74,39 +72,37 @@ struct BackupSurvey::Request {
   }
 };
 
-void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own) {
-  const backup::Options& options = context_.config.backup;
-  if (options.store == nullptr) return std::move(done)(Found());
+void StoreSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Lineage own, Done done) {
+  if (options_.store == nullptr) return std::move(done)(Found());
   if (reader_ == nullptr) reader_ = context_.runtime.NewSequence("backup-survey");
-  const auto request = std::make_shared<Request>(Request{options.restore_setting,
+  const auto request = std::make_shared<Request>(Request{options_.restore_setting,
                                                          context_.runtime.Uptime() + timeout,
                                                          std::move(own), std::move(done)});
   reader_->Post([this, request, cluster_id] { ReadStore(request, cluster_id); });
-  context_.loop->PostAfter(timeout, [&options, request, timeout] {
+  context_.loop->PostAfter(timeout, [this, request, timeout] {
     request->ends.push_back(ToBackupEnd(
-        options, 0,
+        options_, 0,
         MakeStatus(absl::StatusCode::kDeadlineExceeded, "{} could not be read within {:.1f} s",
-                   options.url, absl::ToDoubleSeconds(timeout))));
+                   options_.url, absl::ToDoubleSeconds(timeout))));
     request->Finish();
   });
 }
 
-void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t first) {
-  const backup::Options& options = context_.config.backup;
+void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t first) {
   const auto is_late = [&] { return context_.runtime.Uptime() >= request->deadline; };
   auto add = OnLoop(context_.handle,
                     [request](cluster::BackupEnd end) { request->ends.push_back(std::move(end)); });
-  auto add_head = OnLoop(context_.handle, [request](backup::ClusterBackup head) {
+  auto add_head = OnLoop(context_.handle, [request](ClusterBackup head) {
     request->heads.push_back(std::move(head));
   });
   if (is_late()) return;
-  const absl::StatusOr<backup::Keyring> keys = options.read_keys();
+  const absl::StatusOr<Keyring> keys = options_.read_keys();
   absl::StatusOr<std::vector<uint64_t>> ids =
-      keys.ok() ? backup::ListClusters(*options.store) : keys.status();
+      keys.ok() ? ListClusters(*options_.store) : keys.status();
   if (!ids.ok()) {
-    cluster::BackupEnd end = ToBackupEnd(options, 0, ids.status());
+    cluster::BackupEnd end = ToBackupEnd(options_, 0, ids.status());
     end.absent = keys.ok() && absl::IsNotFound(ids.status());
-    const std::string url = options.store->UrlOf("");
+    const std::string url = options_.store->UrlOf("");
     // Kubernetes starts no pod without its mounts.
     const bool in_pod = context_.config.discovery && context_.config.discovery->counts_slots();
     if (end.absent && !in_pod && url.starts_with("file://") &&
@@ -121,25 +117,25 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
     std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_first(id), id); });
     for (const uint64_t id : *ids) {
       if (is_late()) return;
-      const backup::Repository repository(options.store, id, *keys);
-      const auto end = backup::FindRestorableEnd(repository);
-      cluster::BackupEnd backup = ToBackupEnd(options, id, end);
-      backup.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
-                       IsForeign(repository, *end, request->own);
+      const Repository repository(options_.store, id, *keys);
+      const auto end = FindRestorableEnd(repository);
+      cluster::BackupEnd row = ToBackupEnd(options_, id, end);
+      row.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
+                    IsForeign(repository, *end, request->own);
       const auto found = repository.ReadHead();
-      backup.used_restore_setting = !found.ok() || (end.ok() && !found->head);  // It is unknown.
-      add(std::move(backup));
-      if (found.ok() && found->head) add_head(backup::ClusterBackup{id, *found->head});
+      row.used_restore_setting = !found.ok() || (end.ok() && !found->head);  // It is unknown.
+      add(std::move(row));
+      if (found.ok() && found->head) add_head(ClusterBackup{id, *found->head});
       // Also report an error if no key verifies the `head` object: a forgery, or a missing key.
-      if (end.ok() && backup::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
+      if (end.ok() && NeedsOtherKey(end->head)) add(ToBackupEnd(options_, 0, end->head));
     }
   }
   RestoreOptions restore;
-  if (ids.ok()) backup::BeginAboveClusters(*options.store, restore).IgnoreError();
+  if (ids.ok()) BeginAboveClusters(*options_.store, restore).IgnoreError();
   context_.handle->Post([request, highest = restore.above] {
     request->highest = highest;
     request->Finish();
   });
 }
 
-}  // namespace kv
+}  // namespace kv::backup

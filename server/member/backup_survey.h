@@ -1,42 +1,32 @@
-// BackupSurvey finds out how far the backups under --backup-url reach, for a recovery.
+// The BackupSurvey of a real object store.
 //
-// The store may hang, so it is read on a sequence of its own, and each caller has a timeout. Use
-// this class on the node's loop.
+// The store may hang, so it is read on a sequence of its own, and each caller has a timeout.
 #pragma once
 
 #include <cstdint>
 #include <memory>
-#include <vector>
 
-#include "absl/functional/any_invocable.h"
-#include "server/member/cluster/recovery_facts.h"
 #include "server/member/context.h"
-#include "storage/mvcc/lineage.h"
+#include "server/member/restore_sources.h"
+#include "server/ops/backup/options.h"
 
-namespace kv {
+namespace kv::backup {
 
-class BackupSurvey {
+class StoreSurvey final : public BackupSurvey {
  public:
-  static constexpr absl::Duration kTimeout = absl::Seconds(10);
+  // Both arguments must outlive the survey.
+  StoreSurvey(NodeContext& context, const Options& options)
+      : context_(context), options_(options) {}
 
-  explicit BackupSurvey(NodeContext& context) : context_(context) {}
-
-  struct Found {
-    // An entry for each cluster under the URL, or one with an error, or none without --backup-url.
-    std::vector<cluster::BackupEnd> ends{};
-    Revision highest = 0;  // The highest revision found, even in a backup that cannot be restored.
-  };
-  // Calls `done` once, within `timeout`, unless the node is destroyed first. The backup of
-  // `cluster_id`, which may be 0, is read first. Timelines that diverge from `own` are foreign.
-  using Done = absl::AnyInvocable<void(Found) &&>;
-  void Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own = {});
+  void Read(uint64_t cluster_id, absl::Duration timeout, Lineage own, Done done) override;
 
  private:
   struct Request;
   void ReadStore(const std::shared_ptr<Request>& request, uint64_t first);
 
   NodeContext& context_;
+  const Options& options_;
   std::unique_ptr<Loop> reader_;  // Null until it is needed.
 };
 
-}  // namespace kv
+}  // namespace kv::backup

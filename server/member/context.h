@@ -18,13 +18,15 @@
 #include "base/runtime/loop_handle.h"
 #include "base/runtime/runtime.h"
 #include "base/runtime/task.h"
+#include "base/status.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_manager.h"
+#include "server/member/background_task.h"
 #include "server/member/cluster/bootstrap.h"
 #include "server/member/cluster/slots.h"
 #include "server/member/process_hooks.h"
-#include "server/ops/backup/options.h"
+#include "server/member/restore_sources.h"
 #include "server/replica/replica.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
@@ -32,19 +34,11 @@
 
 namespace kv {
 
-inline constexpr std::string_view kRestoreFromKvctl = "-";
-
-// What blank disks do if the marker or the continuous backup shows that there was a cluster. The
-// default is to halt, except that pods with neither persistent volumes nor a backup start empty.
-enum class OnTotalLoss { kDefault, kHalt, kRestore };
-
 struct NodeConfig {
   std::string name = "default";
   std::string data_dir;  // The path has no trailing slash.
-  // In the etcd layout (storage/etcd/directory.h), this is --data-dir, and `data_dir` is below it.
-  // Otherwise it is empty.
-  std::string etcd_dir{};
-  std::string etcd_wal_dir{};                          // --wal-dir
+  // Set if --data-dir has etcd's layout. `data_dir` is then below it.
+  std::shared_ptr<const EtcdLayout> etcd;
   std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
   // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
   absl::Status initial_cluster_error;
@@ -69,15 +63,9 @@ struct NodeConfig {
   uint64_t force_new_cluster = 0;
   bool force_discards_newer = false;  // --force-new-cluster has the suffix kDiscardNewer.
   std::string force_order;            // Its whole text. An order that was refused never acts.
-  OnTotalLoss on_total_loss = OnTotalLoss::kDefault;
-  // The snapshot file or backup URL from which a single founder restores under discovery, if any.
-  // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
-  std::string restore_from;
-  RestoreOptions restore_order;
-  // Replaces AddRestore for a continuous backup: that of `restore_from`, or else that of
-  // RestoreOptions::cluster_id under --backup-url.
-  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_backup;
-  backup::Options backup;
+  RestoreSettings restore;
+  std::string backup_key_file;
+  std::vector<BackgroundTask::Factory> tasks;
 
   ReplicaOptions replica;                         // Node sets `data_dir` and the fields after it.
   std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
@@ -102,7 +90,7 @@ struct NodeConfig {
   LeaseMetrics lease_metrics;
 
   std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
-  bool fetches_backup() const { return !restore_from.empty() && restore_from != kRestoreFromKvctl; }
+  const std::string& given_dir() const { return etcd ? etcd->path() : data_dir; }  // --data-dir
 };
 
 // The membership of a process, as an operator sees it.

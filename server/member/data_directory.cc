@@ -9,16 +9,14 @@
 #include <span>
 #include <utility>
 
+#include "base/check.h"
 #include "base/failpoint.h"
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/member/cluster/force.h"
 #include "server/member/relocation.h"
-#include "server/ops/backup/restore.h"
 #include "server/replica/forward.h"
 #include "storage/disk/files.h"
-#include "storage/etcd/directory.h"
-#include "storage/etcd/import.h"
 
 namespace kv {
 namespace {
@@ -97,9 +95,8 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 // Locking and loading the disk.
 
 absl::Status DataDirectory::Create() {
-  if (!config_.etcd_dir.empty()) {
-    ASSIGN_OR_RETURN(const auto warnings,
-                     PrepareEtcdLayout(env_, config_.etcd_dir, config_.etcd_wal_dir));
+  if (config_.etcd != nullptr) {
+    ASSIGN_OR_RETURN(const auto warnings, config_.etcd->Prepare(env_));
     for (const std::string& warning : warnings) context_.Warn(warning);
   }
   return CreateDirectories(env_, config_.data_dir);
@@ -271,28 +268,17 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
 }
 
 absl::StatusOr<bool> DataDirectory::StageBackup(uint64_t cluster_id) {
-  if (config_.restore_from == kRestoreFromKvctl) return RequestRestore(env_, config_.data_dir);
-  const std::string& source = cluster_id == 0 ? config_.restore_from : config_.backup.url;
-  RestoreOptions options = config_.restore_order;
+  if (config_.restore.from == kRestoreFromKvctl) return RequestRestore(env_, config_.data_dir);
+  const std::string& source = cluster_id == 0 ? config_.restore.from : config_.restore.backup_url;
+  RestoreOptions options = config_.restore.options;
   options.cluster_id = cluster_id;
   context_.Report(identity_.state, {"the restore of the backup " + source});
   RETURN_IF_ERROR(BeginRestore(env_, config_.data_dir).status());
   RETURN_IF_ERROR(
-      WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, config_.restore_from));
-  // Start above all revisions under --backup-url, which an earlier restore may have used.
-  if (config_.backup.store != nullptr) {
-    const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);
-    if (!read.ok()) context_.Warn(std::string(Message(read)));
-  }
+      WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, config_.restore.from));
+  KV_CHECK(config_.restore.source != nullptr, "the node has no source of backups");
   const absl::StatusOr<SnapshotInfo> backup =
-      config_.restore_backup
-          ? config_.restore_backup(env_, options)
-          : AddRestore(
-                env_,
-                backup::WithVersionCheck(OpenSnapshotFile(env_, config_.restore_from,
-                                                          {.history = !options.mark_compacted}),
-                                         config_.machine_version),
-                config_.data_dir, options);
+      config_.restore.source->Restore(context_, config_.restore.from, config_.data_dir, options);
   if (!backup.ok()) {
     RemoveRestore(env_, config_.data_dir).IgnoreError();  // It would block other settings.
     return FailedPrecondition(

@@ -8,7 +8,7 @@
 #include "base/status.h"
 #include "server/member/cluster/fork.h"
 #include "server/replica/recovery.h"
-#include "storage/etcd/directory.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {
@@ -59,7 +59,7 @@ absl::Status InspectIdentity(rocksdb::Env* env, const NodeConfig& config, DiskFa
 absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
   // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, config.data_dir));
-  const std::string& dir = exists || config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
+  const std::string& dir = exists ? config.data_dir : config.given_dir();
   ASSIGN_OR_RETURN(facts.restore_interrupted,
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
@@ -78,9 +78,9 @@ absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFac
 }
 
 absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
-  if (!config.etcd_dir.empty()) {
-    ASSIGN_OR_RETURN(facts.of_etcd, NeedsConversion(env, config.etcd_dir));
-    ASSIGN_OR_RETURN(const bool has_layout, HasEtcdLayout(env, config.etcd_dir));
+  if (config.etcd != nullptr) {
+    ASSIGN_OR_RETURN(facts.of_etcd, config.etcd->NeedsConversion(env));
+    ASSIGN_OR_RETURN(const bool has_layout, config.etcd->IsPrepared(env));
     facts.lacks_layout = !has_layout;
   }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, config.Path("member")));

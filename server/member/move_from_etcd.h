@@ -7,7 +7,7 @@
 
 namespace kv {
 
-// The `reason` from ReadPendingMembers, and the commands that move the data of `config.etcd_dir`.
+// The `reason` from ReadPendingMembers, and the commands that move the data of --data-dir.
 // Several lines; each command stands alone on an indented line, and can be pasted into a shell.
 std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason);
 

@@ -18,7 +18,7 @@ namespace {
 
 constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
 constexpr absl::Duration kStuckAfter = absl::Seconds(3);
-constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
+constexpr absl::Duration kFinishTasksMax = absl::Seconds(2);
 constexpr absl::Duration kSuccessorPoll = absl::Seconds(2);
 constexpr absl::Duration kResponseTime = absl::Seconds(1);
 
@@ -62,9 +62,9 @@ Node::~Node() {
   repair_.Close();
   state_check_.reset();
   if (leases_) leases_->Close();
-  if (uploader_) uploader_->Close();
+  for (const auto& task : tasks_) task->Close();
   replica_.reset();
-  uploader_.reset();
+  tasks_.clear();
   leases_.reset();
   machine_.reset();
 }
@@ -94,10 +94,9 @@ void Node::Run(MemberData data) {
       context_.runtime, *machine_, *replica_,
       context_.config.replica.tick * context_.config.replica.raft.election_ticks,
       context_.config.lease_metrics);
-  if (context_.config.backup.store != nullptr) {
-    uploader_ = std::make_unique<backup::Uploader>(
-        backup::Parts{context_.config.backup, context_.runtime, *replica_, *machine_, context_.env,
-                      disk_.Path("member/outgoing")});
+  for (const BackgroundTask::Factory& create : context_.config.tasks) {
+    tasks_.push_back(create(
+        {context_.runtime, *replica_, *machine_, context_.env, disk_.Path("member/outgoing")}));
   }
   probation_.emplace(context_, disk_, *machine_);
   probation_->Start();
@@ -137,9 +136,6 @@ void Node::MakeReplica(MemberData data) {
     if (machine->cluster_version() >= version) return std::nullopt;
     return RaiseClusterVersion(version);
   };
-  if (config.backup.now) {
-    options.command_suffix = [&config] { return EncodeCommandTime(config.backup.NowMillis()); };
-  }
   options.admit_command = std::bind_front(&RateLimiter::Admit, RateLimiter(machine_.get()));
   Replica::Parts parts;
   parts.runtime = &context_.runtime;
@@ -162,7 +158,8 @@ void Node::MakeReplica(MemberData data) {
       context_.handle, [this](const LocalIdentity& caller) { probation_->OnForeignCall(caller); });
   parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
     leases_->OnLeadership();
-    if (uploader_ && leader == id) uploader_->Wake();
+    if (leader != id) return;
+    for (const auto& task : tasks_) task->OnBecameLeader();
   };
   parts.on_committed = [this](const Entry& entry) { leases_->OnCommitted(entry); };
   parts.metrics = config.metrics;
@@ -298,21 +295,38 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
     context_.Enter(NodePhase::kStopping);
     repair_.Close();
     if (!runs) return close();
-    AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
+    FinishTasks([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
       replica_->Stop(drain, std::move(closed));
     });
   });
 }
 
-// Uploads the last changes to the backup, because all members may be stopping. Runs `then`
-// afterwards, or after kLastUploadMax at the latest.
-void Node::AfterLastUpload(Loop::Task then) {
-  if (!uploader_ || !uploader_->uploads()) return std::move(then)();
-  const auto once = [task = std::make_shared<Loop::Task>(std::move(then))] {
-    if (*task) std::exchange(*task, nullptr)();
+// Lets the background tasks finish their work. Runs `then` afterwards, or after kFinishTasksMax at
+// the latest.
+void Node::FinishTasks(Loop::Task then) {
+  const auto once = [waiting = std::make_shared<Loop::Task>(std::move(then))] {
+    if (*waiting) std::exchange(*waiting, nullptr)();
   };
-  uploader_->Wake(OnLoop(context_.handle, once));
-  context_.loop->PostAfter(kLastUploadMax, once);
+  const auto unfinished = std::make_shared<int>(0);
+  const auto finished = [once, unfinished] {
+    if (--*unfinished == 0) once();
+  };
+  for (const auto& task : tasks_) {
+    if (task->Finish(OnLoop(context_.handle, finished))) ++*unfinished;
+  }
+  if (*unfinished == 0) return once();
+  context_.loop->PostAfter(kFinishTasksMax, once);
+}
+
+void Node::DescribeTasks(kvd::v1::MemberStatus& status) const {
+  for (const auto& task : tasks_) task->Describe(status);
+}
+
+bool Node::TasksKeepEntriesThrough(Index index) {
+  bool keeps = false;
+  // Ask every task, because the question also tells it to keep later entries apart.
+  for (const auto& task : tasks_) keeps |= task->KeepsEntriesThrough(index);
+  return keeps;
 }
 
 // Requests and status for operators.
@@ -348,12 +362,12 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
         [=, this, done = std::move(done)](Seen seen) mutable {
           seen.insert(seen.begin(),
                       {.who = cluster::ListingOf(self), .node_status = startup_.node_status()});
-          backups_.Read(
+          backups_->Read(
               self.cluster_id(), backup_timeout,
+              machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage(),
               [seen = std::move(seen), done = std::move(done)](BackupSurvey::Found found) mutable {
                 std::move(done)(cluster::WithoutDuplicates({seen, std::move(found.ends)}));
-              },
-              machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage());
+              });
         });
   });
 }

@@ -3,11 +3,11 @@
 //
 //   DataDirectory  the disk: lock, identity, log and state
 //   Startup        everything before the replica runs, founding, joining and recovery included
-//   Uploader       the continuous backup, if there is one
 //   Membership     the member's place in its cluster, and the leader's changes of the members
 //   WatchPeers     the other processes: their new addresses, and other clusters among them
 //   Probation      stops a new cluster of one that another cluster counts as its member
 //   SelfRepair     finds and reports damage on the disk
+//   BackgroundTask optional work that the owner adds, such as the continuous backup
 //
 // It starts no thread, opens no socket and reads no clock except through Runtime and Network. Start
 // returns at once and works on the node's own loop. An error has the reason and the next step, and
@@ -25,15 +25,15 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "server/member/backup_survey.h"
+#include "server/member/background_task.h"
 #include "server/member/context.h"
 #include "server/member/data_directory.h"
 #include "server/member/membership.h"
 #include "server/member/probation.h"
+#include "server/member/restore_sources.h"
 #include "server/member/self_repair.h"
 #include "server/member/startup.h"
 #include "server/member/state_check.h"
-#include "server/ops/backup/uploader.h"
 
 namespace kv {
 
@@ -66,8 +66,9 @@ class Node {
   // stops first, `done` is not called.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
-  // Uploads the last changes, transfers leadership, waits at most `drain` for requests in flight,
-  // writes the floor, and calls `stopped` on the node's loop. Call it once, from any thread.
+  // Lets the background tasks finish, transfers leadership, waits at most `drain` for requests in
+  // flight, writes the floor, and calls `stopped` on the node's loop. Call it once, from any
+  // thread.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
   // Asks the leader for the permit to stop, or to remove this member. If `done` gets OK, the
@@ -76,12 +77,14 @@ class Node {
     membership_->AskPermit(reason, std::move(done));
   }
 
-  // The next five accessors are valid once Start has succeeded.
+  // The next six functions are valid once Start has succeeded.
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
   LeaseManager& leases() { return *leases_; }
-  backup::Uploader* uploader() const { return uploader_.get(); }  // May be null.
   const cluster::Identity& identity() const { return disk_.identity(); }
+  // These two ask all background tasks (see BackgroundTask). Thread-safe.
+  void DescribeTasks(kvd::v1::MemberStatus& status) const;
+  bool TasksKeepEntriesThrough(Index index);
 
   // Thread-safe. May be called before Start.
   MembershipStatus membership_status() const { return context_.status(); }
@@ -97,7 +100,7 @@ class Node {
  private:
   void Run(MemberData data);
   void MakeReplica(MemberData data);
-  void AfterLastUpload(Loop::Task then);
+  void FinishTasks(Loop::Task then);
   void OnStarted(absl::Status status);
   void Halt(std::string reason, Loop::Task stopped = [] {});
   void OnSuperseded(uint64_t by);
@@ -111,16 +114,16 @@ class Node {
   DataDirectory disk_;
   Startup startup_;
   SelfRepair repair_{context_, disk_, [this] { return startup_.node_status(); }};
-  BackupSurvey backups_{context_};
+  const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(context_.config.restore, context_);
   absl::AnyInvocable<void(absl::Status) &&> started_;
   // The next entry to apply, and when a status first showed it in the log.
   mutable std::pair<Index, absl::Duration> awaited_;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvMachine> machine_;
-  // `leases_` and `uploader_` form a reference cycle with `replica_`. So ~Node closes both,
+  // `leases_` and `tasks_` form a reference cycle with `replica_`. So ~Node closes both,
   // destroys the replica, and only then destroys them.
   std::unique_ptr<LeaseManager> leases_;
-  std::unique_ptr<backup::Uploader> uploader_;
+  std::vector<std::unique_ptr<BackgroundTask>> tasks_;
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;

@@ -127,7 +127,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
     // Read the backups just before the last survey, because partitioned members may still upload.
     if (surveys == kLossSurveys - 1) {
       const auto found = co_await Await<BackupSurvey::Found>([&](auto done) {
-        backups.Read(self.cluster_id(), BackupSurvey::kTimeout, std::move(done));
+        backups.Read(self.cluster_id(), BackupSurvey::kTimeout, Lineage(), std::move(done));
       });
       facts.others.backups = found.ends;
       highest_in_backups = found.highest;

@@ -3,9 +3,9 @@
 // end with CANCELLED or not at all if the node stops first.
 #pragma once
 
-#include "server/member/backup_survey.h"
 #include "server/member/cluster/lone_voter.h"
 #include "server/member/data_directory.h"
+#include "server/member/restore_sources.h"
 
 namespace kv {
 

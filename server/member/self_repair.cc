@@ -188,8 +188,8 @@ void SelfRepair::Decide(Seen others) {
        .discovers = config.discovery.has_value(),
        .missing_bytes = MissingBytes(),
        .data_dir = config.data_dir,
-       .backup_url = config.backup.url,
-       .backup_key_file = config.backup.key_file,
+       .backup_url = config.restore.backup_url,
+       .backup_key_file = config.backup_key_file,
        .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale,
        .outage = disk_.recheck().outage()});
   if (decision.next_step != health_.next_step())

@@ -179,16 +179,17 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
                                  const NodeConfig& config) {
   const cluster::Identity& identity = facts.identity;
   // With --restore-from, a coordinator replaces its own proposal, which it never committed.
-  const bool proposes_again = identity.state == State::kPromised && !config.restore_from.empty() &&
+  const bool proposes_again = identity.state == State::kPromised && !config.restore.from.empty() &&
                               identity.record->founders(0).name() == identity.name;
   if (identity.state == State::kBlank || proposes_again) {
-    if (backup.empty() || !config.fetches_backup() || facts.restored_from == config.restore_from)
+    if (backup.empty() || !config.restore.fetches_backup() ||
+        facts.restored_from == config.restore.from)
       return absl::OkStatus();
     return FailedPrecondition(
         "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
         "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
         "data directory",
-        config.restore_from, config.data_dir, backup);
+        config.restore.from, config.data_dir, backup);
   }
   const cluster::Founder* self =
       identity.record ? cluster::FindFounder(*identity.record, identity.name) : nullptr;
@@ -215,8 +216,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
 StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
   // kvd repeats a restore that it has begun itself. kvctl refuses a directory with an identity.
   const bool repeats =
-      !config.restore_from.empty() ||
-      (config.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
+      !config.restore.from.empty() ||
+      (config.restore.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
   if (!facts.restore_error.ok()) return CannotUse(facts.restore_error, config);
   if (facts.restore_interrupted && (!repeats || facts.restore)) {
     return CannotUse(
@@ -231,7 +232,7 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
     return CannotUse(fits, config);
   // 0.3.0 became a member before it fetched the backup. Such a member has sent no Raft message.
   const std::optional<cluster::FoundingRecord>& record = facts.identity.record;
-  if (!config.restore_from.empty() && !facts.restore && facts.identity.state == State::kMember &&
+  if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
       record && record->founders_size() == 1) {
     return {Step::kGiveUp,
             "giving up an unfinished cluster, because it lacks the backup of --restore-from"};
@@ -244,7 +245,7 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
     reason += "becomes a member of its cluster";
   } else {
     if (config.discovery) reason += "joins the cluster if a member answers, and otherwise ";
-    reason += config.restore_from.empty() ? "founds an empty cluster"
+    reason += config.restore.from.empty() ? "founds an empty cluster"
                                           : "founds a cluster from --restore-from";
     if (MustAskBackup(config)) reason += ", unless there is a backup under --backup-url";
   }
@@ -354,14 +355,14 @@ cluster::BackupVerdict WaitBesideBackup(
 // that cluster's backup is newer than the source, unless it is the source.
 cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
                                             const NodeConfig& config) {
-  const bool has_only_source =
-      ends.size() == 1 && config.backup.restore_cluster_id == 0 &&
-      absl::StripSuffix(config.restore_from, "/") == absl::StripSuffix(config.backup.url, "/");
+  const bool has_only_source = ends.size() == 1 && config.restore.from_cluster_id == 0 &&
+                               absl::StripSuffix(config.restore.from, "/") ==
+                                   absl::StripSuffix(config.restore.backup_url, "/");
   // A leftover --restore-to-* names a state before that backup, so the restore fails. Without a
   // bump, however, the backup begins at exactly that revision.
-  if (has_only_source && config.restore_order.bump > 0) return {};
+  if (has_only_source && config.restore.options.bump > 0) return {};
   for (const cluster::BackupEnd& end : ends) {
-    if (!end.used_restore_setting || end.cluster_id == config.backup.restore_cluster_id) continue;
+    if (!end.used_restore_setting || end.cluster_id == config.restore.from_cluster_id) continue;
     return WaitBesideBackup(
         fmt::format(
             "--restore-from may be left over from an earlier restore: {} has a backup of {}",
@@ -392,12 +393,12 @@ StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
   if (!supported.ok())
     return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
-  if (facts.of_etcd && config.fetches_backup()) {
-    return RefuseForGood(config.etcd_dir +
+  if (facts.of_etcd && config.restore.fetches_backup()) {
+    return RefuseForGood(config.given_dir() +
                          " has data of etcd; remove --restore-from, or use an empty directory");
   }
   if (facts.of_etcd)
-    return {Step::kConvert, "converting the data of etcd: data-dir=" + config.etcd_dir};
+    return {Step::kConvert, "converting the data of etcd: data-dir=" + config.given_dir()};
   if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
   if (const absl::Status fits = CheckIdentity(facts, config); !fits.ok())
     return CannotUse(fits, config);
@@ -440,7 +441,7 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
 }
 
 std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config) {
-  const std::string& dir = config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
+  const std::string& dir = config.given_dir();
   const std::string start =
       config.discovery ? "Start kvd with the old cluster's running members in --join."
                        : "Start kvd with all members of the old cluster in --initial-cluster, and "
@@ -473,7 +474,7 @@ std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& c
 }
 
 bool MustAskBackup(const NodeConfig& config) {
-  return !config.backup.url.empty() && config.restore_from != kRestoreFromKvctl;
+  return !config.restore.backup_url.empty() && config.restore.from != kRestoreFromKvctl;
 }
 
 cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
@@ -483,14 +484,14 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
   if (ends.front().absent && !facts.automatic_restore) return {};
   for (const cluster::BackupEnd& end : ends) {
     // --restore-from needs only the `head` objects, which can be read without their keys.
-    if (end.error.empty() || (config.fetches_backup() && end.cluster_id != 0)) continue;
+    if (end.error.empty() || (config.restore.fetches_backup() && end.cluster_id != 0)) continue;
     return WaitBesideBackup(
         "the backup cannot be read: " + end.error,
         end.cluster_id == 0
             ? "correct that error"
             : "correct that error, or move the folder of that cluster out of the backup");
   }
-  if (config.fetches_backup()) return DecideForRestoreFrom(ends, config);
+  if (config.restore.fetches_backup()) return DecideForRestoreFrom(ends, config);
   const std::vector<cluster::BackupEnd> candidates = RestoreCandidates(seen);
   if (candidates.size() != 1 || !candidates.front().complete) {
     std::vector<std::string> described;
@@ -505,7 +506,7 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
   const cluster::BackupEnd& newest = candidates.front();
   const std::string found =
       fmt::format("{} has a backup of cluster {:x}", newest.url, newest.cluster_id);
-  if (config.on_total_loss != OnTotalLoss::kRestore) {
+  if (config.restore.on_total_loss != OnTotalLoss::kRestore) {
     return WaitBesideBackup(found,
                             "restore it: start all members with --bootstrap-on-total-loss=restore");
   }
@@ -523,7 +524,7 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
         "mounts; to restore it again, move the files of all members away"};
   }
   // A cluster that is cut off from this process may still upload.
-  const absl::Duration quiet = std::max(3 * config.backup.interval, absl::Seconds(5));
+  const absl::Duration quiet = std::max(3 * config.restore.backup_interval, absl::Seconds(5));
   return {
       .wait = fmt::format("{}; kvd restores it when it has not grown for {} s, and all founders "
                           "answer without data",

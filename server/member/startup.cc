@@ -166,7 +166,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
 }
 
 void Startup::Force() {
-  ForceNewCluster(context_, disk_, backups_, node_status()).Start([this](const auto& outcome) {
+  ForceNewCluster(context_, disk_, *backups_, node_status()).Start([this](const auto& outcome) {
     if (!context_.active()) return;
     if (outcome.ok() && !disk_.identity().initialized) return OpenData();
     if (IsTransientDiskError(outcome)) return Fail(outcome);
@@ -220,7 +220,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .log_damaged = disk_.log_damaged(),
                                     .asks_backup = MustAskBackup(config),
                                     .automatic_restore = facts_.automatic_restore.has_value(),
-                                    .needs_backup = !config.restore_from.empty()};
+                                    .needs_backup = !config.restore.from.empty()};
   if (config.discovery) {
     options.discovery->has_marker = config.marker != nullptr;
     options.discovery->limit = config.reconciler.limit();
@@ -252,7 +252,7 @@ void Startup::AskBackup() {
     bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, context_.config, asked - backup_since_));
     Later(kStorePoll, [this] { AskBackup(); });
   };
-  backups_.Read(0, kStoreTimeout, [this, decide](const BackupSurvey::Found& found) {
+  backups_->Read(0, kStoreTimeout, Lineage(), [this, decide](const BackupSurvey::Found& found) {
     if (!facts_.automatic_restore) return decide({{}, found.ends});
     SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
               [=, this](const Seen& processes) {

@@ -81,7 +81,7 @@ class Startup {
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
   absl::Duration backup_since_;
   std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.
-  BackupSurvey backups_{context_};
+  const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(context_.config.restore, context_);
   std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the disk is becoming a member.
   std::optional<MemberData> unchecked_data_;    // Set while CheckSoleVoter runs.
 };

@@ -252,8 +252,7 @@ void BackupChecker::Tamper() {
 }
 
 void BackupChecker::CheckStatus(const Host& host) {
-  kvd::v1::ContinuousBackup status;
-  host.process->node->uploader()->Describe(status);
+  const kvd::v1::ContinuousBackup status = host.BackupStatus();
   if (status.first_revision() == 0) FailRun("the status has no range: " + status.error());
   const Revision first = status.first_revision();
   const Revision last = status.restorable_revision();

@@ -3,9 +3,10 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <utility>
 
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/ops/backup/uploader.h"
+#include "server/member/node_backup.h"
 #include "tests/sim/blocking_sequence.h"
 
 namespace kv::sim {
@@ -14,10 +15,7 @@ namespace {
 constexpr uint64_t kAmpleSpareBytes = uint64_t{1} << 30;
 
 bool UploadsAlone(const Host& host) {
-  if (!host.serving() || host.process->node->uploader() == nullptr) return false;
-  kvd::v1::ContinuousBackup status;
-  host.process->node->uploader()->Describe(status);
-  return status.uploads_alone();
+  return host.serving() && host.BackupStatus().uploads_alone();
 }
 
 // Sizes by name.
@@ -139,12 +137,12 @@ Backups::Access& Backups::AccessOf(const Host& host) {
 void Backups::Configure(const Host& host, NodeConfig& config) {
   Access& access = AccessOf(host);
   host.disk->AddLastingFile();
-  config.backup = options_.member;
-  config.backup.store = &access;
-  config.backup.read_keys = [this] { return keys_; };
-  config.backup.now = [&access] { return access.Now(); };
-  config.backup.spare_bytes = [&access] { return access.spare_bytes; };
-  config.backup.verify = [this, &access](uint64_t, const std::string&, const auto& wanted) {
+  backup::Options member = options_.member;
+  member.store = &access;
+  member.read_keys = [this] { return keys_; };
+  member.now = [&access] { return access.Now(); };
+  member.spare_bytes = [&access] { return access.spare_bytes; };
+  member.verify = [this, &access](uint64_t, const std::string&, const auto& wanted) {
     absl::Status status = Verify(access, wanted);
     // Another member may delete expired objects during a slow verification.
     if (absl::IsDataLoss(status) && !checker_.tampered() &&
@@ -153,6 +151,7 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
     }
     return status;
   };
+  backup::AddToNode(std::move(member), config);
 }
 
 absl::Status Backups::Verify(Access& access, const std::function<bool()>& wanted) {

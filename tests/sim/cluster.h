@@ -15,6 +15,7 @@
 #include <string_view>
 #include <vector>
 
+#include "proto/kvd/v1/admin.pb.h"
 #include "server/kv/watch/watch_hub.h"
 #include "server/member/cluster/shutdown_driver.h"
 #include "server/member/node.h"
@@ -114,6 +115,11 @@ struct Host {
   KvMachine& machine() const { return process->node->machine(); }
   MemberPort& port() const { return *process->port; }
   const raft::Core& core() const { return replica().core(); }
+  kvd::v1::ContinuousBackup BackupStatus() const {  // Empty if there is no continuous backup.
+    kvd::v1::MemberStatus status;
+    process->node->DescribeTasks(status);
+    return status.backup();
+  }
 };
 
 class Cluster {

@@ -11,7 +11,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/ops/backup/uploader.h"
+#include "server/member/node_backup.h"
 #include "tests/sim/backup_checker.h"
 #include "tests/support/seed.h"
 
@@ -22,12 +22,14 @@ struct Twin final : ObjectStore {
   explicit Twin(const ClusterOptions& options) : cluster(options) {
     cluster.configure = [this](const Host& on, NodeConfig& config) {
       on.disk->AddLastingFile();
-      config.backup.store = this;
-      config.backup.read_keys = [] { return backup::Keyring(); };
-      config.backup.now = [this] { return TimeOfDay(cluster.scheduler().now() + clock_error); };
-      config.backup.spare_bytes = [] { return uint64_t{1} << 30; };
-      config.backup.interval = absl::Milliseconds(200);
-      config.backup.verify_interval = absl::ZeroDuration();
+      backup::Options member;
+      member.store = this;
+      member.read_keys = [] { return backup::Keyring(); };
+      member.now = [this] { return TimeOfDay(cluster.scheduler().now() + clock_error); };
+      member.spare_bytes = [] { return uint64_t{1} << 30; };
+      member.interval = absl::Milliseconds(200);
+      member.verify_interval = absl::ZeroDuration();
+      backup::AddToNode(member, config);
     };
     cluster.Found();
     Write("common");
@@ -63,8 +65,7 @@ struct Twin final : ObjectStore {
   // Each revision that the status offers must have the keys of this history. Returns the timeline.
   uint64_t CheckBackup() {
     const Host& host = cluster.AwaitLeader();
-    kvd::v1::ContinuousBackup status;
-    host.process->node->uploader()->Describe(status);
+    const kvd::v1::ContinuousBackup status = host.BackupStatus();
     std::string names;
     for (const auto& [name, bytes] : store->objects) names += name + "\n";
     CAPTURE(names, status.timeline(), status.first_revision(), host.machine().applied().index);

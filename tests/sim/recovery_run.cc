@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "server/member/node_backup.h"
 #include "server/ops/backup/restore.h"
 #include "tests/sim/backup_checker.h"
 
@@ -101,16 +102,18 @@ void RecoveryRun::Configure(const Host& host, NodeConfig& config) {
   config.force_order = SiteOf(host).order;
   if (has_marker_) config.marker = cluster_.platform().marker();
   if (!has_backup_) return;
-  config.backup.store = &store_;
-  config.backup.url = "mem";
-  config.backup.read_keys = [this]() -> absl::StatusOr<backup::Keyring> {
+  backup::Options member;
+  member.store = &store_;
+  member.url = "mem";
+  member.read_keys = [this]() -> absl::StatusOr<backup::Keyring> {
     if (store_is_away_) return absl::UnavailableError("the store is away");
     return backup::Keyring();
   };
-  config.backup.now = [this] { return TimeOfDay(scheduler_.now()); };
-  config.backup.spare_bytes = [] { return uint64_t{1} << 30; };
-  config.backup.interval = absl::Seconds(2);
-  config.backup.verify_interval = absl::ZeroDuration();
+  member.now = [this] { return TimeOfDay(scheduler_.now()); };
+  member.spare_bytes = [] { return uint64_t{1} << 30; };
+  member.interval = absl::Seconds(2);
+  member.verify_interval = absl::ZeroDuration();
+  backup::AddToNode(member, config);
 }
 
 RunResult RecoveryRun::Execute() {

@@ -6,6 +6,7 @@
 #include <optional>
 #include <string_view>
 
+#include "server/ops/backup/options.h"
 #include "tests/sim/client.h"
 #include "tests/sim/cluster.h"
 #include "tests/sim/watchers.h"

@@ -34,10 +34,10 @@ absl::Status CheckStoreUrl(std::string_view flag, const std::string& url,
 
 // Backups store this hash, so its input must stay the same in later releases.
 uint64_t HashRestoreSetting(const Config& config) {
-  if (!config.node.fetches_backup()) return 0;
+  if (!config.node.restore.fetches_backup()) return 0;
   const backup::Target& target = config.backup.restore_target;
   const std::string hash = HexSha256(fmt::format(
-      "{} {:x} {} {}", config.node.restore_from, config.backup.restore_cluster_id,
+      "{} {:x} {} {}", config.node.restore.from, config.backup.restore_cluster_id,
       absl::ToUnixMillis(target.time.value_or(absl::UnixEpoch())), target.revision.value_or(0)));
   return ParseNumber<uint64_t>(hash.substr(0, 16), 16).value_or(0);
 }
@@ -45,7 +45,7 @@ uint64_t HashRestoreSetting(const Config& config) {
 }  // namespace
 
 Flags BackupFlags(Config& config) {
-  backup::Options& options = config.node.backup;
+  backup::Options& options = config.backup.options;
   return {
       {"backup-url", Into(config.backup.url),
        "where to back up all changes: s3://BUCKET/PREFIX or file:///PATH", "none", kBackupGroup},
@@ -70,9 +70,9 @@ Flags BackupFlags(Config& config) {
 absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
   const BackupConfig& backup = config.backup;
   const backup::Target& target = backup.restore_target;
-  const bool restores = IsObjectStoreUrl(config.node.restore_from);
+  const bool restores = IsObjectStoreUrl(config.node.restore.from);
   if (restores) {
-    RETURN_IF_ERROR(CheckStoreUrl("--restore-from", config.node.restore_from, sources));
+    RETURN_IF_ERROR(CheckStoreUrl("--restore-from", config.node.restore.from, sources));
   } else if (target.time || target.revision || backup.restore_cluster_id != 0) {
     return InvalidArgument(
         "--restore-to-time, --restore-to-revision and --restore-cluster-id need the URL of a "
@@ -82,12 +82,14 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
     return InvalidArgument(
         "--restore-to-time and --restore-to-revision both choose a state; remove one");
   }
-  config.node.backup.url = backup.url;
-  config.node.backup.restore_setting = HashRestoreSetting(config);
-  config.node.backup.restore_cluster_id = backup.restore_cluster_id;
-  config.node.backup.restores_automatically = config.node.on_total_loss == OnTotalLoss::kRestore;
+  config.node.restore.backup_url = backup.url;  // --dry-run needs it, and opens no store.
+  config.node.restore.from_cluster_id = backup.restore_cluster_id;
+  config.backup.options.url = backup.url;
+  config.backup.options.restore_setting = HashRestoreSetting(config);
+  config.backup.options.restores_automatically =
+      config.node.restore.on_total_loss == OnTotalLoss::kRestore;
   if (backup.url.empty()) {
-    if (config.node.on_total_loss == OnTotalLoss::kRestore)
+    if (config.node.restore.on_total_loss == OnTotalLoss::kRestore)
       return InvalidArgument("--bootstrap-on-total-loss=restore needs --backup-url; add it");
     if (backup.key_file.empty() || restores) return absl::OkStatus();
     return InvalidArgument(

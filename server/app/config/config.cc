@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <filesystem>
 #include <functional>
+#include <memory>
 #include <utility>
 
 #include "absl/strings/ascii.h"
@@ -20,6 +21,7 @@
 #include "server/app/config/security.h"
 #include "server/app/config/sources.h"
 #include "server/app/config/values.h"
+#include "server/member/etcd_directory.h"
 #include "server/member/move_from_etcd.h"
 #include "storage/disk/disk_error.h"
 #include "storage/etcd/directory.h"
@@ -209,14 +211,14 @@ absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
     }
   }
   config.data_dir = ResolveDataDirectory(dir, config.as_etcd, sources.exists);
-  if (config.data_dir != dir) config.node.etcd_dir = dir;
+  if (config.data_dir != dir) config.etcd_dir = dir;
   return absl::OkStatus();
 }
 
 // As in etcd, the members of a converted or restored directory override the flags. For example,
 // kubeadm's first machine lists only itself, and would create a cluster of its own.
 absl::Status UsePendingMembers(std::string_view text, Config& config) {
-  const std::string found = fmt::format("{} has the members {}", config.node.etcd_dir, text);
+  const std::string found = fmt::format("{} has the members {}", config.etcd_dir, text);
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(text, members); !read.ok()) {
     return InvalidArgument("{}: {}; restore the backup with another list", found, Message(read));
@@ -227,7 +229,7 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
     config.warnings.push_back(fmt::format(
         "this member serves alone, because {} has no other member; that overrides "
         "--initial-cluster. Add the others with \"member add\" and empty data directories",
-        config.node.etcd_dir));
+        config.etcd_dir));
     return absl::OkStatus();
   }
   auto self = std::ranges::find(members, config.name, &ListedMember::name);
@@ -569,6 +571,8 @@ void DeriveOptions(Config& config) {
   if (spans.instance_id.empty()) spans.instance_id = config.name;
   node.name = config.name;
   node.data_dir = config.data_dir;
+  if (!config.etcd_dir.empty())
+    node.etcd = std::make_shared<EtcdDirectory>(config.etcd_dir, config.etcd_wal_dir);
   node.version = api::kKvdVersion;
   node.peer_urls = Texts(config.initial_advertise_peer_urls);
   node.client_urls = Texts(config.advertise_client_urls);
@@ -577,7 +581,7 @@ void DeriveOptions(Config& config) {
   }
   if (config.discovery.on()) DeriveDiscovery(config);
   if (config.force_name == config.name) node.force_new_cluster = config.force_cluster_id;
-  node.restore_order.mark_compacted = node.restore_order.bump > 0;
+  node.restore.options.mark_compacted = node.restore.options.bump > 0;
   node.replica.raft.election_ticks =
       static_cast<int>(services.election_timeout / node.replica.tick);
   node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
@@ -609,7 +613,7 @@ std::string VersionText(bool as_etcd) {
 // Sets the flag defaults that differ from the defaults in the modules' option structs.
 Config::Config() {
   node.initial_cluster_token = "kvd-cluster";
-  node.restore_order.bump = kRevisionBump;
+  node.restore.options.bump = kRevisionBump;
   services.http.concurrent_streams_max = UINT32_MAX;
 }
 

@@ -28,6 +28,7 @@
 #include "server/member/cluster/shutdown_policy.h"
 #include "server/member/node.h"
 #include "server/net/tls/settings.h"
+#include "server/ops/backup/options.h"
 #include "server/ops/tracing/settings.h"
 #include "storage/backup/plan.h"
 
@@ -61,6 +62,7 @@ struct BackupConfig {
   std::string key_file;  // The keys for backup and restore. Empty if there is no encryption.
   backup::Target restore_target;
   uint64_t restore_cluster_id = 0;
+  backup::Options options;  // BackupStore adds the store and the callbacks.
 };
 
 struct LogRotation {
@@ -90,8 +92,12 @@ struct Config {
 
   // The settings of this member.
   std::string name;      // The default name is "default".
-  std::string data_dir;  // The directory of kvd's files. See also NodeConfig::etcd_dir.
-  bool as_etcd = false;  // The program is called as `etcd`, which changes some defaults.
+  std::string data_dir;  // The directory of kvd's files.
+  // In the etcd layout (storage/etcd/directory.h), this is --data-dir, and `data_dir` is below it.
+  // Otherwise it is empty.
+  std::string etcd_dir;
+  std::string etcd_wal_dir;  // --wal-dir
+  bool as_etcd = false;      // The program is called as `etcd`, which changes some defaults.
   std::vector<Url> listen_client_urls;
   std::vector<Url> listen_client_http_urls;  // If set, listen_client_urls serve only gRPC.
   std::vector<Url> advertise_client_urls;

@@ -351,14 +351,14 @@ Flags DiscoveryFlags(Config& config) {
        "NAME=CLUSTER[:discard-newer][:NUMBER]: member NAME replaces a cluster that lost its "
        "quorum; see kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
-      {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
+      {"bootstrap-on-total-loss", Into(config.node.restore.on_total_loss, ReadOnTotalLoss),
        "if all members lost their data: halt, or restore from --backup-url",
        "halt; pods with neither volumes nor a backup start empty", kRecovery},
-      {"restore-from", Into(config.node.restore_from, ReadPath),
+      {"restore-from", Into(config.node.restore.from, ReadPath),
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
        "Kubernetes",
        "none", kRecovery},
-      {"restore-bump-revision", IntoNumber(config.node.restore_order.bump, 0, uint64_t{1} << 62),
+      {"restore-bump-revision", IntoNumber(config.node.restore.options.bump, 0, uint64_t{1} << 62),
        "number added to the backup's revision; older revisions read as compacted", "1000000000",
        kRecovery},
 
@@ -378,12 +378,12 @@ Flags DiscoveryFlags(Config& config) {
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   const DiscoveryConfig& discovery = config.discovery;
   if (!discovery.on()) {
-    if (config.node.restore_from.empty()) return absl::OkStatus();
+    if (config.node.restore.from.empty()) return absl::OkStatus();
     return InvalidArgument(
         "--restore-from={} needs --join or --kubernetes-statefulset; without them, "
         "prepare the data directory with \"kvctl {} restore\"",
-        config.node.restore_from,
-        IsObjectStoreUrl(config.node.restore_from) ? "backup" : "snapshot");
+        config.node.restore.from,
+        IsObjectStoreUrl(config.node.restore.from) ? "backup" : "snapshot");
   }
   if (!discovery.join.empty() && !discovery.statefulset.empty()) {
     return InvalidArgument(
@@ -421,11 +421,11 @@ void DeriveDiscovery(Config& config) {
       };
   discovery.founders_max = std::min(discovery.founders_max, node.reconciler.max_voters);
   // Only one member restores the backup; the others replicate its data.
-  if (!node.restore_from.empty()) discovery.founders_max = 1;
+  if (!node.restore.from.empty()) discovery.founders_max = 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
   discovery.may_found_alone = config.initial_cluster_is_new;
   discovery.replaces_ephemeral =
-      node.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
+      node.restore.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
   node.count_decides =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
   if (node.count_decides) config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);

@@ -137,7 +137,7 @@ absl::Status ReadMemberName(std::string_view text, Config& config) {
 }
 
 FlagResult ReadWalDir(std::string_view text, Config& config) {
-  config.node.etcd_wal_dir = text;
+  config.etcd_wal_dir = text;
   if (text.empty()) return absl::OkStatus();
   return Adjusted("kvd keeps its own log in --data-dir");
 }

@@ -10,6 +10,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/replica/replica.h"
 #include "storage/backup/repository.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv::backup {
 
@@ -21,7 +22,6 @@ struct Options {
   std::string key_file;
   // A hash of --restore-from and the flags that select its state. 0 without a file or URL there.
   uint64_t restore_setting = 0;
-  uint64_t restore_cluster_id = 0;                     // --restore-cluster-id
   bool restores_automatically = false;                 // --bootstrap-on-total-loss=restore
   std::function<absl::StatusOr<Keyring>()> read_keys;  // Called in each upload round.
   std::function<absl::Time()> now;                     // The wall clock, which may jump.
@@ -32,6 +32,9 @@ struct Options {
   std::function<absl::Status(uint64_t cluster_id, const std::string& directory,
                              const std::function<bool()>& wanted)>
       verify;
+  // Does what AddRestore does, for a continuous backup: that of --restore-from, or else that of
+  // RestoreOptions::cluster_id under --backup-url. Empty if --restore-from names a snapshot file.
+  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore;
 
   absl::Duration interval = absl::Seconds(10);
   absl::Duration retention = absl::Hours(7 * 24);

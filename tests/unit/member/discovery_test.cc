@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "server/member/cluster/hello.h"
 #include "server/member/node.h"
+#include "server/member/node_backup.h"
 #include "storage/disk/files.h"
 #include "tests/support/fault_disk.h"
 #include "tests/unit/member/cluster/messages.h"
@@ -74,8 +75,9 @@ class Slots {
     config.desired = &desired;
     config.marker = &marker;
     config.force_new_cluster = force;
-    config.restore_from = restore_from;
-    config.restore_order = {.bump = kRevisionBump, .mark_compacted = true};
+    config.restore.from = restore_from;
+    config.restore.options = {.bump = kRevisionBump, .mark_compacted = true};
+    backup::AddToNode({}, config);
     if (!restore_from.empty()) config.discovery->founders_max = 1;
     if (single_voter) {
       config.reconciler.max_voters = 1;

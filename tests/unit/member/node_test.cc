@@ -22,6 +22,8 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "server/member/etcd_directory.h"
+#include "server/member/node_backup.h"
 #include "server/replica/forward.h"
 #include "storage/db/database.h"
 #include "storage/mvcc/keys.h"
@@ -406,7 +408,7 @@ TEST_CASE("a start that must not serve changes no byte, even if a read error hal
   NodeConfig config = nodes.ConfigOf("a");
   const std::string root = config.data_dir;
   const auto use_etcd_layout = [&] {
-    config.etcd_dir = root;
+    config.etcd = std::make_shared<EtcdDirectory>(root, "");
     config.data_dir = root + "/member/kvd";
   };
   const auto make_member = [&] {
@@ -418,7 +420,8 @@ TEST_CASE("a start that must not serve changes no byte, even if a read error hal
   SECTION("the directory of etcd, with --restore-from") {
     WriteEtcdDirectory(env.get(), root);
     use_etcd_layout();
-    config.restore_from = "/backup.db";
+    config.restore.from = "/backup.db";
+    backup::AddToNode({}, config);
   }
   SECTION("an interrupted restore") {
     if (GENERATE(false, true)) use_etcd_layout();

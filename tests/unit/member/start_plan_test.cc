@@ -83,7 +83,7 @@ NodeConfig ChooseSettings(Choices& choose, DiskFacts& facts) {
   if (choose.Either()) {
     config.discovery.emplace().slots = std::exchange(config.initial_cluster, {});
     if (!facts.identity.initialized)
-      config.restore_from = choose.Among<const char*>({"", "-", "/file"});
+      config.restore.from = choose.Among<const char*>({"", "-", "/file"});
   }
   config.force_new_cluster = choose.Among({0U, 1U, 2U});
   if (config.force_new_cluster != 0 && choose.Either()) facts.refused_orders = {config.force_order};
@@ -143,7 +143,7 @@ TEST_CASE("no combination of facts makes a start do harm") {
 
 TEST_CASE("a backup is restored only if it is quiet and continues all others") {
   NodeConfig config;
-  config.on_total_loss = OnTotalLoss::kRestore;
+  config.restore.on_total_loss = OnTotalLoss::kRestore;
   const uint64_t first = 0x1111111111111111, second = 0x2222222222222222;
   std::vector<cluster::BackupEnd> ends = {
       {.url = "u", .cluster_id = first, .revision = 7, .complete = true, .continued_by = second},
@@ -153,7 +153,7 @@ TEST_CASE("a backup is restored only if it is quiet and continues all others") {
   absl::Duration quiet = absl::Seconds(30);
   CHECK(DecideBesideBackup(facts, {{}, ends}, config, quiet).restore == second);
   SECTION("it has grown lately") { quiet = absl::Seconds(29); }
-  SECTION("the setting is missing") { config.on_total_loss = OnTotalLoss::kHalt; }
+  SECTION("the setting is missing") { config.restore.on_total_loss = OnTotalLoss::kHalt; }
   SECTION("there are two histories") { ends[0].continued_by = 0; }
   SECTION("an earlier automatic restore is outdated") { facts.automatic_restore.emplace(); }
   SECTION("objects are missing") { ends[1].complete = false; }
@@ -165,14 +165,14 @@ TEST_CASE("a backup is restored only if it is quiet and continues all others") {
 
 TEST_CASE("--restore-from waits only if it may be a leftover") {
   NodeConfig config;
-  config.restore_from = "s3://bucket";
+  config.restore.from = "s3://bucket";
   std::vector<cluster::BackupEnd> ends = {{.url = "u", .cluster_id = 1, .error = "another key"},
                                           {.url = "u", .cluster_id = 2, .complete = true}};
   const auto waits = [&] { return !DecideBesideBackup({}, {{}, ends}, config, {}).wait.empty(); };
   CHECK(!waits());
   ends[1].used_restore_setting = true;
   CHECK(waits());
-  config.backup.restore_cluster_id = 2;
+  config.restore.from_cluster_id = 2;
   CHECK(!waits());
   ends = {{.url = "u", .error = "the store cannot be listed"}};
   CHECK(waits());

@@ -98,7 +98,7 @@ std::string ShowSecurity(const Config& config, std::string_view what) {
        fmt::format("{} {} {}", config.services.auth.bcrypt_cost,
                    Milliseconds(config.services.auth.token_ttl),
                    config.services.auth.jwt ? config.services.auth.jwt->sign_method : "simple")},
-      {"etcd_wal_dir", config.node.etcd_wal_dir},
+      {"etcd_wal_dir", config.etcd_wal_dir},
       {"json", fmt::format("{} {} {}", config.services.json_gateway,
                            fmt::join(config.services.http.allowed_origins, ","),
                            fmt::join(config.services.http.allowed_hosts, ","))}};
@@ -1615,16 +1615,16 @@ TEST_CASE("the flags of the continuous backup and of a restore from it") {
                             .value()
                             .config;
   CHECK(config.backup.key_file == "k");
-  CHECK(config.node.backup.interval == absl::Milliseconds(100));
-  CHECK(config.node.backup.retention == absl::Hours(30 * 24));
-  CHECK(config.node.backup.verify_interval == absl::ZeroDuration());
+  CHECK(config.backup.options.interval == absl::Milliseconds(100));
+  CHECK(config.backup.options.retention == absl::Hours(30 * 24));
+  CHECK(config.backup.options.verify_interval == absl::ZeroDuration());
   CHECK(config.warnings.empty());
   CHECK(Load({url}).value().config.warnings.at(0).starts_with("the backup is not encrypted"));
   const Config restoring = Load({"--join=host1,host2,host3", from, time, "--restore-cluster-id=a1",
                                  "--backup-key-file=k"})
                                .value()
                                .config;
-  CHECK(restoring.node.restore_from == "file:///backups");
+  CHECK(restoring.node.restore.from == "file:///backups");
   CHECK(restoring.backup.restore_target.time == absl::FromUnixSeconds(60));
   CHECK(restoring.backup.restore_cluster_id == 0xa1);
   const std::vector<std::pair<std::vector<std::string>, std::string>> refused = {

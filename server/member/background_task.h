@@ -1,0 +1,47 @@
+// Optional work that runs for as long as a member's replica does, such as the upload of the
+// continuous backup (server/ops/backup). Node starts and stops the tasks of NodeConfig::tasks
+// without knowing what they do.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "base/entry.h"
+#include "base/runtime/runtime.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/replica.h"
+
+namespace kv {
+
+// Thread-safe. Only Close may block.
+class BackgroundTask {
+ public:
+  // What a task may use until its Close returns.
+  struct Parts {
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    rocksdb::Env* env = nullptr;
+    std::string scratch_dir;  // An existing directory for temporary files, emptied at each start.
+  };
+  // Creates a running task. Node calls it on its loop, before the replica applies any entry.
+  using Factory = std::function<std::unique_ptr<BackgroundTask>(const Parts&)>;
+
+  virtual ~BackgroundTask() = default;
+
+  virtual void OnBecameLeader() = 0;  // Called on the raft loop.
+  // Called before an orderly stop. If the task has work to finish, it returns true and later calls
+  // `done` on any thread. The node waits only briefly for that.
+  virtual bool Finish(Loop::Task done) = 0;
+  // Stops the task. The replica may still call into it, so the node destroys it after the replica.
+  virtual void Close() = 0;
+
+  virtual void Describe(kvd::v1::MemberStatus& status) const = 0;  // Adds the task's own status.
+  // Whether the task has a copy of a log entry up to `index`. An erasure waits until none has,
+  // so the task should not let later entries delay the deletion of that copy.
+  virtual bool KeepsEntriesThrough(Index index) = 0;
+};
+
+}  // namespace kv

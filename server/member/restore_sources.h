@@ -1,0 +1,98 @@
+// Where a disk without data can get data from, other than its peers: a backup, or a data directory
+// of etcd. Startup decides when to use these sources. server/ops/backup and server/ops/migration
+// implement them, so the member knows neither the formats nor the object stores.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "server/member/cluster/recovery_facts.h"
+#include "storage/mvcc/lineage.h"
+#include "storage/snapshot/restore.h"
+
+namespace kv {
+
+class NodeContext;
+
+// Finds out how far the backups under --backup-url reach. Use it on the node's loop.
+class BackupSurvey {
+ public:
+  static constexpr absl::Duration kTimeout = absl::Seconds(10);
+
+  struct Found {
+    // An entry for each cluster under the URL, or one with an error, or none without --backup-url.
+    std::vector<cluster::BackupEnd> ends{};
+    Revision highest = 0;  // The highest revision found, even in a backup that cannot be restored.
+  };
+  using Done = absl::AnyInvocable<void(Found) &&>;
+
+  virtual ~BackupSurvey() = default;
+
+  // Calls `done` once, within `timeout`, unless the node is destroyed first. The backup of
+  // `cluster_id`, which may be 0, is read first. Timelines that diverge from `own` are foreign.
+  virtual void Read(uint64_t cluster_id, absl::Duration timeout, Lineage own, Done done) = 0;
+};
+
+// Snapshot files and continuous backups.
+class BackupSource {
+ public:
+  virtual ~BackupSource() = default;
+
+  // Each survey reads independently of the others. `context` must outlive it.
+  virtual std::unique_ptr<BackupSurvey> NewSurvey(NodeContext& context) const = 0;
+  // Fetches a backup into `data_dir`, as AddRestore does, and blocks until it is there. `from` is
+  // the value of --restore-from. If it is empty, the backup is that of `options.cluster_id` under
+  // --backup-url.
+  virtual absl::StatusOr<SnapshotInfo> Restore(const NodeContext& context, const std::string& from,
+                                               const std::string& data_dir,
+                                               RestoreOptions options) const = 0;
+};
+
+// A --data-dir with etcd's layout, in which kvd's own data directory is a subdirectory. It may
+// still hold the data of etcd. The functions block on the disk.
+class EtcdLayout {
+ public:
+  virtual ~EtcdLayout() = default;
+
+  virtual const std::string& path() const = 0;
+  // Whether the directory has files of etcd that are not converted, or only in part.
+  virtual absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env) const = 0;
+  virtual absl::StatusOr<bool> IsPrepared(rocksdb::Env* env) const = 0;
+  // Creates the layout, and turns any data of etcd into a backup in restore/. After a crash or an
+  // error, the next call completes the work. Returns warnings for the operator.
+  virtual absl::StatusOr<std::vector<std::string>> Prepare(rocksdb::Env* env) const = 0;
+};
+
+inline constexpr std::string_view kRestoreFromKvctl = "-";
+
+// What blank disks do if the marker or the continuous backup shows that there was a cluster. The
+// default is to halt, except that pods with neither persistent volumes nor a backup start empty.
+enum class OnTotalLoss { kDefault, kHalt, kRestore };
+
+// When a blank disk restores a backup, and which one.
+struct RestoreSettings {
+  // The snapshot file or backup URL from which a single founder restores under discovery, if any.
+  // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
+  std::string from;
+  uint64_t from_cluster_id = 0;  // --restore-cluster-id
+  RestoreOptions options;
+  OnTotalLoss on_total_loss = OnTotalLoss::kDefault;
+  std::string backup_url;                              // Empty if there is no continuous backup.
+  absl::Duration backup_interval = absl::Seconds(10);  // The time between its uploads.
+  // May be null unless fetches_backup() is true or `backup_url` is set.
+  std::shared_ptr<const BackupSource> source;
+
+  bool fetches_backup() const { return !from.empty() && from != kRestoreFromKvctl; }
+};
+
+// Returns a survey of `settings.source`. Without a source, the survey finds no backups.
+std::unique_ptr<BackupSurvey> NewBackupSurvey(const RestoreSettings& settings,
+                                              NodeContext& context);
+
+}  // namespace kv

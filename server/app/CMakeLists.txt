@@ -5,7 +5,7 @@ kv_module(process_log COLD
 kv_module(process COLD
   SRCS admin_handlers.cc backup_store.cc generated_ca.cc login_sources.cc platform.cc port_security.cc
        tls_enforcer.cc
-  DEPS kv_process_log kv_node kv_kube kv_replay kv_services)
+  DEPS kv_process_log kv_node kv_kube kv_backup kv_services)
 
 kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing kv_console kv_monitor kv_etcd_files)
 add_subdirectory(config)

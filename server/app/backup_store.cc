@@ -23,7 +23,7 @@
 #include "base/descriptor.h"
 #include "base/log_limit.h"
 #include "base/same_file.h"
-#include "server/member/node_backup.h"
+#include "server/ops/backup/node_backup.h"
 #include "server/ops/backup/restore.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"

@@ -1,9 +1,9 @@
 # Needs no sockets, so that tests and the simulation can hold many members in one process.
 kv_module(node COLD
-  SRCS backup_survey.cc bootstrap_driver.cc data_directory.cc disk_facts.cc membership.cc membership_leader.cc
-       move_from_etcd.cc node.cc node_backup.cc peer_watch.cc probation.cc recovery.cc relocation.cc restore_sources.cc self_repair.cc
+  SRCS bootstrap_driver.cc data_directory.cc disk_facts.cc membership.cc membership_leader.cc
+       node.cc peer_watch.cc probation.cc recovery.cc relocation.cc restore_sources.cc self_repair.cc
        start_plan.cc startup.cc state_check.cc
-  DEPS kv_backup kv_replay kv_repair kv_cluster kv_replica kv_kv kv_etcd_files kv_mvcc kv_storage kv_raft absl::status absl::statusor
+  DEPS kv_repair kv_cluster kv_replica kv_kv kv_mvcc kv_storage kv_raft absl::status absl::statusor
        absl::time absl::any_invocable fmt::fmt RocksDB::rocksdb)
 # kvd_failpoints replaces the object code.
 set_source_files_properties(bootstrap_driver.cc data_directory.cc membership.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)

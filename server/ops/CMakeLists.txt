@@ -1,4 +1,5 @@
 add_subdirectory(backup)
 add_subdirectory(console)
+add_subdirectory(migration)
 add_subdirectory(monitor)
 add_subdirectory(tracing)

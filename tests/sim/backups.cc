@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/member/node_backup.h"
+#include "server/ops/backup/node_backup.h"
 #include "tests/sim/blocking_sequence.h"
 
 namespace kv::sim {

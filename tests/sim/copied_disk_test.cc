@@ -11,7 +11,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/member/node_backup.h"
+#include "server/ops/backup/node_backup.h"
 #include "tests/sim/backup_checker.h"
 #include "tests/support/seed.h"
 

@@ -12,7 +12,7 @@
 #include "base/text.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/member/node_backup.h"
+#include "server/ops/backup/node_backup.h"
 #include "server/ops/backup/restore.h"
 #include "tests/sim/backup_checker.h"
 

@@ -12,7 +12,7 @@
 #include "base/status.h"
 #include "server/member/cluster/hello.h"
 #include "server/member/node.h"
-#include "server/member/node_backup.h"
+#include "server/ops/backup/node_backup.h"
 #include "storage/disk/files.h"
 #include "tests/support/fault_disk.h"
 #include "tests/unit/member/cluster/messages.h"

@@ -1,4 +1,4 @@
-#include "server/member/node_backup.h"
+#include "server/ops/backup/node_backup.h"
 
 #include <memory>
 #include <string>
@@ -7,8 +7,8 @@
 #include "base/status.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/kv/command.h"
-#include "server/member/backup_survey.h"
 #include "server/ops/backup/restore.h"
+#include "server/ops/backup/store_survey.h"
 #include "server/ops/backup/uploader.h"
 #include "storage/etcd/import.h"
 

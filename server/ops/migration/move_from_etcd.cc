@@ -1,4 +1,4 @@
-#include "server/member/move_from_etcd.h"
+#include "server/ops/migration/move_from_etcd.h"
 
 #include <fmt/format.h>
 

@@ -1,4 +1,4 @@
-#include "server/member/backup_survey.h"
+#include "server/ops/backup/store_survey.h"
 
 #include <algorithm>
 #include <utility>

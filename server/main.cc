@@ -255,13 +255,14 @@ int ReportConfigError(const absl::Status& status) {
 int DryRun(kv::Config config) {
   for (const std::string& warning : config.warnings) fmt::print(stderr, "warning: {}\n", warning);
   // The files of a running member change while they are read, and would look damaged.
-  const kv::Descriptor lock(open(config.node.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
+  const kv::Descriptor lock(open(config.node.storage.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
   if (lock.get() >= 0 && lockf(lock.get(), F_TEST, 0) != 0 && errno == EACCES) {
     fmt::print("wait: another process uses {}\n", config.data_dir);
     return 1;
   }
-  config.node.now = absl::Now;
-  const kv::DiskFacts facts = kv::Inspect(kv::WatchedDisk(), config.node);
+  config.node.member.now = absl::Now;
+  const kv::DiskFacts facts =
+      kv::Inspect(kv::WatchedDisk(), config.node.member, config.node.storage, config.node.force);
   const bool may_pass = kv::IsTransientDiskError(facts.voting_error());
   const kv::StartPlan plan =
       DecideStart(facts, config.node, may_pass ? absl::ZeroDuration() : absl::InfiniteDuration());

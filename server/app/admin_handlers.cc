@@ -153,12 +153,12 @@ bool NeedsTls(const std::vector<Url>& ports) {
 
 kvd::v1::MemberSettings SettingsOf(const Config& config) {
   kvd::v1::MemberSettings settings;
-  if (config.node.discovery) {
-    settings.set_join(cluster::ListText(config.node.discovery->slots));
-  } else if (!config.node.initial_cluster_exists && !config.as_etcd) {
+  if (config.node.member.discovery) {
+    settings.set_join(cluster::ListText(config.node.member.discovery->slots));
+  } else if (!config.node.bootstrap.cluster_exists && !config.as_etcd) {
     // As etcd, a tool owns the flags. For example, kubeadm's first machine always lists only
     // itself.
-    settings.set_initial_cluster(cluster::ListText(config.node.initial_cluster));
+    settings.set_initial_cluster(cluster::ListText(config.node.member.initial_cluster));
   }
   const api::AutoCompaction& compaction = config.services.auto_compaction;
   settings.set_auto_compaction(compaction.period > absl::ZeroDuration() ||
@@ -224,7 +224,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       .statefulset = config.discovery.statefulset,
       .kubernetes_namespace = config.discovery.kubernetes_namespace,
       .helm_chart = config.discovery.helm_chart.empty()
-                        ? fmt::format("kvd-{}.tgz", config.node.version)
+                        ? fmt::format("kvd-{}.tgz", config.node.member.version)
                         : config.discovery.helm_chart};
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {

@@ -241,15 +241,16 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
 
 NodeConfig Server::MakeNodeConfig() {
   NodeConfig node = config_.node;
-  node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
-  node.desired = platform_.desired.get();
-  node.names = platform_.names.get();
-  node.marker = platform_.marker.get();
+  node.storage.log_memtable_bytes =
+      std::min(node.storage.log_memtable_bytes, MostLogMemtableBytes(node.storage.data_dir));
+  node.member.desired = platform_.desired.get();
+  node.member.names = platform_.names.get();
+  node.member.marker = platform_.marker.get();
   backup_store_.AddTo(node);
-  node.now = absl::Now;
-  node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
+  node.member.now = absl::Now;
+  node.storage.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
   node.processor_load = [this] { return processor_.load(); };
-  node.disk_was_full = RestartedForFullDisk();
+  node.storage.disk_was_full = RestartedForFullDisk();
   TheDiskErrorHook() = [this](const absl::Status& error) {
     const auto text =
         fmt::format("disk error: the state cannot be read or written: {}", Message(error));
@@ -448,7 +449,7 @@ void Server::AwaitLeader() {
       return;
     }
     spdlog::info("ready to serve client requests: name={} client-urls={}", config_.name,
-                 fmt::join(config_.node.client_urls, ","));
+                 fmt::join(config_.node.member.client_urls, ","));
     loop_->Post([] { NotifySystemd("READY=1"); });
   });
 }

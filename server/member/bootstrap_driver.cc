@@ -25,6 +25,7 @@ BootstrapDriver::BootstrapDriver(NodeContext& context, DataDirectory& disk,
                                  cluster::BootstrapOptions options, Done done)
     : context_(context),
       disk_(disk),
+      cluster_exists_(options.cluster_exists),
       bootstrap_(std::move(options), &disk.identity(), context.runtime.Random()),
       done_(std::move(done)) {
   handle_->Open(context.loop.get());
@@ -37,12 +38,12 @@ void BootstrapDriver::Close() {
 
 void BootstrapDriver::Start() {
   if (bootstrap_.IsMember()) return Finish({});
-  const NodeConfig& config = context_.config;
+  const MemberOptions& config = context_.config;
   std::vector<std::string> others;
   for (const cluster::ListedMember& peer : bootstrap_.peers()) others.push_back(peer.name);
   if (config.discovery) {
     context_.Info("not a member yet; looking for the others");
-  } else if (config.initial_cluster_exists && disk_.backup().empty()) {
+  } else if (cluster_exists_ && disk_.backup().empty()) {
     context_.Info(fmt::format(
         "asking the cluster for the record that was added for this member: peer-urls={} members={}",
         fmt::join(disk_.peer_urls(), ","), fmt::join(others, ",")));
@@ -127,7 +128,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
 
 // Starts the marker write and the platform reads that `output` asks for. Each completes once.
 void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
-  const NodeConfig& config = context_.config;
+  const MemberOptions& config = context_.config;
   if (output.write_marker) {
     config.marker->Write(*output.write_marker, [this, handle = handle_](absl::Status status) {
       FAILPOINT("founding.marked", status.ok());

@@ -52,6 +52,7 @@ class BootstrapDriver {
 
   NodeContext& context_;
   DataDirectory& disk_;
+  const bool cluster_exists_;  // See BootstrapOptions.
   Bootstrap bootstrap_;
   const Done done_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();

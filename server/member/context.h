@@ -1,4 +1,4 @@
-// The settings of a node, and what its components share: the runtime, the node's loop, the logger,
+// What the parts of a node share: the member's identity, the runtime, the node's loop, the logger,
 // and the status that operators see.
 #pragma once
 
@@ -22,35 +22,18 @@
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_manager.h"
-#include "server/member/background_task.h"
 #include "server/member/cluster/bootstrap.h"
 #include "server/member/cluster/slots.h"
 #include "server/member/process_hooks.h"
-#include "server/member/restore_sources.h"
 #include "server/replica/replica.h"
 #include "storage/disk/disk_error.h"
-#include "storage/disk/disk_space.h"
-#include "storage/snapshot/restore.h"
 
 namespace kv {
 
-struct NodeConfig {
+// Who the member is, and how it finds its peers. These are the only options that all parts of a
+// node can see. NodeConfig (node.h) has the rest.
+struct MemberOptions {
   std::string name = "default";
-  std::string data_dir;  // The path has no trailing slash.
-  // Set if --data-dir has etcd's layout. `data_dir` is then below it.
-  std::shared_ptr<const EtcdLayout> etcd;
-  std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
-  // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
-  absl::Status initial_cluster_error;
-  std::string initial_cluster_token;
-  bool initial_cluster_exists = false;
-  // Set if the members find each other instead of using `initial_cluster`. With discovery, a
-  // process that finds an inconsistency stays up as HALTED instead of exiting.
-  std::optional<cluster::Discovery> discovery;
-  // Each is null if the platform does not provide it. They must outlive the node.
-  cluster::DesiredSource* desired = nullptr;
-  cluster::NamesSource* names = nullptr;
-  cluster::MarkerStore* marker = nullptr;
   std::vector<std::string> peer_urls;  // Advertised to the other members.
   // `peer_urls` were defaulted to the host name or to localhost, and replace no published URLs.
   bool peer_urls_are_guessed = false;
@@ -58,39 +41,16 @@ struct NodeConfig {
   std::string version;                   // The release of this build.
   uint32_t machine_version = kMachineVersion;
 
-  // The lost cluster that --force-new-cluster names, or 0 (server/member/cluster/force.h). It is
-  // ignored unless it is the disk's cluster or, after a fork, the successor.
-  uint64_t force_new_cluster = 0;
-  bool force_discards_newer = false;  // --force-new-cluster has the suffix kDiscardNewer.
-  std::string force_order;            // Its whole text. An order that was refused never acts.
-  RestoreSettings restore;
-  std::string backup_key_file;
-  std::vector<BackgroundTask::Factory> tasks;
+  std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
+  // Set if the members find each other instead of using `initial_cluster`. With discovery, a
+  // process that finds an inconsistency stays up as HALTED instead of exiting.
+  std::optional<cluster::Discovery> discovery;
+  // Each is null if the platform does not provide it. They must outlive the node.
+  cluster::DesiredSource* desired = nullptr;
+  cluster::NamesSource* names = nullptr;
+  cluster::MarkerStore* marker = nullptr;
 
-  ReplicaOptions replica;                         // Node sets `data_dir` and the fields after it.
-  std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
-  size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
-  size_t log_memtable_bytes = size_t{16} << 20;
-  size_t memtable_bytes = size_t{28} << 20;
-  size_t block_cache_bytes = size_t{40} << 20;
-  size_t record_cache_bytes = size_t{52} << 20;
-
-  absl::Duration state_check_interval = absl::Minutes(1);
-  absl::Duration scrub_interval = absl::Hours(24);           // Zero disables the scrubber.
-  absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
-
-  cluster::ReconcilerOptions reconciler;
-  bool count_decides = true;  // If false, the desired count is used only for founding.
-
-  std::function<absl::Time()> now = absl::UnixEpoch;       // The wall clock.
-  std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
-  bool disk_was_full = false;  // A full disk has ended the last process, so wait for free space.
-  OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
-  ReplicaMetrics metrics;
-  LeaseMetrics lease_metrics;
-
-  std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
-  const std::string& given_dir() const { return etcd ? etcd->path() : data_dir; }  // --data-dir
+  std::function<absl::Time()> now = absl::UnixEpoch;  // The wall clock.
 };
 
 // The membership of a process, as an operator sees it.
@@ -110,7 +70,7 @@ enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
 class NodeContext {
  public:
   NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
-              ProcessHooks& its_process, NodeConfig settings)
+              ProcessHooks& its_process, MemberOptions settings)
       : runtime(its_runtime),
         network(its_network),
         env(its_env),
@@ -183,7 +143,7 @@ class NodeContext {
   Network& network;
   rocksdb::Env* const env;
   ProcessHooks& process;
-  const NodeConfig config;
+  const MemberOptions config;
   const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
   const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
   const std::unique_ptr<Loop> loop = runtime.NewSequence("node");

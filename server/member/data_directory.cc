@@ -59,10 +59,11 @@ raft::Members WithoutUrls(raft::Members members, const std::vector<std::string>&
 
 }  // namespace
 
-DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases,
-                             std::function<void()> history_changed)
+DataDirectory::DataDirectory(NodeContext& context, const StorageOptions& storage,
+                             OnLeases on_leases, std::function<void()> history_changed)
     : context_(context),
       config_(context.config),
+      storage_(storage),
       env_(context.env),
       on_leases_(std::move(on_leases)),
       history_changed_(std::move(history_changed)),
@@ -95,11 +96,11 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 // Locking and loading the disk.
 
 absl::Status DataDirectory::Create() {
-  if (config_.etcd != nullptr) {
-    ASSIGN_OR_RETURN(const auto warnings, config_.etcd->Prepare(env_));
+  if (storage_.etcd != nullptr) {
+    ASSIGN_OR_RETURN(const auto warnings, storage_.etcd->Prepare(env_));
     for (const std::string& warning : warnings) context_.Warn(warning);
   }
-  return CreateDirectories(env_, config_.data_dir);
+  return CreateDirectories(env_, storage_.data_dir);
 }
 
 absl::StatusOr<bool> DataDirectory::TryLock() {
@@ -161,14 +162,13 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
         "the old ones: {}",
         fmt::join(identity_.replaced_urls, ",")));
   }
-  if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
+  if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ++identity_.boot_epoch;
   return plan.acts() && !plan.damage_confirmed ? Write(identity_) : absl::OkStatus();
 }
 
-absl::Status DataDirectory::RefuseOrder() {
-  if (std::ranges::count(refused_orders_, config_.force_order) == 0)
-    refused_orders_.push_back(config_.force_order);
+absl::Status DataDirectory::RefuseOrder(const std::string& order) {
+  if (std::ranges::count(refused_orders_, order) == 0) refused_orders_.push_back(order);
   const std::string lines = fmt::format("{}", fmt::join(refused_orders_, "\n"));
   return WriteRecord(env_, Path(kRefusedOrdersFile), {.kind = kRefusedOrdersKind, .body = lines});
 }
@@ -235,9 +235,9 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
       identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
                        : joined.value_or(raft::Members());
   // A disk with a backup joins only a cluster that began with the same one.
-  if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
+  if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
-                   FindRestore(env_, config_.data_dir));
+                   FindRestore(env_, storage_.data_dir));
   const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
   RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
   RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
@@ -264,23 +264,24 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);
-  return RemoveRestore(env_, config_.data_dir);
+  return RemoveRestore(env_, storage_.data_dir);
 }
 
-absl::StatusOr<bool> DataDirectory::StageBackup(uint64_t cluster_id) {
-  if (config_.restore.from == kRestoreFromKvctl) return RequestRestore(env_, config_.data_dir);
-  const std::string& source = cluster_id == 0 ? config_.restore.from : config_.restore.backup_url;
-  RestoreOptions options = config_.restore.options;
+absl::StatusOr<bool> DataDirectory::StageBackup(const RestoreSettings& restore,
+                                                uint64_t cluster_id) {
+  if (restore.from == kRestoreFromKvctl) return RequestRestore(env_, storage_.data_dir);
+  const std::string& source = cluster_id == 0 ? restore.from : restore.backup_url;
+  RestoreOptions options = restore.options;
   options.cluster_id = cluster_id;
   context_.Report(identity_.state, {"the restore of the backup " + source});
-  RETURN_IF_ERROR(BeginRestore(env_, config_.data_dir).status());
+  RETURN_IF_ERROR(BeginRestore(env_, storage_.data_dir).status());
   RETURN_IF_ERROR(
-      WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, config_.restore.from));
-  KV_CHECK(config_.restore.source != nullptr, "the node has no source of backups");
+      WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, restore.from));
+  KV_CHECK(restore.source != nullptr, "the node has no source of backups");
   const absl::StatusOr<SnapshotInfo> backup =
-      config_.restore.source->Restore(context_, config_.restore.from, config_.data_dir, options);
+      restore.source->Restore(context_, restore.from, storage_.data_dir, options);
   if (!backup.ok()) {
-    RemoveRestore(env_, config_.data_dir).IgnoreError();  // It would block other settings.
+    RemoveRestore(env_, storage_.data_dir).IgnoreError();  // It would block other settings.
     return FailedPrecondition(
         "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
         "name a good one, and start this member again",
@@ -331,7 +332,7 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
 
 DatabaseOptions DataDirectory::LogOptions() {
   return {.write_ahead_log = true,
-          .memtable_bytes = config_.log_memtable_bytes,
+          .memtable_bytes = storage_.log_memtable_bytes,
           .block_cache_bytes = kLogBlockCacheBytes,
           .create_if_missing = false,
           .on_background_error =
@@ -346,10 +347,10 @@ KvMachineOptions DataDirectory::MachineOptions() {
       .env = env_,
       .data_dir = Path("member"),
       .machine_version = config_.machine_version,
-      .memtable_bytes = config_.memtable_bytes,
-      .block_cache_bytes = config_.block_cache_bytes,
-      .record_cache_bytes = config_.record_cache_bytes,
-      .command_fields_max = config_.command_fields_max,
+      .memtable_bytes = storage_.memtable_bytes,
+      .block_cache_bytes = storage_.block_cache_bytes,
+      .record_cache_bytes = storage_.record_cache_bytes,
+      .command_fields_max = storage_.command_fields_max,
       .record_cache_hash = KeyedHash{context_.runtime.Random(), context_.runtime.Random()},
       .work = [this](absl::AnyInvocable<void()&&> task) { context_.work->Post(std::move(task)); },
       .work_after = std::bind_front(&Executor::PostAfter, context_.work.get()),
@@ -360,7 +361,7 @@ KvMachineOptions DataDirectory::MachineOptions() {
             context_.phase() == NodePhase::kStopping ? context_.Warn(Message(error))
                                                      : context_.Fail(error);
           },
-      .open_database = config_.open_database,
+      .open_database = storage_.open_database,
       .on_leases = on_leases_,
       .damage = state_damage_,
       .damaged_dir = Path(kDamagedFiles)};
@@ -465,8 +466,8 @@ bool DataDirectory::CheckSmallFiles() {
 
 void DataDirectory::RemoveDamagedFilesIfShort() {
   const std::string path = Path(kDamagedFiles);
-  if (!config_.measure_disk || !FileExists(env_, path).value_or(false)) return;
-  const std::optional<DiskSpace> disk = config_.measure_disk();
+  if (!storage_.measure_disk || !FileExists(env_, path).value_or(false)) return;
+  const std::optional<DiskSpace> disk = storage_.measure_disk();
   if (!disk || disk->free > 2 * disk->used || !RemoveDirectory(env_, path).ok()) return;
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
@@ -479,14 +480,14 @@ void DataDirectory::EndAsRemoved() {
         fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
                     "not start again {}{}",
                     identity_.member_id, identity_.cluster_id,
-                    config_.discovery ? "as this one in " : "from ", config_.data_dir));
+                    config_.discovery ? "as this one in " : "from ", storage_.data_dir));
 }
 
 void DataDirectory::EndAsStale(std::string_view evidence) {
   MARK("node.ends_as_stale");
   EndAs(cluster::State::kStale,
         fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
-                    StaleNextStep(identity_, config_)));
+                    StaleNextStep(identity_, config_, storage_)));
 }
 
 void DataDirectory::EndAsDamaged() {
@@ -504,9 +505,9 @@ void DataDirectory::SetSupersededBy(uint64_t by) {
 }
 
 std::string DataDirectory::GiveUpForSuccessor() {
-  std::string message =
-      fmt::format("cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
-                  identity_.cluster_id, identity_.superseded_by, StaleNextStep(identity_, config_));
+  std::string message = fmt::format(
+      "cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
+      identity_.cluster_id, identity_.superseded_by, StaleNextStep(identity_, config_, storage_));
   RecordEnd(cluster::State::kStale, message);
   return message;
 }
@@ -536,7 +537,7 @@ absl::Status DataDirectory::MakeBlank() {
   if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.
   if (exists) {
     // Delete the data that was moved aside earlier, so that only one old copy remains.
-    ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));
+    ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, storage_.data_dir));
     for (const std::string& name : names) {
       if (name.starts_with(kRemovedPrefix) || (name == kDamagedFiles && log_damaged()))
         RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
@@ -545,7 +546,7 @@ absl::Status DataDirectory::MakeBlank() {
     RETURN_IF_ERROR(FromRocks(env_->RenameFile(member, aside),
                               fmt::format("cannot rename {} to {}", member, aside)));
   }
-  RETURN_IF_ERROR(SyncDirectory(env_, config_.data_dir));
+  RETURN_IF_ERROR(SyncDirectory(env_, storage_.data_dir));
   unreadable_ = false;
   cluster::Identity blank;
   blank.node_uuid = identity_.next_uuid.empty() ? NewUuid() : identity_.next_uuid;
@@ -556,7 +557,7 @@ absl::Status DataDirectory::MakeBlank() {
 
 void DataDirectory::RemoveOldCopies() {
   if (std::exchange(copies_removed_, true)) return;
-  const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, config_.data_dir);
+  const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, storage_.data_dir);
   if (!names.ok()) return;
   for (const std::string& name : *names) {
     if (!name.starts_with(kRemovedPrefix)) continue;

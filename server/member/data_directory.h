@@ -33,8 +33,10 @@ namespace kv {
 class DataDirectory {
  public:
   using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // See KvMachineOptions.
-  // Posts `history_changed` to the node's loop after each change of history().
-  DataDirectory(NodeContext& context, OnLeases on_leases, std::function<void()> history_changed);
+  // Posts `history_changed` to the node's loop after each change of history(). `storage` must
+  // outlive this object.
+  DataDirectory(NodeContext& context, const StorageOptions& storage, OnLeases on_leases,
+                std::function<void()> history_changed);
   ~DataDirectory();
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
@@ -49,7 +51,7 @@ class DataDirectory {
   absl::Status Load(const DiskFacts& facts, const StartPlan& plan);
   // Puts a backup into restore/: that of this cluster, or that of --restore-from if the id is 0.
   // Returns false while it waits for kvctl to do so.
-  absl::StatusOr<bool> StageBackup(uint64_t cluster_id);
+  absl::StatusOr<bool> StageBackup(const RestoreSettings& restore, uint64_t cluster_id);
   // Creates the log and the state. A disk that has joined needs the members that admitted it.
   absl::Status CreateData(const std::optional<raft::Members>& joined);
   // Opens the log and the state. With kReadOnly, a damaged log yields its remaining entries.
@@ -57,8 +59,8 @@ class DataDirectory {
   absl::StatusOr<MemberData> Open(LogAccess access);
   // Applies the committed log, so that Describe knows the revision. The replica must not run.
   absl::Status ReplayLog();
-  // Records that the present --force-new-cluster must never act.
-  absl::Status RefuseOrder();
+  // Records that this value of --force-new-cluster must never act.
+  absl::Status RefuseOrder(const std::string& order);
 
   const cluster::Identity& identity() const { return identity_; }
   // Stores the identity durably. After an error, identity() is unchanged.
@@ -68,7 +70,8 @@ class DataDirectory {
   // Adds the damage flags and `superseded_by` to `status`. If `status.holds` is empty, also fills
   // in the summary of log and state from when they were opened.
   void Describe(cluster::NodeStatus& status) const;
-  std::string Path(std::string_view name) const { return config_.Path(name); }
+  const StorageOptions& storage() const { return storage_; }
+  std::string Path(std::string_view name) const { return storage_.Path(name); }
 
   const repair::History& history() const { return history_; }
   bool log_damaged() const { return !history_.log_damage.empty(); }  // Or a damaged identity.
@@ -117,13 +120,14 @@ class DataDirectory {
   std::string NewUuid();
 
   NodeContext& context_;
-  const NodeConfig& config_;
+  const MemberOptions& config_;
+  const StorageOptions& storage_;
   rocksdb::Env* const env_;
   const OnLeases on_leases_;
   const std::function<void()> history_changed_;
   const std::shared_ptr<StateDamage> state_damage_;
   repair::History history_;
-  repair::Recheck recheck_{context_.runtime, *context_.loop, env_, config_.data_dir};
+  repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
   uint64_t state_repairs_ = 0;  // The repairs of `state_damage_` that `history_` has counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;

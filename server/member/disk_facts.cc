@@ -37,29 +37,30 @@ bool WasWrittenTo(const MemberData& data) {
          });
 }
 
-absl::Status InspectIdentity(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
-  const std::string path = config.Path("identity");
+absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
+                             const StorageOptions& storage, DiskFacts& facts) {
+  const std::string path = storage.Path("identity");
   auto read = cluster::ReadIdentity(env, path);
   if (facts.has_member && read.ok() && !*read) read = absl::DataLossError(path + " is missing");
   if (read.ok()) facts.identity = read->value_or(cluster::Identity());
   if (!facts.has_member || !IsDamage(read.status())) return read.status();
   facts.identity_error = read.status();
-  const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env, config.Path(kFloorFile));
+  const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env, storage.Path(kFloorFile));
   if (IsTransientDiskError(owner.status())) return owner.status();
   if (!owner.ok()) {
     return WithTagsOf(read.status(),
                       FailedPrecondition("{}, and the log does not name its member either; {}",
                                          Message(read.status()), kReplaceMemberStep));
   }
-  facts.identity = facts.identity.Joined(config.name, owner->cluster_id, owner->member_id);
+  facts.identity = facts.identity.Joined(member.name, owner->cluster_id, owner->member_id);
   facts.identity.initialized = true;
   return absl::OkStatus();
 }
 
-absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
+absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, DiskFacts& facts) {
   // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
-  ASSIGN_OR_RETURN(const bool exists, FileExists(env, config.data_dir));
-  const std::string& dir = exists ? config.data_dir : config.given_dir();
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, storage.data_dir));
+  const std::string& dir = exists ? storage.data_dir : storage.given_dir();
   ASSIGN_OR_RETURN(facts.restore_interrupted,
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
@@ -77,18 +78,20 @@ absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFac
   return absl::OkStatus();
 }
 
-absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
-  if (config.etcd != nullptr) {
-    ASSIGN_OR_RETURN(facts.of_etcd, config.etcd->NeedsConversion(env));
-    ASSIGN_OR_RETURN(const bool has_layout, config.etcd->IsPrepared(env));
+absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
+                               const StorageOptions& storage, const cluster::ForceOptions& force,
+                               DiskFacts& facts) {
+  if (storage.etcd != nullptr) {
+    ASSIGN_OR_RETURN(facts.of_etcd, storage.etcd->NeedsConversion(env));
+    ASSIGN_OR_RETURN(const bool has_layout, storage.etcd->IsPrepared(env));
     facts.lacks_layout = !has_layout;
   }
-  ASSIGN_OR_RETURN(facts.has_member, FileExists(env, config.Path("member")));
-  const auto version = StateDirectory::ReadMachineVersion(env, config.Path("member"));
+  ASSIGN_OR_RETURN(facts.has_member, FileExists(env, storage.Path("member")));
+  const auto version = StateDirectory::ReadMachineVersion(env, storage.Path("member"));
   if (!IsDamage(version.status())) {  // Opening the state reports the damage.
     ASSIGN_OR_RETURN(facts.machine_version, version);
   }
-  RETURN_IF_ERROR(InspectIdentity(env, config, facts));
+  RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
   // The volume of a removed member may be from any earlier release, because it missed the upgrades
   // since. Its state is never opened again, so an old version must not keep it from rejoining.
   if (facts.identity.state == cluster::State::kRemoved &&
@@ -96,17 +99,17 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, Disk
     facts.machine_version.reset();
   }
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
-  ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, config.Path(aside)));
-  ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, config.Path(kHistoryFile)));
-  const auto orders = ReadRecord(env, config.Path(kRefusedOrdersFile), kRefusedOrdersKind);
+  ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
+  ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, storage.Path(kHistoryFile)));
+  const auto orders = ReadRecord(env, storage.Path(kRefusedOrdersFile), kRefusedOrdersKind);
   // Wait, because the next refusal would overwrite the orders in the file.
-  if (config.force_new_cluster != 0 && IsTransientDiskError(orders.status())) {
+  if (force.cluster_id != 0 && IsTransientDiskError(orders.status())) {
     return Annotate(orders.status(),
                     "{}; if only this file stays unreadable, remove --force-new-cluster",
                     Message(orders.status()));
   }
   // A damaged file may have named the present order.
-  const std::string lines = orders.ok() ? orders->value_or(Record()).body : config.force_order;
+  const std::string lines = orders.ok() ? orders->value_or(Record()).body : force.order;
   facts.refused_orders = absl::StrSplit(lines, '\n', absl::SkipEmpty());
   return absl::OkStatus();
 }
@@ -185,28 +188,31 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   return data;
 }
 
-KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config) {
+KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
+                               uint32_t machine_version) {
   KvMachineOptions options;
   options.env = env;
-  options.data_dir = config.Path("member");
-  options.machine_version = config.machine_version;
-  options.memtable_bytes = config.memtable_bytes;
-  options.block_cache_bytes = config.block_cache_bytes;
-  options.record_cache_bytes = config.record_cache_bytes;
-  options.open_database = config.open_database;
+  options.data_dir = storage.Path("member");
+  options.machine_version = machine_version;
+  options.memtable_bytes = storage.memtable_bytes;
+  options.block_cache_bytes = storage.block_cache_bytes;
+  options.record_cache_bytes = storage.record_cache_bytes;
+  options.open_database = storage.open_database;
   options.read_only = true;
   return options;
 }
 
-DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config) {
+DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageOptions& storage,
+                  const cluster::ForceOptions& force) {
   DiskFacts facts;
-  facts.error = InspectSmallFiles(env, config, facts);
+  facts.error = InspectSmallFiles(env, member, storage, force, facts);
   if (!facts.error.ok()) return facts;
-  facts.restore_error = InspectRestore(env, config, facts);
+  facts.restore_error = InspectRestore(env, storage, facts);
   if (!facts.identity.initialized || facts.identity.state == cluster::State::kRemoved) return facts;
   const DatabaseOptions log{
       .create_if_missing = false, .read_only = true, .on_background_error = {}};
-  const MemberData data = OpenMemberData(facts.identity, log, ReadOnlyState(env, config));
+  const MemberData data =
+      OpenMemberData(facts.identity, log, ReadOnlyState(env, storage, member.machine_version));
   facts.log_error = data.log_error;
   facts.state_error = data.state_error;
   facts.members = NewestMembers(data.stored);

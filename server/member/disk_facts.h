@@ -2,14 +2,22 @@
 // byte. start_plan.h decides what follows from them. The functions block on the disk.
 #pragma once
 
+#include <cstddef>
+#include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
+#include "server/member/cluster/force.h"
 #include "server/member/cluster/lone_voter.h"
 #include "server/member/context.h"
 #include "server/member/repair/history.h"
+#include "server/member/restore_sources.h"
+#include "storage/disk/disk_space.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv {
 
@@ -20,6 +28,27 @@ inline constexpr char kRefusedOrdersKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
 inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has fetched it.
 inline constexpr char kFloorFile[] = "member/log/FLOOR";
+
+// Where a member's data is, and how much memory its databases may use.
+struct StorageOptions {
+  std::string data_dir;  // The path has no trailing slash.
+  // Set if --data-dir has etcd's layout. `data_dir` is then below it.
+  std::shared_ptr<const EtcdLayout> etcd;
+
+  size_t log_memtable_bytes = size_t{16} << 20;
+  size_t memtable_bytes = size_t{28} << 20;
+  size_t block_cache_bytes = size_t{40} << 20;
+  size_t record_cache_bytes = size_t{52} << 20;
+  size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
+
+  OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
+  std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
+  bool disk_was_full = false;  // A full disk has ended the last process, so wait for free space.
+
+  std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
+  // Returns the directory that the operator has named with --data-dir.
+  const std::string& given_dir() const { return etcd ? etcd->path() : data_dir; }
+};
 
 // Whether an error of opening a file or a database means that data is gone or unreadable.
 inline bool IsDamage(const absl::Status& error) {
@@ -47,7 +76,8 @@ absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& l
 // placeholder stands in for a damaged state beside a sound log.
 MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
                           const KvMachineOptions& state);
-KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config);
+KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
+                               uint32_t machine_version);
 
 struct DiskFacts {
   absl::Status error;         // If this is set, the other facts are incomplete.
@@ -61,7 +91,7 @@ struct DiskFacts {
   cluster::Identity identity;
   absl::Status identity_error;
   repair::History history;
-  std::vector<std::string> refused_orders;  // See NodeConfig::force_order.
+  std::vector<std::string> refused_orders;  // See cluster::ForceOptions::order.
 
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is sound.
   // Set if kvd has chosen that backup by itself: the members that its cluster had at the end.
@@ -85,6 +115,7 @@ struct DiskFacts {
 };
 
 // Also compares a restored backup with its checksums, which reads all its bytes.
-DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config);
+DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageOptions& storage,
+                  const cluster::ForceOptions& force);
 
 }  // namespace kv

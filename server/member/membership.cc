@@ -63,13 +63,14 @@ void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
 
 }  // namespace
 
-Membership::Membership(NodeContext& context, DataDirectory& disk, Replica& replica,
-                       KvMachine& machine, const cluster::NodeStatus& self)
+Membership::Membership(NodeContext& context, const MembershipOptions& options, DataDirectory& disk,
+                       Replica& replica, KvMachine& machine, const cluster::NodeStatus& self)
     : context_(context),
+      options_(options),
       disk_(disk),
       replica_(replica),
       machine_(machine),
-      leader_(context, replica, machine, self) {
+      leader_(context, options, replica, machine, self) {
   request_.set_member_id(self.member_id());
   request_.set_node_uuid(self.node_uuid());
   request_.set_boot_epoch(self.boot_epoch());
@@ -114,9 +115,9 @@ void Membership::Tick() {
 void Membership::LogMissingLeader(const ReplicaStatus& status) {
   if (status.leaderless < kLeaderlessReport) return;
   if (!leaderless_log_limit_.Allow(context_.runtime.Uptime())) return;
-  context_.Warn(fmt::format(
-      "no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
-      cluster::DescribeQuorum(context_.config.reconciler.slot_prefix, status.core.members)));
+  context_.Warn(
+      fmt::format("no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
+                  cluster::DescribeQuorum(options_.reconciler.slot_prefix, status.core.members)));
 }
 
 // Proposes an update of this member's record if its name, URLs or voter limit have changed.
@@ -127,7 +128,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
   record.name = context_.config.name;
   record.client_urls = context_.config.client_urls;
   record.node_uuid = disk_.identity().node_uuid;
-  if (record.managed) record.limit = context_.config.reconciler.limit();
+  if (record.managed) record.limit = options_.reconciler.limit();
   // Overwrite the record's peer URLs only if the configured URLs have changed. Otherwise this would
   // undo an operator's `member update`.
   const bool moved = disk_.identity().published_urls != disk_.peer_urls();

@@ -23,8 +23,9 @@ namespace kv {
 
 class Membership {
  public:
-  Membership(NodeContext& context, DataDirectory& disk, Replica& replica, KvMachine& machine,
-             const cluster::NodeStatus& self);
+  // `options` must outlive this object.
+  Membership(NodeContext& context, const MembershipOptions& options, DataDirectory& disk,
+             Replica& replica, KvMachine& machine, const cluster::NodeStatus& self);
 
   // Calls `formed` with OK when clients may be served (server/member/cluster/marker_protocol.h), or
   // with FAILED_PRECONDITION if the marker names another cluster. Calls `superseded` with the id of
@@ -57,6 +58,7 @@ class Membership {
   void CarryOut(const cluster::MarkerProtocol::Output& output);
 
   NodeContext& context_;
+  const MembershipOptions& options_;
   DataDirectory& disk_;
   Replica& replica_;
   KvMachine& machine_;

@@ -114,8 +114,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
     if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
   }
   const raft::Members members = machine_.members();
-  const auto decision =
-      cluster::DecideAdmission(context_.config.reconciler, members, request, facts);
+  const auto decision = cluster::DecideAdmission(options_.reconciler, members, request, facts);
   cluster::JoinAnswer answer;
   answer.set_kind(decision.kind);
   answer.set_reason(decision.reason);
@@ -206,16 +205,16 @@ void MembershipLeader::Tick() {
   const absl::Duration now = context_.runtime.Uptime();
   if (!leadership_ || leadership_->term != status.core.term) {
     leadership_.emplace(Leadership{.term = status.core.term,
-                                   .reconciler = cluster::Reconciler(context_.config.reconciler),
+                                   .reconciler = cluster::Reconciler(options_.reconciler),
                                    .acknowledged_at = now});
   }
   Reconcile(status);
-  if (now - leadership_->count_read_at >= context_.config.reconciler.membership_timeout ||
+  if (now - leadership_->count_read_at >= options_.reconciler.membership_timeout ||
       leadership_->reconciler.WantsCount()) {
     ReadCount();
   }
   RevokeOverduePermit();
-  if (now - leadership_->acknowledged_at >= context_.config.acknowledged_interval) {
+  if (now - leadership_->acknowledged_at >= options_.acknowledged_interval) {
     leadership_->acknowledged_at = now;
     RecordAcknowledged(status);
   }
@@ -262,7 +261,7 @@ void MembershipLeader::Change(raft::MemberChange change, const std::string& desc
 }
 
 cluster::DesiredSource* MembershipLeader::CountSource() const {
-  return context_.config.count_decides ? context_.config.desired : nullptr;
+  return options_.count_decides ? context_.config.desired : nullptr;
 }
 
 void MembershipLeader::ReadCount() {

@@ -22,12 +22,22 @@
 
 namespace kv {
 
+struct MembershipOptions {
+  cluster::ReconcilerOptions reconciler;
+  bool count_decides = true;  // If false, the desired count is used only for founding.
+  absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
+};
+
 class MembershipLeader {
  public:
-  // `self` is sent with each Hello.
-  MembershipLeader(NodeContext& context, Replica& replica, KvMachine& machine,
-                   cluster::NodeStatus self)
-      : context_(context), replica_(replica), machine_(machine), self_(std::move(self)) {}
+  // `self` is sent with each Hello. `options` must outlive this object.
+  MembershipLeader(NodeContext& context, const MembershipOptions& options, Replica& replica,
+                   KvMachine& machine, cluster::NodeStatus self)
+      : context_(context),
+        options_(options),
+        replica_(replica),
+        machine_(machine),
+        self_(std::move(self)) {}
 
   // Serves the calls of server/member/cluster/join.h from now on, but admits disks only once
   // `is_formed`.
@@ -65,6 +75,7 @@ class MembershipLeader {
   void RecordAcknowledged(const ReplicaStatus& status);
 
   NodeContext& context_;
+  const MembershipOptions& options_;
   Replica& replica_;
   KvMachine& machine_;
   const cluster::NodeStatus self_;

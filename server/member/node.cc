@@ -42,15 +42,17 @@ std::string RaiseClusterVersion(uint32_t version) {
 
 Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, ProcessHooks& process,
            NodeConfig config)
-    : context_(runtime, network, env, process, std::move(config)),
+    : config_(std::move(config)),
+      context_(runtime, network, env, process, config_.member),
       disk_(
-          context_,
+          context_, config_.storage,
           [this](std::vector<LeaseChange> changes) {
             if (leases_) leases_->OnLeases(std::move(changes));
           },
           [this] { repair_.OnChange(); }),
       startup_(
-          context_, disk_, [this](cluster::NodeStatus& status) { AddRunningStatus(status); },
+          context_, config_, config_.membership.reconciler.limit(), disk_,
+          [this](cluster::NodeStatus& status) { AddRunningStatus(status); },
           [this](absl::StatusOr<MemberData> data) {
             data.ok() ? Run(*std::move(data)) : OnStarted(data.status());
           }) {}
@@ -92,19 +94,19 @@ void Node::Run(MemberData data) {
   // The lease manager must exist before the replica starts, because replica and machine call it.
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, *machine_, *replica_,
-      context_.config.replica.tick * context_.config.replica.raft.election_ticks,
-      context_.config.lease_metrics);
-  for (const BackgroundTask::Factory& create : context_.config.tasks) {
+      config_.replica.tick * config_.replica.raft.election_ticks, config_.lease_metrics);
+  for (const BackgroundTask::Factory& create : config_.tasks) {
     tasks_.push_back(create(
         {context_.runtime, *replica_, *machine_, context_.env, disk_.Path("member/outgoing")}));
   }
-  probation_.emplace(context_, disk_, *machine_);
+  probation_.emplace(context_, disk_, *machine_, config_.force.cluster_id);
   probation_->Start();
   replica_->Start();
   repair_.Watch(*replica_, *machine_, log);
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
-  state_check_->Start();
-  membership_ = std::make_unique<Membership>(context_, disk_, *replica_, *machine_, self);
+  state_check_->Start(config_.repair.state_check_interval, config_.replica.tick);
+  membership_ =
+      std::make_unique<Membership>(context_, config_.membership, disk_, *replica_, *machine_, self);
   const auto formed = [this](const absl::Status& marker) {
     marker.ok() ? OnStarted(marker) : Halt(std::string(Message(marker)));
   };
@@ -118,18 +120,17 @@ void Node::Run(MemberData data) {
 }
 
 void Node::MakeReplica(MemberData data) {
-  const NodeConfig& config = context_.config;
   LocalIdentity self{.cluster_id = identity().cluster_id,
                      .member_id = identity().member_id,
-                     .name = config.name,
+                     .name = config_.member.name,
                      .node_uuid = identity().node_uuid,
                      .boot_epoch = identity().boot_epoch,
-                     .machine_version = config.machine_version,
+                     .machine_version = config_.member.machine_version,
                      .oldest_machine_version = kOldestMachineVersion,
                      .peer_urls = disk_.peer_urls()};
-  ReplicaOptions options = config.replica;
+  ReplicaOptions options = config_.replica;
   options.data_dir = disk_.Path("member");
-  options.founding_version = FoundingVersion(identity(), config.machine_version);
+  options.founding_version = FoundingVersion(identity(), config_.member.machine_version);
   options.quarantined = data.unconfirmed.members;
   options.raise_cluster_version =
       [machine = machine_.get()](uint32_t version) -> std::optional<std::string> {
@@ -145,8 +146,8 @@ void Node::MakeReplica(MemberData data) {
   parts.log_store = std::move(data.log);
   parts.floor = std::move(data.floor);
   parts.fatal = [this](const absl::Status& error) { context_.Fail(error); };
-  parts.processor_load = config.processor_load;
-  parts.wall_clock = config.now;
+  parts.processor_load = config_.processor_load;
+  parts.wall_clock = config_.member.now;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;
     const auto at = recorded.find(member);
@@ -162,7 +163,7 @@ void Node::MakeReplica(MemberData data) {
     for (const auto& task : tasks_) task->OnBecameLeader();
   };
   parts.on_committed = [this](const Entry& entry) { leases_->OnCommitted(entry); };
-  parts.metrics = config.metrics;
+  parts.metrics = config_.metrics;
   replica_ = std::make_unique<Replica>(std::move(self), std::move(options), std::move(parts),
                                        std::move(data.stored));
 }

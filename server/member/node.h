@@ -16,6 +16,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -36,6 +37,18 @@
 #include "server/member/state_check.h"
 
 namespace kv {
+
+// The options of all parts of a node. Node gives each part only its own.
+struct NodeConfig : StartOptions {
+  MembershipOptions membership;
+  RepairOptions repair;
+  ReplicaOptions replica;  // Node sets `data_dir` and the fields after it, except `command_suffix`.
+  std::vector<BackgroundTask::Factory> tasks;
+
+  std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
+  ReplicaMetrics metrics;
+  LeaseMetrics lease_metrics;
+};
 
 // The command that sets the cluster's machine version.
 std::string RaiseClusterVersion(uint32_t version);
@@ -109,12 +122,13 @@ class Node {
   void LookForData(absl::AnyInvocable<void() &&> done);
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 
+  const NodeConfig config_;
   // Used on the node's loop. Other threads may use the components only once Start has succeeded.
   NodeContext context_;
   DataDirectory disk_;
   Startup startup_;
-  SelfRepair repair_{context_, disk_, [this] { return startup_.node_status(); }};
-  const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(context_.config.restore, context_);
+  SelfRepair repair_{context_, config_.repair, disk_, [this] { return startup_.node_status(); }};
+  const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(config_.restore, context_);
   absl::AnyInvocable<void(absl::Status) &&> started_;
   // The next entry to apply, and when a status first showed it in the log.
   mutable std::pair<Index, absl::Duration> awaited_;

@@ -81,8 +81,7 @@ void Probation::OnCallerStatus(const Seen& seen) {
   cluster::Identity identity = disk_.identity();
   if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->has_holds()) return;
   const uint64_t other = caller->cluster_id();
-  if (other == 0 || other == identity.cluster_id || other == context_.config.force_new_cluster)
-    return;
+  if (other == 0 || other == identity.cluster_id || other == ignored_cluster_) return;
   // The caller may also be dialing a member that it has removed, to tell it so.
   const raft::Members members = cluster::MembersOf(*caller);
   const MemberId claimed = FindClaimedMember(members, context_.config.name, disk_.peer_urls());
@@ -91,7 +90,7 @@ void Probation::OnCallerStatus(const Seen& seen) {
   identity.claimed_by = other;
   const bool had_disk = !RecordOf(members, claimed).value_or(MemberRecord()).node_uuid.empty();
   identity.claimed_as = had_disk ? claimed : 0;
-  std::string message = DescribeClaim(identity, context_.config);
+  std::string message = DescribeClaim(identity, context_.config, disk_.storage());
   if (const absl::Status written = disk_.Write(std::move(identity)); !written.ok())
     message += fmt::format(" (this could not be recorded: {})", Message(written));
   context_.process.Fatal(message);

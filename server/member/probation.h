@@ -11,6 +11,7 @@
 // It runs on the node's loop.
 #pragma once
 
+#include <cstdint>
 #include <vector>
 
 #include "server/member/cluster/node_status.h"
@@ -20,8 +21,10 @@ namespace kv {
 
 class Probation {
  public:
-  Probation(NodeContext& context, DataDirectory& disk, const KvMachine& machine)
-      : context_(context), disk_(disk), machine_(machine) {}
+  // Calls from `ignored_cluster` don't count, because --force-new-cluster has given it up.
+  Probation(NodeContext& context, DataDirectory& disk, const KvMachine& machine,
+            uint64_t ignored_cluster)
+      : context_(context), disk_(disk), machine_(machine), ignored_cluster_(ignored_cluster) {}
 
   void Start();  // Call it once, when the replica starts.
   // Whether clients must still wait, so that former peers have the time to call.
@@ -36,6 +39,7 @@ class Probation {
   NodeContext& context_;
   DataDirectory& disk_;
   const KvMachine& machine_;
+  const uint64_t ignored_cluster_;
   absl::Duration started_;
   int open_checks_ = 0;  // The callers that have not answered yet.
 };

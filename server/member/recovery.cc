@@ -26,7 +26,7 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
   std::ranges::copy_if(
       data.stored.entries, std::back_inserter(rest),
       [&data](const EntryPtr& entry) { return entry->index > data.stored.applied; });
-  ASSIGN_OR_RETURN(const std::string path, BeginRestore(context.env, context.config.data_dir));
+  ASSIGN_OR_RETURN(const std::string path, BeginRestore(context.env, disk.storage().data_dir));
   ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context.env, path).status());
   RestoreOptions restore{.cluster_id = facts.self.cluster_id(),
@@ -52,7 +52,7 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
 // crash before it changes nothing, and after it the next start finishes the restore.
 absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
                            const cluster::ForceFacts& facts, const RestoreOptions& restore) {
-  RETURN_IF_ERROR(FinishRestore(context.env, context.config.data_dir, restore));
+  RETURN_IF_ERROR(FinishRestore(context.env, disk.storage().data_dir, restore));
   const auto draw = [&] { return std::max<uint64_t>(context.runtime.Random(), 1); };
   cluster::FoundingRecord record;
   record.set_cluster_id(draw());
@@ -80,7 +80,7 @@ absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
 }  // namespace
 
 Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& backups,
-                       cluster::NodeStatus self) {
+                       cluster::ForceOptions force, cluster::NodeStatus self) {
   using Kind = cluster::ForceDecision::Kind;
   CO_RETURN_IF_ERROR(disk.ReplayLog());
   self.clear_holds();
@@ -96,9 +96,8 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
       "--force-new-cluster: checking that the other members are lost before this member "
       "continues alone: cluster={:x} member={:x}",
       self.cluster_id(), self.member_id()));
-  cluster::ForceFacts facts{.self = self,
-                            .given_up = context.config.force_new_cluster,
-                            .discards_newer = context.config.force_discards_newer};
+  cluster::ForceFacts facts{
+      .self = self, .given_up = force.cluster_id, .discards_newer = force.discards_newer};
   Revision highest_in_backups = 0;
   int surveys = 0;  // The number of surveys that have found the cluster lost.
   while (true) {
@@ -146,7 +145,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
 
 Task<cluster::Unconfirmed> CheckSoleVoter(NodeContext& context, DataDirectory& disk,
                                           cluster::NodeStatus self, cluster::LoneVoter voter) {
-  const NodeConfig& config = context.config;
+  const MemberOptions& config = context.config;
   const absl::Duration begun = context.runtime.Uptime();
   LogLimit log_limit;
   while (true) {

@@ -3,6 +3,7 @@
 // end with CANCELLED or not at all if the node stops first.
 #pragma once
 
+#include "server/member/cluster/force.h"
 #include "server/member/cluster/lone_voter.h"
 #include "server/member/data_directory.h"
 #include "server/member/restore_sources.h"
@@ -14,7 +15,7 @@ namespace kv {
 // (server/member/cluster/force.h). After OK, the disk has a new identity, unless the cluster was
 // given up before.
 Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& backups,
-                       cluster::NodeStatus self);
+                       cluster::ForceOptions force, cluster::NodeStatus self);
 
 // Under discovery: confirms that the disk of a cluster's only voter is no old copy
 // (server/member/cluster/lone_voter.h). If it is one, this ends the process and returns an error.

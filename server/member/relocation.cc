@@ -16,7 +16,7 @@ std::vector<std::string> PeerUrlsOf(const std::vector<cluster::ListedMember>& me
 
 }  // namespace
 
-std::vector<cluster::ListedMember> ListedPeers(const NodeConfig& config,
+std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
                                                const std::vector<cluster::ListedMember>& members) {
   if (!config.discovery) return config.initial_cluster;
   if (!config.discovery->counts_slots()) return config.discovery->slots;
@@ -28,7 +28,7 @@ std::vector<cluster::ListedMember> ListedPeers(const NodeConfig& config,
   return pods;
 }
 
-void UpdateReplacedUrls(const NodeConfig& config, const std::vector<std::string>& own_urls,
+void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::string>& own_urls,
                         const raft::Members& members, const cluster::Ancestors& ancestors,
                         cluster::Identity& identity) {
   const std::vector<cluster::ListedMember> known = cluster::OthersOf(members, 0);

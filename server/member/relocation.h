@@ -16,13 +16,13 @@
 namespace kv {
 
 // The members that the settings list. In a StatefulSet, these are the pods among `members`.
-std::vector<cluster::ListedMember> ListedPeers(const NodeConfig& config,
+std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
                                                const std::vector<cluster::ListedMember>& members);
 
 // Updates Identity::listed_urls and replaced_urls for a start at `own_urls`, on a disk that records
 // `members` and `ancestors`. An address stays replaced until the settings list it again, or until
 // the cluster gives it to a member anew (Membership::ReuseAddresses).
-void UpdateReplacedUrls(const NodeConfig& config, const std::vector<std::string>& own_urls,
+void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::string>& own_urls,
                         const raft::Members& members, const cluster::Ancestors& ancestors,
                         cluster::Identity& identity);
 

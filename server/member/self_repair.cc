@@ -24,8 +24,8 @@ void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
   machine_ = &machine;
   log_ = &log;
   trusts_files_ = !disk_.had_state_damage();
-  if (context_.config.scrub_interval > absl::ZeroDuration()) {
-    scrubber_.emplace(context_.runtime, context_.config.scrub_interval, [&machine, &log] {
+  if (options_.scrub_interval > absl::ZeroDuration()) {
+    scrubber_.emplace(context_.runtime, options_.scrub_interval, [&machine, &log] {
       const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
       return std::vector{unowned, machine.database()};
     });
@@ -107,7 +107,8 @@ void SelfRepair::ReadAgain() {
   rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
     bool state = false;
     if (finding.kind == StateDamage::Kind::kLost) {
-      const auto opened = KvMachine::Open(ReadOnlyState(context_.env, context_.config));
+      const auto opened = KvMachine::Open(
+          ReadOnlyState(context_.env, disk_.storage(), context_.config.machine_version));
       state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
     } else if (finding.kind != StateDamage::Kind::kNone) {
       state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
@@ -178,18 +179,17 @@ void SelfRepair::Survey() {
 
 void SelfRepair::Decide(Seen others) {
   using Action = repair::Decision::Action;
-  const NodeConfig& config = context_.config;
   repair::Decision decision = repair::DecideRepair(
       {.self = read_self_(),
        .others = std::move(others),
        .history = disk_.history(),
        .votes = IsRunning(),
        .readable = IsRunning() && machine_->IsTrusted(),
-       .discovers = config.discovery.has_value(),
+       .discovers = context_.config.discovery.has_value(),
        .missing_bytes = MissingBytes(),
-       .data_dir = config.data_dir,
-       .backup_url = config.restore.backup_url,
-       .backup_key_file = config.backup_key_file,
+       .data_dir = disk_.storage().data_dir,
+       .backup_url = options_.backup_url,
+       .backup_key_file = options_.backup_key_file,
        .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale,
        .outage = disk_.recheck().outage()});
   if (decision.next_step != health_.next_step())
@@ -205,8 +205,8 @@ void SelfRepair::Decide(Seen others) {
 
 // Returns how many more free bytes are needed to receive a snapshot as large as the current state.
 uint64_t SelfRepair::MissingBytes() {
-  if (!IsRunning() || !context_.config.measure_disk) return 0;
-  const std::optional<DiskSpace> disk = context_.config.measure_disk();
+  if (!IsRunning() || !disk_.storage().measure_disk) return 0;
+  const std::optional<DiskSpace> disk = disk_.storage().measure_disk();
   if (!disk) return 0;
   most_free_bytes_ = std::max(most_free_bytes_, disk->free);
   const uint64_t needed = machine_->SizeOnDisk() + SnapshotReceiver::kReservedBytes;

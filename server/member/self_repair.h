@@ -8,6 +8,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "server/member/context.h"
@@ -17,11 +18,22 @@
 
 namespace kv {
 
+// How often a member looks for corruption, and what it can advise once it has found some.
+struct RepairOptions {
+  absl::Duration scrub_interval = absl::Hours(24);         // Zero disables the scrubber.
+  absl::Duration state_check_interval = absl::Minutes(1);  // See state_check.h.
+  // The continuous backup, if any, for the commands that an operator is told to run.
+  std::string backup_url;
+  std::string backup_key_file;
+};
+
 class SelfRepair {
  public:
   using ReadSelf = std::function<cluster::NodeStatus()>;
-  SelfRepair(NodeContext& context, DataDirectory& disk, ReadSelf read_self)
-      : context_(context), disk_(disk), read_self_(std::move(read_self)) {}
+  // `options` must outlive this object.
+  SelfRepair(NodeContext& context, const RepairOptions& options, DataDirectory& disk,
+             ReadSelf read_self)
+      : context_(context), options_(options), disk_(disk), read_self_(std::move(read_self)) {}
 
   // Begins to check the files of a running member. The arguments must live until Close.
   void Watch(Replica& replica, KvMachine& machine, LogStore& log);
@@ -41,6 +53,7 @@ class SelfRepair {
   void Publish();
 
   NodeContext& context_;
+  const RepairOptions& options_;
   DataDirectory& disk_;
   const ReadSelf read_self_;
   Replica* replica_ = nullptr;  // The three pointers are null until Watch is called.

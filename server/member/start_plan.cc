@@ -25,10 +25,10 @@ StartPlan RefuseForGood(std::string reason) {
 
 // The plan for a disk that cannot be read, or that contradicts itself or the settings. Under
 // discovery an exit would only cause a restart loop.
-StartPlan CannotUse(const absl::Status& error, const NodeConfig& config) {
+StartPlan CannotUse(const absl::Status& error, const StartOptions& config) {
   const std::string text(Message(error));
   if (!IsTransientDiskError(error)) {
-    return {.step = config.discovery ? Step::kHalt : Step::kRefuse,
+    return {.step = config.member.discovery ? Step::kHalt : Step::kRefuse,
             .reason = text,
             .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // A call has failed.
   }
@@ -38,54 +38,56 @@ StartPlan CannotUse(const absl::Status& error, const NodeConfig& config) {
 }
 
 // Fails if the identity contradicts the settings or the other files.
-absl::Status CheckIdentity(const DiskFacts& facts, const NodeConfig& config) {
+absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   const State state = identity.state;
-  const bool renamed = state != State::kBlank && identity.name != config.name;
-  const auto& list = config.discovery ? config.discovery->slots : config.initial_cluster;
+  const bool renamed = state != State::kBlank && identity.name != config.member.name;
+  const auto& list =
+      config.member.discovery ? config.member.discovery->slots : config.member.initial_cluster;
   const bool listed = std::ranges::count(list, identity.name, &cluster::ListedMember::name) > 0;
   // Allow a rename if the old name is no longer listed: with --join, names default to the host.
   const bool has_moved = identity.initialized && !list.empty() && !listed;
-  if (config.discovery && renamed && !has_moved) {
+  if (config.member.discovery && renamed && !has_moved) {
     return FailedPrecondition(
         "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
-        config.data_dir, identity.name, config.name);
+        config.storage.data_dir, identity.name, config.member.name);
   }
-  if (identity.claimed_by != 0 && identity.claimed_by != config.force_new_cluster)
-    return absl::FailedPreconditionError(DescribeClaim(identity, config));
-  if (state == State::kRemoved && !config.discovery) {
+  if (identity.claimed_by != 0 && identity.claimed_by != config.force.cluster_id)
+    return absl::FailedPreconditionError(DescribeClaim(identity, config.member, config.storage));
+  if (state == State::kRemoved && !config.member.discovery) {
     return FailedPrecondition(
         "this member was removed from its cluster and cannot come back: member={:x} "
         "cluster={:x}; move {} away and add it as a new one with \"kvctl member add {}\"",
-        identity.member_id, identity.cluster_id, config.data_dir, config.name);
+        identity.member_id, identity.cluster_id, config.storage.data_dir, config.member.name);
   }
-  if (state == State::kStale && !config.discovery && facts.history.log_damage.empty()) {
+  if (state == State::kStale && !config.member.discovery && facts.history.log_damage.empty()) {
     if (identity.superseded_by != 0) {
       return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
                                 identity.cluster_id, identity.superseded_by,
-                                StaleNextStep(identity, config));
+                                StaleNextStep(identity, config.member, config.storage));
     }
     return FailedPrecondition("{} is older than what its member {:x} acknowledged: {}",
-                              config.data_dir, identity.member_id, StaleNextStep(identity, config));
+                              config.storage.data_dir, identity.member_id,
+                              StaleNextStep(identity, config.member, config.storage));
   }
   if ((state == State::kBlank || state == State::kPromised) && facts.has_member) {
     return FailedPrecondition(
         "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
         "the right one, or start with an empty data directory",
-        config.Path("identity"), ToString(state), config.Path("member"));
+        config.storage.Path("identity"), ToString(state), config.storage.Path("member"));
   }
-  if (state == State::kPromised && config.initial_cluster_exists &&
+  if (state == State::kPromised && config.bootstrap.cluster_exists &&
       !cluster::HoldsBackup(identity.record->founders())) {
     return FailedPrecondition(
         "{} has promised to found a cluster, and the founding has not finished; finish it with "
         "--initial-cluster-state=new, or empty the data directory to join another cluster",
-        config.Path("identity"));
+        config.storage.Path("identity"));
   }
   if (state == State::kMember && renamed && listed) {
     return FailedPrecondition(
         "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
         "\"{}\"; correct --data-dir or --name",
-        config.data_dir, identity.name, config.name);
+        config.storage.data_dir, identity.name, config.member.name);
   }
   return absl::OkStatus();
 }
@@ -99,10 +101,10 @@ std::string MoveFilesCommand(const std::string& dir, const std::string& aside) {
 // A cluster of one, while the settings name other members (server/member/cluster/README.md).
 
 // Returns the operator's instructions, with each command on its own indented line.
-std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
+std::string HowToKeepOrDiscard(const StartOptions& config, uint64_t cluster_id,
                                const std::vector<std::string>& client_urls) {
-  const std::string aside = fmt::format("{}-{:x}", config.data_dir, cluster_id);
-  const std::string move = MoveFilesCommand(config.data_dir, aside);
+  const std::string aside = fmt::format("{}-{:x}", config.storage.data_dir, cluster_id);
+  const std::string move = MoveFilesCommand(config.storage.data_dir, aside);
   return fmt::format(
       "{dir} holds a cluster of one that has data, but {flag} names other members. kvd has not "
       "changed the data, and serves it again if you return to the earlier settings. The commands "
@@ -118,39 +120,40 @@ std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
       "3. Start kvd with the new settings. The cluster begins with the data once all members run.\n"
       "To discard the data, move the files aside, and start kvd again.\n"
       "    {move}",
-      fmt::arg("dir", config.data_dir), fmt::arg("quoted_dir", ShellQuoted(config.data_dir)),
-      fmt::arg("flag", config.discovery ? "--join" : "--initial-cluster"),
+      fmt::arg("dir", config.storage.data_dir),
+      fmt::arg("quoted_dir", ShellQuoted(config.storage.data_dir)),
+      fmt::arg("flag", config.member.discovery ? "--join" : "--initial-cluster"),
       fmt::arg("endpoints", ShellQuotedList(client_urls)),
       fmt::arg("backup", ShellQuoted(aside + ".db")), fmt::arg("move", move));
 }
 
-bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Identity& identity) {
+bool IsFoundedAloneButListsOthers(const StartOptions& config, const cluster::Identity& identity) {
   const bool founded_alone =
       identity.state == State::kMember && identity.record && identity.record->founders_size() == 1;
-  const bool forced = identity.supersedes != 0 || config.force_new_cluster == identity.cluster_id;
+  const bool forced = identity.supersedes != 0 || config.force.cluster_id == identity.cluster_id;
   if (!founded_alone || forced) return false;
   const cluster::Founder& founder = identity.record->founders(0);
-  const bool renamed = founder.name() != config.name;
-  if (config.discovery) {
+  const bool renamed = founder.name() != config.member.name;
+  if (config.member.discovery) {
     // If there is no data yet and the name is unchanged, assume that --join founded this cluster.
-    return !config.discovery->counts_slots() && (identity.initialized || renamed);
+    return !config.member.discovery->counts_slots() && (identity.initialized || renamed);
   }
-  if (config.initial_cluster.size() < 2) return false;
-  const auto listed =
-      std::ranges::find(config.initial_cluster, founder.name(), &cluster::ListedMember::name);
-  if (listed == config.initial_cluster.end()) return true;
+  if (config.member.initial_cluster.size() < 2) return false;
+  const auto listed = std::ranges::find(config.member.initial_cluster, founder.name(),
+                                        &cluster::ListedMember::name);
+  if (listed == config.member.initial_cluster.end()) return true;
   if (renamed) return false;  // CheckIdentity refuses the disk of another listed member.
   // Return false after a restore on a correctly listed member: the others may be added later.
   return founder.backup().empty() || !std::ranges::equal(listed->peer_urls, founder.peer_urls());
 }
 
-std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const NodeConfig& config) {
+std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   StartPlan give_up{
       Step::kGiveUp,
       fmt::format("giving up the cluster of one on this disk, because it was never written to and "
                   "the settings name other members: cluster={:x} data-dir={}",
-                  identity.cluster_id, config.data_dir)};
+                  identity.cluster_id, config.storage.data_dir)};
   // A crash has interrupted this step.
   if (identity.state == State::kMember && !facts.has_member && facts.moved_aside) return give_up;
   if (!IsFoundedAloneButListsOthers(config, identity)) return std::nullopt;
@@ -165,8 +168,8 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Nod
     if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
       return std::nullopt;
   }
-  if (!config.initial_cluster_error.ok())
-    return RefuseForGood(std::string(Message(config.initial_cluster_error)));
+  if (!config.bootstrap.initial_cluster_error.ok())
+    return RefuseForGood(std::string(Message(config.bootstrap.initial_cluster_error)));
   if (!self || (!cluster::HoldsBackup(identity.record->founders()) && !facts.was_written))
     return give_up;
   return RefuseForGood(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
@@ -176,7 +179,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Nod
 
 // Fails if `backup`, the content of restore/, contradicts the settings or the founding record.
 absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& facts,
-                                 const NodeConfig& config) {
+                                 const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   // With --restore-from, a coordinator replaces its own proposal, which it never committed.
   const bool proposes_again = identity.state == State::kPromised && !config.restore.from.empty() &&
@@ -189,7 +192,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
         "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
         "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
         "data directory",
-        config.restore.from, config.data_dir, backup);
+        config.restore.from, config.storage.data_dir, backup);
   }
   const cluster::Founder* self =
       identity.record ? cluster::FindFounder(*identity.record, identity.name) : nullptr;
@@ -199,7 +202,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
     return FailedPrecondition(
         "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
         "any more; empty the data directory and restore the backup again",
-        config.data_dir, promised, config.Path("restore"));
+        config.storage.data_dir, promised, config.storage.Path("restore"));
   }
   // Allow an unexpected backup in two cases. Bootstrap decides for a disk that has joined. A single
   // founder has received it from a forced recovery, or from --restore-from under 0.3.0.
@@ -210,10 +213,10 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   return FailedPrecondition(
       "{} holds a backup to be restored, and a disk that is {} already; restore into an "
       "empty data directory",
-      config.data_dir, ToString(identity.state));
+      config.storage.data_dir, ToString(identity.state));
 }
 
-StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
+StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) {
   // kvd repeats a restore that it has begun itself. kvctl refuses a directory with an identity.
   const bool repeats =
       !config.restore.from.empty() ||
@@ -224,7 +227,7 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
         FailedPrecondition(
             "{} was left by an interrupted restore; run the restore again, or remove the "
             "directory to start without the backup",
-            config.Path(kUnfinishedRestore)),
+            config.storage.Path(kUnfinishedRestore)),
         config);
   }
   const std::string backup = facts.restore ? facts.restore->Describe() : "";
@@ -241,13 +244,13 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
   if (facts.restore) {
     reason = fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
                          OriginOf(facts.restore->cluster_id), backup);
-  } else if (config.initial_cluster_exists || facts.identity.state == State::kMember) {
+  } else if (config.bootstrap.cluster_exists || facts.identity.state == State::kMember) {
     reason += "becomes a member of its cluster";
   } else {
-    if (config.discovery) reason += "joins the cluster if a member answers, and otherwise ";
+    if (config.member.discovery) reason += "joins the cluster if a member answers, and otherwise ";
     reason += config.restore.from.empty() ? "founds an empty cluster"
                                           : "founds a cluster from --restore-from";
-    if (MustAskBackup(config)) reason += ", unless there is a backup under --backup-url";
+    if (MustAskBackup(config.restore)) reason += ", unless there is a backup under --backup-url";
   }
   return {.step = Step::kBootstrap, .reason = reason, .removes_restore = facts.restore_interrupted};
 }
@@ -264,13 +267,13 @@ bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
 }
 
 // Chooses between the ways on, once all damage of the log and the identity is confirmed.
-StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
+StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   const absl::Status& error = facts.voting_error();
   const std::string who =
       fmt::format("member {:x} of cluster {:x}", identity.member_id, identity.cluster_id);
   if (identity.state == State::kRemoved) {
-    const bool returns = config.discovery && config.discovery->counts_slots();
+    const bool returns = config.member.discovery && config.member.discovery->counts_slots();
     return {Step::kRejoin,
             who + " was removed; it joins again " +
                 (returns ? "when its slot is wanted" : "only with an empty directory")};
@@ -278,8 +281,8 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
   // After a fork, the order must name the successor.
   const bool forked = identity.superseded_by != 0;
   const bool ordered =
-      config.force_new_cluster == (forked ? identity.superseded_by : identity.cluster_id);
-  const bool refused = std::ranges::count(facts.refused_orders, config.force_order) > 0;
+      config.force.cluster_id == (forked ? identity.superseded_by : identity.cluster_id);
+  const bool refused = std::ranges::count(facts.refused_orders, config.force.order) > 0;
   if (ordered && !refused) {
     for (const absl::Status& part : {error, facts.log_error, facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);
@@ -299,9 +302,9 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
   }
   repair::History history = facts.history;
   if (!error.ok()) history.log_damage = DiskFinding::Of(error);
-  history.UpdateSuspect(config.now());
+  history.UpdateSuspect(config.member.now());
   // After a fork, only an operator may give up the writes of this disk.
-  const bool needs_operator = !config.discovery ||
+  const bool needs_operator = !config.member.discovery ||
                               (history.suspect && !history.log_damage.empty()) ||
                               (forked && identity.state == State::kMember);
   if (!needs_operator)
@@ -310,7 +313,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
   return {Step::kHalt, "this member has a damaged disk, and must not vote"};
 }
 
-StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
+StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
                          absl::Duration failing_for) {
   for (const absl::Status& error : {facts.log_error, facts.state_error}) {
     const bool runs = facts.identity.state == State::kMember;
@@ -323,7 +326,7 @@ StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
          {facts.restore_error, facts.voting_error(), facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
-    return RefuseForGood(BackupBesideMember(config.data_dir));
+    return RefuseForGood(BackupBesideMember(config.storage.data_dir));
   }
   if (!damage.empty() && failing_for < repair::TimeToConfirm(damage)) {
     if (damage.transient()) return CannotUse(facts.voting_error(), config);
@@ -354,7 +357,7 @@ cluster::BackupVerdict WaitBesideBackup(
 // --restore-from acts only once: if a cluster has already run with it, the flag is a leftover, and
 // that cluster's backup is newer than the source, unless it is the source.
 cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
-                                            const NodeConfig& config) {
+                                            const StartOptions& config) {
   const bool has_only_source = ends.size() == 1 && config.restore.from_cluster_id == 0 &&
                                absl::StripSuffix(config.restore.from, "/") ==
                                    absl::StripSuffix(config.restore.backup_url, "/");
@@ -384,21 +387,21 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
 
 // The first rule that applies decides. CompleteConfig has refused a directory of etcd that kvd
 // cannot convert, because it needs that directory's list of members (storage/etcd/directory.h).
-StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
+StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                       absl::Duration failing_for) {
-  if (config.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
+  if (config.storage.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
   const absl::Status supported = CheckMachineVersion(
-      "the data in " + config.data_dir, facts.machine_version.value_or(config.machine_version),
-      config.machine_version);
+      "the data in " + config.storage.data_dir,
+      facts.machine_version.value_or(config.member.machine_version), config.member.machine_version);
   if (!supported.ok())
     return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
   if (facts.of_etcd && config.restore.fetches_backup()) {
-    return RefuseForGood(config.given_dir() +
+    return RefuseForGood(config.storage.given_dir() +
                          " has data of etcd; remove --restore-from, or use an empty directory");
   }
   if (facts.of_etcd)
-    return {Step::kConvert, "converting the data of etcd: data-dir=" + config.given_dir()};
+    return {Step::kConvert, "converting the data of etcd: data-dir=" + config.storage.given_dir()};
   if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
   if (const absl::Status fits = CheckIdentity(facts, config); !fits.ok())
     return CannotUse(fits, config);
@@ -412,49 +415,51 @@ std::string_view ToString(StartPlan::Step step) {
   return kNames.at(static_cast<size_t>(step));
 }
 
-std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& config) {
+std::string StaleNextStep(const cluster::Identity& identity, const MemberOptions& member,
+                          const StorageOptions& storage) {
   if (identity.superseded_by != 0) {
-    if (!config.discovery) {
+    if (!member.discovery) {
       return fmt::format(
           "to join the new cluster, run \"kvctl member add {} --peer-urls={}\" on one of its "
           "members, and start with an empty data directory and --initial-cluster-state=existing; "
           "keep {} if you may still need its data",
-          config.name, fmt::join(config.peer_urls, ","), config.data_dir);
+          member.name, fmt::join(member.peer_urls, ","), storage.data_dir);
     }
     return fmt::format(
         "its next start asks to join the new cluster as a new member; the old data is kept in "
         "{}{:x}",
-        config.Path(kSupersededPrefix), identity.member_id);
+        storage.Path(kSupersededPrefix), identity.member_id);
   }
-  if (config.discovery) {
+  if (member.discovery) {
     return fmt::format(
         "an old copy of it was restored, or it lost synced data. This member stops. Its next start "
         "asks to join as a new member. The old data in {} is kept until a leader accepts it",
-        config.data_dir);
+        storage.data_dir);
   }
   return fmt::format(
       "an old copy of it was restored, or it lost synced data. It must not vote any more. If "
       "\"kvctl status\" on a live member shows this member as up, it runs on another disk, so "
       "leave it alone. Otherwise run \"kvctl member remove {:x}\" and \"kvctl member add {}\" "
       "there, then start with an empty data directory instead of {}",
-      identity.member_id, config.name, config.data_dir);
+      identity.member_id, member.name, storage.data_dir);
 }
 
-std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config) {
-  const std::string& dir = config.given_dir();
+std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions& member,
+                          const StorageOptions& storage) {
+  const std::string& dir = storage.given_dir();
   const std::string start =
-      config.discovery ? "Start kvd with the old cluster's running members in --join."
+      member.discovery ? "Start kvd with the old cluster's running members in --join."
                        : "Start kvd with all members of the old cluster in --initial-cluster, and "
                          "with --initial-cluster-state=existing.";
   std::string rejoin = "2. " + start;
-  if (!config.discovery && identity.claimed_as != 0) {
+  if (!member.discovery && identity.claimed_as != 0) {
     rejoin = fmt::format(
         "2. On a member of the old cluster, check that \"kvctl status\" shows this member as down, "
         "and replace it.\n"
         "    kvctl member remove {:x}\n"
         "    kvctl member add {} --peer-urls={}\n"
         "3. {}",
-        identity.claimed_as, ShellQuoted(config.name), ShellQuotedList(config.peer_urls), start);
+        identity.claimed_as, ShellQuoted(member.name), ShellQuotedList(member.peer_urls), start);
   }
   return fmt::format(
       "this member bootstrapped an empty cluster, but cluster {old:x} then contacted it as one of "
@@ -470,16 +475,17 @@ std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& c
       "--force-new-cluster={name}={old:x}",
       fmt::arg("old", identity.claimed_by), fmt::arg("dir", dir),
       fmt::arg("move", MoveFilesCommand(dir, fmt::format("{}-{:x}", dir, identity.cluster_id))),
-      fmt::arg("rejoin", rejoin), fmt::arg("name", config.name));
+      fmt::arg("rejoin", rejoin), fmt::arg("name", member.name));
 }
 
-bool MustAskBackup(const NodeConfig& config) {
-  return !config.restore.backup_url.empty() && config.restore.from != kRestoreFromKvctl;
+bool MustAskBackup(const RestoreSettings& restore) {
+  return !restore.backup_url.empty() && restore.from != kRestoreFromKvctl;
 }
 
 cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
                                           const cluster::RecoveryFacts& seen,
-                                          const NodeConfig& config, absl::Duration unchanged_for) {
+                                          const StartOptions& config,
+                                          absl::Duration unchanged_for) {
   const std::vector<cluster::BackupEnd>& ends = seen.backups;
   if (ends.front().absent && !facts.automatic_restore) return {};
   for (const cluster::BackupEnd& end : ends) {
@@ -516,7 +522,7 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
         fmt::format("an operator, because {} may still have the data of cluster {:x}. Next: move "
                     "{} away, and add this member to that cluster again. If that cluster is lost, "
                     "restart this member",
-                    who.name, newest.cluster_id, config.data_dir)};
+                    who.name, newest.cluster_id, config.storage.data_dir)};
   }
   if (facts.automatic_restore && facts.restore->revision != newest.revision) {
     return {

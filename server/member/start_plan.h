@@ -13,6 +13,23 @@
 
 namespace kv {
 
+// How a blank disk becomes a member, if MemberOptions::initial_cluster lists its peers.
+struct BootstrapSettings {
+  std::string token;            // --initial-cluster-token. Discovery uses it too.
+  bool cluster_exists = false;  // --initial-cluster-state=existing
+  // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
+  absl::Status initial_cluster_error;
+};
+
+// All options that decide what a start does.
+struct StartOptions {
+  MemberOptions member;
+  StorageOptions storage;
+  BootstrapSettings bootstrap;
+  RestoreSettings restore;
+  cluster::ForceOptions force;
+};
+
 struct StartPlan {
   enum class Step {
     kRefuse,      // Exit with `exit_status`.
@@ -38,17 +55,20 @@ struct StartPlan {
 std::string_view ToString(StartPlan::Step step);
 
 // All inspections of the last `failing_for` have found a DiskFacts::voting_error of this kind.
-StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config, absl::Duration failing_for);
+StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
+                      absl::Duration failing_for);
 // The advice for the operator of a STALE disk.
-std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& config);
+std::string StaleNextStep(const cluster::Identity& identity, const MemberOptions& member,
+                          const StorageOptions& storage);
 // The error and the advice for a disk with Identity::claimed_by (probation.h).
-std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config);
+std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions& member,
+                          const StorageOptions& storage);
 
 // Whether blank disks must read the continuous backup before they found a cluster.
-bool MustAskBackup(const NodeConfig& config);
+bool MustAskBackup(const RestoreSettings& restore);
 // Decides what they may do beside `seen.backups`, which have been equal for `unchanged_for`.
 cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
                                           const cluster::RecoveryFacts& seen,
-                                          const NodeConfig& config, absl::Duration unchanged_for);
+                                          const StartOptions& config, absl::Duration unchanged_for);
 
 }  // namespace kv

@@ -44,9 +44,9 @@ void Startup::Start() {
   // Another process may be changing the files. Without LOCK there is none, and a refusal should
   // create nothing.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
-  facts_ = Inspect(context_.env, context_.config);
+  facts_ = Inspect(context_.env, options_.member, options_.storage, options_.force);
   const absl::Duration failing_for = disk_.recheck().Record(DiskFinding::Of(facts_.voting_error()));
-  const StartPlan plan = DecideStart(facts_, context_.config, failing_for);
+  const StartPlan plan = DecideStart(facts_, options_, failing_for);
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
@@ -62,7 +62,7 @@ bool Startup::Lock() {
   if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
-                    context_.config.data_dir));
+                    options_.storage.data_dir));
   }
   Later(kLockRetry, [this] { Start(); });
   return false;
@@ -149,7 +149,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
   for (const char* folder : {"member/incoming", "member/outgoing"}) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
   }
-  const DiskSpace disk = context_.config.measure_disk().value_or(DiskSpace());
+  const DiskSpace disk = options_.storage.measure_disk().value_or(DiskSpace());
   // A start may write the whole log once more, into the state.
   const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
   if (context_.runtime.Uptime() >= earliest && disk.free >= mib << 20 &&
@@ -161,29 +161,31 @@ void Startup::AwaitSpace(absl::Duration earliest) {
   context_.SetDiskHealth(health);
   Halt(fmt::format(
       "waiting for {} MiB of free space and for free inodes in {}, because the disk was full", mib,
-      context_.config.data_dir));
+      options_.storage.data_dir));
   Later(kSpacePoll, [this, earliest] { AwaitSpace(earliest); });
 }
 
 void Startup::Force() {
-  ForceNewCluster(context_, disk_, *backups_, node_status()).Start([this](const auto& outcome) {
-    if (!context_.active()) return;
-    if (outcome.ok() && !disk_.identity().initialized) return OpenData();
-    if (IsTransientDiskError(outcome)) return Fail(outcome);
-    if (const absl::Status recorded = disk_.RefuseOrder(); !recorded.ok()) return done_(recorded);
-    if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
-      plan_.reset();
-      return Start();
-    }
-    const bool stays_up = context_.config.discovery.has_value();
-    stays_up ? Halt(std::string(Message(outcome))) : done_(outcome);
-  });
+  ForceNewCluster(context_, disk_, *backups_, options_.force, node_status())
+      .Start([this](const auto& outcome) {
+        if (!context_.active()) return;
+        if (outcome.ok() && !disk_.identity().initialized) return OpenData();
+        if (IsTransientDiskError(outcome)) return Fail(outcome);
+        if (const absl::Status recorded = disk_.RefuseOrder(options_.force.order); !recorded.ok())
+          return done_(recorded);
+        if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
+          plan_.reset();
+          return Start();
+        }
+        const bool stays_up = context_.config.discovery.has_value();
+        stays_up ? Halt(std::string(Message(outcome))) : done_(outcome);
+      });
 }
 
 void Startup::BecomeMember() {
   bootstrap_ = std::make_unique<BootstrapDriver>(context_, disk_, MakeBootstrapOptions(),
                                                  std::bind_front(&Startup::OnBootstrapped, this));
-  if (MustAskBackup(context_.config)) AskBackup();
+  if (MustAskBackup(options_.restore)) AskBackup();
   bootstrap_->Start();
 }
 
@@ -205,28 +207,28 @@ void Startup::DropBootstrap() {
 }
 
 cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
-  const NodeConfig& config = context_.config;
+  const MemberOptions& config = context_.config;
   cluster::BootstrapOptions options{.name = config.name,
                                     .list = config.initial_cluster,
                                     .discovery = config.discovery,
                                     .peer_urls = disk_.peer_urls(),
                                     .client_urls = config.client_urls,
-                                    .token_hash = cluster::HashToken(config.initial_cluster_token),
+                                    .token_hash = cluster::HashToken(options_.bootstrap.token),
                                     .config_hash = {},
                                     .version = config.version,
                                     .machine_version = config.machine_version,
-                                    .cluster_exists = config.initial_cluster_exists,
+                                    .cluster_exists = options_.bootstrap.cluster_exists,
                                     .backup = disk_.backup(),
                                     .log_damaged = disk_.log_damaged(),
-                                    .asks_backup = MustAskBackup(config),
+                                    .asks_backup = MustAskBackup(options_.restore),
                                     .automatic_restore = facts_.automatic_restore.has_value(),
-                                    .needs_backup = !config.restore.from.empty()};
+                                    .needs_backup = !options_.restore.from.empty()};
   if (config.discovery) {
     options.discovery->has_marker = config.marker != nullptr;
-    options.discovery->limit = config.reconciler.limit();
+    options.discovery->limit = voter_limit_;
   } else {
     options.config_hash =
-        cluster::HashConfiguration(config.initial_cluster_token, config.initial_cluster);
+        cluster::HashConfiguration(options_.bootstrap.token, config.initial_cluster);
   }
   return options;
 }
@@ -249,7 +251,7 @@ void Startup::AskBackup() {
     if (drivers != drivers_ || !context_.active()) return;
     if (std::exchange(backup_ends_, seen.backups) != seen.backups)
       backup_since_ = context_.runtime.Uptime();
-    bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, context_.config, asked - backup_since_));
+    bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, options_, asked - backup_since_));
     Later(kStorePoll, [this] { AskBackup(); });
   };
   backups_->Read(0, kStoreTimeout, Lineage(), [this, decide](const BackupSurvey::Found& found) {
@@ -271,12 +273,12 @@ void Startup::AskBackup() {
 // restored. See Bootstrap::Output::restore for `cluster_id`.
 void Startup::StageBackup(uint64_t cluster_id) {
   const absl::Duration begun = context_.runtime.Uptime();
-  const absl::StatusOr<bool> staged = disk_.StageBackup(cluster_id);
+  const absl::StatusOr<bool> staged = disk_.StageBackup(options_.restore, cluster_id);
   if (staged.ok() && !*staged) {
     const std::string wanted = fmt::format(
         "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < "
         "FILE\" on the machine or in the pod of \"{}\"",
-        context_.config.data_dir, context_.config.name);
+        options_.storage.data_dir, context_.config.name);
     if (wait_log_limit_.Allow(begun)) context_.Info("waiting for " + wanted);
     context_.Report(disk_.identity().state, {wanted});
     return Later(kBackupPoll, [this, cluster_id] { StageBackup(cluster_id); });
@@ -297,7 +299,8 @@ void Startup::OpenData(const std::optional<raft::Members>& joined) {
       context_.config.discovery && identity.initialized && identity.superseded_by == 0;
   absl::Status ready = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
   // An order that was set before this disk joined its cluster must not act at a later start.
-  if (context_.config.force_new_cluster == identity.cluster_id) ready.Update(disk_.RefuseOrder());
+  if (options_.force.cluster_id == identity.cluster_id)
+    ready.Update(disk_.RefuseOrder(options_.force.order));
   absl::StatusOr<MemberData> data =
       ready.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : ready;
   if (!data.ok()) return Fail(data.status());
@@ -365,7 +368,7 @@ absl::Status Startup::Listen() {
 
 absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
   ASSIGN_OR_RETURN(const cluster::Hello hello, cluster::DecodeHello(request));
-  const NodeConfig& config = context_.config;
+  const MemberOptions& config = context_.config;
   if (hello.to_name() == config.name) {
     if (bootstrap_) bootstrap_->OnHello(hello.self());
     return cluster::EncodeHello(node_status());

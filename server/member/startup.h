@@ -21,6 +21,7 @@
 #include "server/member/bootstrap_driver.h"
 #include "server/member/data_directory.h"
 #include "server/member/recovery.h"
+#include "server/replica/forward.h"
 
 namespace kv {
 
@@ -29,8 +30,12 @@ class Startup {
   using Done = std::function<void(absl::StatusOr<MemberData>)>;
   // Adds the leader and the summary of the log to the response to a Hello.
   using AddRunningStatus = std::function<void(cluster::NodeStatus&)>;
-  Startup(NodeContext& context, DataDirectory& disk, AddRunningStatus add_running_status, Done done)
+  // `options` must outlive this object. `voter_limit` is sent with each request to join.
+  Startup(NodeContext& context, const StartOptions& options, VoterLimit voter_limit,
+          DataDirectory& disk, AddRunningStatus add_running_status, Done done)
       : context_(context),
+        options_(options),
+        voter_limit_(voter_limit),
         disk_(disk),
         add_running_status_(std::move(add_running_status)),
         done_(std::move(done)) {}
@@ -67,6 +72,8 @@ class Startup {
   absl::StatusOr<std::string> AnswerHello(const std::string& request);
 
   NodeContext& context_;
+  const StartOptions& options_;
+  const VoterLimit voter_limit_;
   DataDirectory& disk_;
   const AddRunningStatus add_running_status_;
   const Done done_;
@@ -81,7 +88,7 @@ class Startup {
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
   absl::Duration backup_since_;
   std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.
-  const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(context_.config.restore, context_);
+  const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(options_.restore, context_);
   std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the disk is becoming a member.
   std::optional<MemberData> unchecked_data_;    // Set while CheckSoleVoter runs.
 };

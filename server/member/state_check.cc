@@ -114,7 +114,9 @@ bool IsOutvoted(MemberId member, const raft::Members& members,
   return outvoted;
 }
 
-void StateCheck::Start() {
+void StateCheck::Start(absl::Duration interval, absl::Duration retry_pause) {
+  interval_ = interval;
+  retry_pause_ = retry_pause;
   context_.network.Handle(kStateHashCall,
                           ServeOnLoop(context_.handle, std::bind_front(&StateCheck::Serve, this)));
   context_.network.Handle(
@@ -184,7 +186,7 @@ void StateCheck::Hash(Revision revision, Index index,
 }
 
 Task<> StateCheck::Run() {
-  absl::Duration pause = context_.config.state_check_interval;
+  absl::Duration pause = interval_;
   while (true) {
     co_await context_.Sleep(pause);
     // Each member first checks its own large values.
@@ -198,7 +200,7 @@ Task<> StateCheck::Run() {
       });
     }
     const absl::StatusOr<absl::Duration> at_least = co_await Compare();
-    pause = std::max(context_.config.state_check_interval, *at_least);
+    pause = std::max(interval_, *at_least);
   }
 }
 
@@ -246,7 +248,7 @@ Task<absl::Duration> StateCheck::Compare() {
     const bool grew = replica_.Status().last.index != index;
     if (!std::exchange(busy_, grew) && grew) continue;
     if (!Evaluate(round)) co_return kPauseFactor* took;
-    co_await context_.Sleep(context_.config.replica.tick);
+    co_await context_.Sleep(retry_pause_);
   }
   differed_.clear();
   co_return absl::ZeroDuration();

@@ -54,7 +54,8 @@ class StateCheck {
  public:
   StateCheck(NodeContext& context, Replica& replica, KvMachine& machine)
       : context_(context), replica_(replica), machine_(machine) {}
-  void Start();
+  // Checks every `interval`, and repeats a check that has found a mismatch after `retry_pause`.
+  void Start(absl::Duration interval, absl::Duration retry_pause);
 
  private:
   struct Round {
@@ -83,6 +84,8 @@ class StateCheck {
   NodeContext& context_;
   Replica& replica_;
   KvMachine& machine_;
+  absl::Duration interval_;
+  absl::Duration retry_pause_;
   const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Its end cancels a value check.
   std::optional<std::string> own_;        // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.

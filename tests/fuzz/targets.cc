@@ -103,10 +103,11 @@ class FuzzedMember final : private ProcessHooks {
 
   NodeConfig MakeConfig() const {
     NodeConfig config;
-    config.data_dir = directory_.path() + "/data";
-    config.peer_urls = {"http://127.0.0.1:1"};
-    config.initial_cluster = {{.name = config.name, .peer_urls = config.peer_urls}};
-    config.command_fields_max = 100;
+    config.storage.data_dir = directory_.path() + "/data";
+    config.member.peer_urls = {"http://127.0.0.1:1"};
+    config.member.initial_cluster = {
+        {.name = config.member.name, .peer_urls = config.member.peer_urls}};
+    config.storage.command_fields_max = 100;
     return config;
   }
 

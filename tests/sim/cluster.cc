@@ -185,61 +185,63 @@ class Cluster::Hooks final : public ProcessHooks {
 
 NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   NodeConfig config;
-  config.name = host.name;
-  config.data_dir = kDataDir;
+  config.member.name = host.name;
+  config.storage.data_dir = kDataDir;
   if (options_.pods) {
-    config.discovery.emplace();
-    config.discovery->slot_prefix = kSlotPrefix;
-    config.discovery->slot_urls = [](const std::string& name) { return std::vector{UrlOf(name)}; };
-    config.discovery->founders_max = options_.founders_max;
-    config.reconciler.slot_prefix = kSlotPrefix;
-    config.reconciler.standby_learners = options_.standbys;
-    if (options_.standbys) config.reconciler.max_voters = 3;
-    config.desired = platform_.desired();
-    config.names = platform_.names();
-    if (options_.marker) config.marker = platform_.marker();
+    config.member.discovery.emplace();
+    config.member.discovery->slot_prefix = kSlotPrefix;
+    config.member.discovery->slot_urls = [](const std::string& name) {
+      return std::vector{UrlOf(name)};
+    };
+    config.member.discovery->founders_max = options_.founders_max;
+    config.membership.reconciler.slot_prefix = kSlotPrefix;
+    config.membership.reconciler.standby_learners = options_.standbys;
+    if (options_.standbys) config.membership.reconciler.max_voters = 3;
+    config.member.desired = platform_.desired();
+    config.member.names = platform_.names();
+    if (options_.marker) config.member.marker = platform_.marker();
   }
   for (const Host& listed : hosts_) {
     if (options_.pods) continue;
     const bool known = host.founder ? listed.founder : host.joins && !listed.retired;
     if (known || &listed == &host) {
-      config.initial_cluster.push_back({.name = listed.name, .peer_urls = {listed.url}});
+      config.member.initial_cluster.push_back({.name = listed.name, .peer_urls = {listed.url}});
       process->listed.push_back(listed.number);
     }
   }
-  std::ranges::sort(config.initial_cluster, {}, &cluster::ListedMember::name);
+  std::ranges::sort(config.member.initial_cluster, {}, &cluster::ListedMember::name);
   if (options_.join) {
-    config.discovery.emplace();
-    config.discovery->slots = std::exchange(config.initial_cluster, {});
-    config.discovery->founders_max = options_.founders_max;
+    config.member.discovery.emplace();
+    config.member.discovery->slots = std::exchange(config.member.initial_cluster, {});
+    config.member.discovery->founders_max = options_.founders_max;
   }
-  config.initial_cluster_exists = host.joins;
-  config.initial_cluster_token = "sim";
-  config.peer_urls = {host.url};
-  config.client_urls = {"http://" + host.name + ":2379"};
-  config.version = "sim";
+  config.bootstrap.cluster_exists = host.joins;
+  config.bootstrap.token = "sim";
+  config.member.peer_urls = {host.url};
+  config.member.client_urls = {"http://" + host.name + ":2379"};
+  config.member.version = "sim";
   config.replica.tick = options_.tick;
   config.replica.raft = options_.raft;
   // Each member's wall clock is seven minutes off from the next, which is more than a token's TTL.
-  config.now = [this, error = absl::Minutes(7) * host.number] {
+  config.member.now = [this, error = absl::Minutes(7) * host.number] {
     return absl::FromUnixSeconds(1'800'000'000) + absl::Nanoseconds(scheduler_.now()) + error;
   };
-  config.machine_version =
+  config.member.machine_version =
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.replica.raft.election_ticks = host.election_ticks;
   const auto at = static_cast<size_t>(host.number - 1);
   if (at < options_.leader_priorities.size())
     config.replica.leader_priority = options_.leader_priorities[at];
-  config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
+  config.repair.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
   // The steps of a scrub depend on the files, and so on the threads of RocksDB.
-  if (options_.real_rocksdb) config.scrub_interval = absl::ZeroDuration();
-  config.acknowledged_interval = absl::Nanoseconds(options_.acknowledged_interval);
+  if (options_.real_rocksdb) config.repair.scrub_interval = absl::ZeroDuration();
+  config.membership.acknowledged_interval = absl::Nanoseconds(options_.acknowledged_interval);
   config.replica.inflight_bytes_max = options_.inflight_bytes_max;
   config.replica.flush_log_bytes = options_.flush_log_bytes;
-  config.record_cache_bytes = size_t{64} << 10;
-  config.memtable_bytes = size_t{1} << 20;
-  config.block_cache_bytes = size_t{1} << 20;
-  config.open_database = host.disk->opener();
+  config.storage.record_cache_bytes = size_t{64} << 10;
+  config.storage.memtable_bytes = size_t{1} << 20;
+  config.storage.block_cache_bytes = size_t{1} << 20;
+  config.storage.open_database = host.disk->opener();
   if (configure) configure(host, config);
   process->priority = config.replica.leader_priority;
   return config;

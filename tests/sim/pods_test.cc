@@ -58,8 +58,8 @@ class PodStory {
   // Changes the pod template, which applies to each process that starts from now on.
   void SetLimit(VoterLimit limit) {
     cluster().configure = [limit](const Host&, NodeConfig& config) {
-      config.reconciler.max_voters = limit.max_voters;
-      config.reconciler.standby_learners = limit.standbys;
+      config.membership.reconciler.max_voters = limit.max_voters;
+      config.membership.reconciler.standby_learners = limit.standbys;
     };
   }
   // Restarts the pods one at a time.

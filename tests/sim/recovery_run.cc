@@ -98,9 +98,9 @@ RecoveryRun::RecoveryRun(uint64_t seed, bool trace, bool trace_wire)
 }
 
 void RecoveryRun::Configure(const Host& host, NodeConfig& config) {
-  config.force_new_cluster = SiteOf(host).force;
-  config.force_order = SiteOf(host).order;
-  if (has_marker_) config.marker = cluster_.platform().marker();
+  config.force.cluster_id = SiteOf(host).force;
+  config.force.order = SiteOf(host).order;
+  if (has_marker_) config.member.marker = cluster_.platform().marker();
   if (!has_backup_) return;
   backup::Options member;
   member.store = &store_;

@@ -55,9 +55,9 @@ RepairRun::RepairRun(uint64_t seed, bool trace, bool trace_wire)
   }
   cluster_.configure = [this, backups = cluster_.configure](const Host& host, NodeConfig& config) {
     if (backups) backups(host, config);
-    config.scrub_interval = absl::Nanoseconds(kScrubInterval);
-    if (forced_.contains(host.number)) config.force_new_cluster = cluster_.id();
-    config.force_order = "order";
+    config.repair.scrub_interval = absl::Nanoseconds(kScrubInterval);
+    if (forced_.contains(host.number)) config.force.cluster_id = cluster_.id();
+    config.force.order = "order";
   };
 }
 

@@ -105,8 +105,8 @@ bool KeepsItsFiles(const Host& host, MemberId id) {
 // Returns a follower that would rejoin by itself, and that notices errors in all of its files.
 Host& ScrubbingFollower(Story& story) {
   story.cluster().configure = [](const Host&, NodeConfig& config) {
-    config.scrub_interval = absl::Seconds(2);
-    config.now = [] { return TimeOfDay(0); };
+    config.repair.scrub_interval = absl::Seconds(2);
+    config.member.now = [] { return TimeOfDay(0); };
   };
   Host& host = story.Follower();
   Reboot(story, host);
@@ -169,7 +169,7 @@ TEST_CASE("a member stays out at the third repair in a day, also after a restart
   Story story(3);
   absl::Time now = TimeOfDay(0);
   story.cluster().configure = [&now](const Host&, NodeConfig& config) {
-    config.now = [&now] { return now; };
+    config.member.now = [&now] { return now; };
   };
   Host& host = story.Follower();
   Reboot(story, host);
@@ -219,7 +219,7 @@ TEST_CASE("a member whose keys differ is repaired, unless no majority contradict
 TEST_CASE("a member whose keys differ serves nothing after it loses the file of repairs") {
   Story story(3, 7, [](ClusterOptions& options) { options.state_check_interval = 2 * kSecond; });
   story.cluster().configure = [](const Host&, NodeConfig& config) {
-    config.now = [] { return TimeOfDay(0); };
+    config.member.now = [] { return TimeOfDay(0); };
   };
   Host& rotten = story.Follower();
   Reboot(story, rotten);

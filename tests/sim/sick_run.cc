@@ -63,8 +63,8 @@ SickRun::SickRun(uint64_t seed, bool trace, bool trace_wire)
       sickness_(HasBadDisk(seed) ? Sickness::kBadDisk
                                  : static_cast<Sickness>(seed / 2 % (kSicknessNames.size() - 1))) {
   cluster_.configure = [](const Host& host, NodeConfig& config) {
-    config.disk_was_full = host.disk->full();
-    config.measure_disk = [&host] {
+    config.storage.disk_was_full = host.disk->full();
+    config.storage.measure_disk = [&host] {
       return DiskSpace{.free = host.disk->full() ? 0 : uint64_t{1} << 40};
     };
     config.processor_load = [&host] {

@@ -56,7 +56,7 @@ class SimDisk {
   ~SimDisk();
 
   rocksdb::Env* env() { return files_->env(); }
-  OpenDatabase opener();  // For NodeConfig.
+  OpenDatabase opener();  // For StorageOptions.
 
   // End the current process's access to the disk; the next process finds what survived. The old
   // process may still be destroyed afterwards, but changes nothing any more.

@@ -128,12 +128,13 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_de
   if (self != config.initial_cluster.end()) {
     if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
     // Use this member's URLs from --initial-cluster, because etcd accepts these cases too.
-    if (config.node.initial_cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
+    if (config.node.bootstrap.cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
         IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
       return self->peer_urls;
     }
   }
-  config.node.peer_urls_are_guessed = listens_by_default || std::ranges::any_of(listen, IsWildcard);
+  config.node.member.peer_urls_are_guessed =
+      listens_by_default || std::ranges::any_of(listen, IsWildcard);
   // Drop loopback URLs if there are others, because remote peers cannot use them.
   if (!std::ranges::all_of(listen, &Url::IsLocal)) {
     std::erase_if(listen, std::mem_fn(&Url::IsLocal));
@@ -154,11 +155,11 @@ void ShareMemory(Config& config) {
   const uint64_t caches = memory - (writes - log_share) - log;
   NodeConfig& node = config.node;
   node.replica.raft.max_log_bytes = log;
-  node.log_memtable_bytes = writes - 2 * log_share;
+  node.storage.log_memtable_bytes = writes - 2 * log_share;
   // During a flush, the memtables take up to 2.5 times this size.
-  node.memtable_bytes = log_share / 2;
-  node.block_cache_bytes = caches / 3 * 2;
-  node.record_cache_bytes = caches / 3;
+  node.storage.memtable_bytes = log_share / 2;
+  node.storage.block_cache_bytes = caches / 3 * 2;
+  node.storage.record_cache_bytes = caches / 3;
   // The next two limits cost no extra memory, because they count entries already in the log.
   node.replica.flush_log_bytes = log / 2;
   node.replica.raft.max_inflight_bytes = std::min(raft::Options().max_inflight_bytes, log / 2);
@@ -389,7 +390,7 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
 absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& config) {
   absl::Status listed = MatchListed(sources, config);
   if (listed.ok() || !has_data) return listed;
-  config.node.initial_cluster_error = listed;
+  config.node.bootstrap.initial_cluster_error = listed;
   config.warnings.push_back(
       fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
                   "cluster knows its members; it differs from --initial-advertise-peer-urls",
@@ -569,22 +570,24 @@ void DeriveOptions(Config& config) {
   tracing::Settings& spans = config.tracing;
   if (spans.service_name.empty()) spans.service_name = config.as_etcd ? "etcd" : "kvd";
   if (spans.instance_id.empty()) spans.instance_id = config.name;
-  node.name = config.name;
-  node.data_dir = config.data_dir;
+  node.member.name = config.name;
+  node.storage.data_dir = config.data_dir;
   if (!config.etcd_dir.empty())
-    node.etcd = std::make_shared<EtcdDirectory>(config.etcd_dir, config.etcd_wal_dir);
-  node.version = api::kKvdVersion;
-  node.peer_urls = Texts(config.initial_advertise_peer_urls);
-  node.client_urls = Texts(config.advertise_client_urls);
+    node.storage.etcd = std::make_shared<EtcdDirectory>(config.etcd_dir, config.etcd_wal_dir);
+  node.member.version = api::kKvdVersion;
+  node.member.peer_urls = Texts(config.initial_advertise_peer_urls);
+  node.member.client_urls = Texts(config.advertise_client_urls);
   for (const ListedMember& listed : config.initial_cluster) {
-    node.initial_cluster.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
+    node.member.initial_cluster.push_back(
+        {.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
   }
   if (config.discovery.on()) DeriveDiscovery(config);
-  if (config.force_name == config.name) node.force_new_cluster = config.force_cluster_id;
+  if (config.force_name == config.name) node.force.cluster_id = config.force_cluster_id;
   node.restore.options.mark_compacted = node.restore.options.bump > 0;
   node.replica.raft.election_ticks =
       static_cast<int>(services.election_timeout / node.replica.tick);
-  node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
+  node.storage.command_fields_max =
+      std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
   config.stop.leaderless_max = 10 * services.election_timeout;
 
   services.http.listen_urls = Texts(config.listen_client_urls);
@@ -612,7 +615,7 @@ std::string VersionText(bool as_etcd) {
 
 // Sets the flag defaults that differ from the defaults in the modules' option structs.
 Config::Config() {
-  node.initial_cluster_token = "kvd-cluster";
+  node.bootstrap.token = "kvd-cluster";
   node.restore.options.bump = kRevisionBump;
   services.http.concurrent_streams_max = UINT32_MAX;
 }

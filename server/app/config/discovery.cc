@@ -130,10 +130,10 @@ FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
 // Reads NAME=CLUSTER[:discard-newer][:NUMBER], which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
   if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // "false" is etcd's default.
-  config.node.force_order = text;
+  config.node.force.order = text;
   if (cluster::NumberOfOrder(text)) text = text.substr(0, text.rfind(':'));
-  config.node.force_discards_newer = text.ends_with(cluster::kDiscardNewer);
-  if (config.node.force_discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
+  config.node.force.discards_newer = text.ends_with(cluster::kDiscardNewer);
+  if (config.node.force.discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
   const size_t equals = text.rfind('=');
   const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
   config.force_cluster_id = ParseNumber<uint64_t>(id, 16).value_or(0);
@@ -305,12 +305,12 @@ Flags DiscoveryFlags(Config& config) {
        "[name=]host[:port],...: the members that create the cluster; others join them", "none",
        kDiscoveryGroup},
       {"membership-timeout",
-       Into(config.node.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
+       Into(config.node.membership.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
        "downtime before a member is replaced; surplus pods are removed after 3x as long", "10s",
        kDiscoveryGroup},
-      {"max-voters", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax),
+      {"max-voters", IntoNumber(config.node.membership.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; set the same value on all members", "7", kDiscoveryGroup},
-      {"standby-learners", Into(config.node.reconciler.standby_learners),
+      {"standby-learners", Into(config.node.membership.reconciler.standby_learners),
        "accept more members than --max-voters, as standbys: they serve clients, but do not vote",
        "false", kDiscoveryGroup},
 
@@ -394,7 +394,7 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
     return InvalidArgument("--initial-cluster and {} both define the members; remove one of them",
                            flag);
   }
-  if (config.node.initial_cluster_exists) {
+  if (config.node.bootstrap.cluster_exists) {
     return InvalidArgument(
         "--initial-cluster-state=existing needs --initial-cluster; remove it, because "
         "{} detects an existing cluster",
@@ -410,25 +410,26 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
 void DeriveDiscovery(Config& config) {
   const DiscoveryConfig& settings = config.discovery;
   NodeConfig& node = config.node;
-  cluster::Discovery& discovery = node.discovery.emplace();
+  cluster::Discovery& discovery = node.member.discovery.emplace();
   for (const ListedMember& listed : settings.join) {
     discovery.slots.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
   }
-  discovery.slot_prefix = node.reconciler.slot_prefix = settings.statefulset;
+  discovery.slot_prefix = node.membership.reconciler.slot_prefix = settings.statefulset;
   discovery.slot_urls =
       [settings, own = config.initial_advertise_peer_urls.front()](const std::string& name) {
         return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
       };
-  discovery.founders_max = std::min(discovery.founders_max, node.reconciler.max_voters);
+  discovery.founders_max = std::min(discovery.founders_max, node.membership.reconciler.max_voters);
   // Only one member restores the backup; the others replicate its data.
   if (!node.restore.from.empty()) discovery.founders_max = 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
   discovery.may_found_alone = config.initial_cluster_is_new;
   discovery.replaces_ephemeral =
       node.restore.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
-  node.count_decides =
+  node.membership.count_decides =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
-  if (node.count_decides) config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);
+  if (node.membership.count_decides)
+    config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);
 }
 
 }  // namespace kv

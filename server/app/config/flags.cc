@@ -143,13 +143,13 @@ FlagResult ReadWalDir(std::string_view text, Config& config) {
 }
 
 absl::Status ReadInitialClusterToken(std::string_view text, Config& config) {
-  if (!text.empty()) config.node.initial_cluster_token = text;
+  if (!text.empty()) config.node.bootstrap.token = text;
   return text.size() > 1024 ? InvalidArgument("must have at most 1024 characters")
                             : absl::OkStatus();
 }
 
 absl::Status ReadInitialClusterState(std::string_view text, Config& config) {
-  config.node.initial_cluster_exists = text == "existing";
+  config.node.bootstrap.cluster_exists = text == "existing";
   config.initial_cluster_is_new = text == "new";
   return text == "new" || text == "existing" ? absl::OkStatus()
                                              : InvalidArgument("must be new or existing");
@@ -311,9 +311,11 @@ Flags UsedFlags(Config& config) {
       {"auto-compaction-retention", Into(config.auto_compaction_retention),
        "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
        "0", kLimits},
-      {"compact-hash-check-time", IntoNearest(config.node.state_check_interval, absl::Seconds(1)),
+      {"compact-hash-check-time",
+       IntoNearest(config.node.repair.state_check_interval, absl::Seconds(1)),
        "interval between comparisons of the members' data", "1m", kLimits},
-      {"scrub-interval", Into(config.node.scrub_interval, ReadLongDuration, absl::ZeroDuration()),
+      {"scrub-interval",
+       Into(config.node.repair.scrub_interval, ReadLongDuration, absl::ZeroDuration()),
        "time in which the member reads all its files once, to find damage; 0s: never", "24h",
        kLimits},
       {"snapshot-format", Into(config.services.snapshot_format, ReadSnapshotFormat),

@@ -53,7 +53,7 @@ Flags RemovedFlags(Config& config) {
     const DiscoveryConfig& discovery = config.discovery;
     return discovery.statefulset.empty() || !discovery.marker || value == discovery.MarkerName();
   };
-  absl::Duration& timeout = config.node.reconciler.membership_timeout;
+  absl::Duration& timeout = config.node.membership.reconciler.membership_timeout;
   // All of these were removed in 0.4.0.
   return {
       Removed("lease-reads", AlwaysHarmless,

@@ -10,6 +10,7 @@
 // choice replaces the successor even while it runs. Pure.
 #pragma once
 
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -21,6 +22,15 @@ namespace kv::cluster {
 
 // Suffix of --force-new-cluster that accepts losing newer data on other disks and in the backup.
 inline constexpr std::string_view kDiscardNewer = ":discard-newer";
+
+// The value of --force-new-cluster.
+struct ForceOptions {
+  // The lost cluster, or 0 if the flag does not name this member. It is ignored unless it is the
+  // disk's cluster or, after a fork, the successor.
+  uint64_t cluster_id = 0;
+  bool discards_newer = false;  // The flag has the suffix kDiscardNewer.
+  std::string order;            // The flag's whole text.
+};
 
 // An order that was refused never acts. A new order differs from it by a last suffix such as ":2".
 std::optional<uint16_t> NumberOfOrder(std::string_view order);

@@ -78,7 +78,8 @@ void AddToNode(Options options, NodeConfig& config) {
   config.restore.source = std::make_shared<FileOrStoreSource>(shared);
   config.restore.backup_url = shared->url;
   config.restore.backup_interval = shared->interval;
-  config.backup_key_file = shared->key_file;
+  config.repair.backup_url = shared->url;
+  config.repair.backup_key_file = shared->key_file;
   if (shared->now) {
     config.replica.command_suffix = [shared] { return EncodeCommandTime(shared->NowMillis()); };
   }

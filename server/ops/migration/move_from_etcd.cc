@@ -16,33 +16,33 @@ void AddToList(std::vector<std::string>& list, const std::string& name,
 }
 
 // The files of etcd's members differ, so only this member restores. The other members join it.
-std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) {
+std::string StepsWithList(const StartOptions& config, const std::string& new_dir) {
   std::vector<std::string> list;
-  AddToList(list, config.name, config.peer_urls);
+  AddToList(list, config.member.name, config.member.peer_urls);
   std::string text = fmt::format(
       "3. Start kvd here with these flags after its other ones. It serves alone.\n"
       "    --data-dir={} --initial-cluster={}\n"
       "4. Add the other members, one after the other. Each needs an empty data directory. Give "
       "kvctl the flags for TLS and users that etcdctl needed.",
       new_dir, ShellQuotedList(list));
-  for (const cluster::ListedMember& other : config.initial_cluster) {
-    if (other.name == config.name) continue;
+  for (const cluster::ListedMember& other : config.member.initial_cluster) {
+    if (other.name == config.member.name) continue;
     AddToList(list, other.name, other.peer_urls);
     text += fmt::format(
         "\n    kvctl --endpoints={} member add {} --peer-urls={}\n"
         "  Then start kvd on {} with its empty --data-dir and these flags after its other ones:\n"
         "    --initial-cluster={} --initial-cluster-state=existing",
-        ShellQuotedList(config.client_urls), ShellQuoted(other.name),
+        ShellQuotedList(config.member.client_urls), ShellQuoted(other.name),
         ShellQuotedList(other.peer_urls), other.name, ShellQuotedList(list));
   }
-  if (config.initial_cluster.size() > 1) return text;
+  if (config.member.initial_cluster.size() > 1) return text;
   return text + " \"kvctl member add NAME --peer-urls=URL\" prints the settings of each.";
 }
 
 }  // namespace
 
-std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason) {
-  const std::string& old_dir = config.given_dir();
+std::string HowToMoveFromEtcd(const StartOptions& config, const absl::Status& reason) {
+  const std::string& old_dir = config.storage.given_dir();
   const std::string refusal = fmt::format(
       "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,
       Message(reason));
@@ -65,7 +65,7 @@ std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reas
       "--data-dir on a volume too.\n"
       "    kvctl snapshot restore {} --data-dir={} --bump-revision=0\n",
       refusal, ShellQuoted(old_dir), new_dir);
-  if (!config.discovery) return restore + StepsWithList(config, new_dir);
+  if (!config.member.discovery) return restore + StepsWithList(config, new_dir);
   return restore + fmt::format(
                        "3. Start kvd here with this flag after its other ones.\n"
                        "    --data-dir={}\n"

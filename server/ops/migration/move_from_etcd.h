@@ -3,12 +3,12 @@
 
 #include <string>
 
-#include "server/member/context.h"
+#include "server/member/start_plan.h"
 
 namespace kv {
 
 // The `reason` from ReadPendingMembers, and the commands that move the data of --data-dir.
 // Several lines; each command stands alone on an indented line, and can be pasted into a shell.
-std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason);
+std::string HowToMoveFromEtcd(const StartOptions& config, const absl::Status& reason);
 
 }  // namespace kv

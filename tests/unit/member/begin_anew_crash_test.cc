@@ -33,21 +33,21 @@ class LonePod {
  public:
   LonePod(FaultDisk& disk, uint64_t seed) : disk_(disk), runtime_(seed) {
     NodeConfig config;
-    config.name = "kvd-0";
-    config.data_dir = "/data";
-    config.discovery.emplace();
-    config.discovery->slot_prefix = "kvd";
-    config.discovery->slot_urls = [](const std::string& name) {
+    config.member.name = "kvd-0";
+    config.storage.data_dir = "/data";
+    config.member.discovery.emplace();
+    config.member.discovery->slot_prefix = "kvd";
+    config.member.discovery->slot_urls = [](const std::string& name) {
       return std::vector<std::string>{"http://" + name + ":2380"};
     };
-    config.discovery->may_found_alone = true;
-    config.desired = &desired_;
-    config.names = &names_;
-    config.peer_urls = {"http://kvd-0:2380"};
-    config.client_urls = {"http://kvd-0:2379"};
-    config.memtable_bytes = size_t{64} << 10;
-    config.block_cache_bytes = size_t{1} << 20;
-    config.record_cache_bytes = size_t{64} << 10;
+    config.member.discovery->may_found_alone = true;
+    config.member.desired = &desired_;
+    config.member.names = &names_;
+    config.member.peer_urls = {"http://kvd-0:2380"};
+    config.member.client_urls = {"http://kvd-0:2379"};
+    config.storage.memtable_bytes = size_t{64} << 10;
+    config.storage.block_cache_bytes = size_t{1} << 20;
+    config.storage.record_cache_bytes = size_t{64} << 10;
     network_ = std::make_unique<HubNetwork>(&hub_, "http://kvd-0:2380");
     node_ = std::make_unique<Node>(runtime_, *network_, disk.env(), hooks_, std::move(config));
     node_->Start([this](absl::Status status) { started_ = std::move(status); });

@@ -42,17 +42,17 @@ class Members {
     process.node.reset();
     process = Process();
     NodeConfig config;
-    config.name = name;
-    config.data_dir = "/data";
+    config.member.name = name;
+    config.storage.data_dir = "/data";
     for (const char* listed : {"a", "b", "c"}) {
-      config.initial_cluster.push_back({.name = listed, .peer_urls = {UrlOf(listed)}});
+      config.member.initial_cluster.push_back({.name = listed, .peer_urls = {UrlOf(listed)}});
     }
-    config.peer_urls = {UrlOf(name)};
-    config.client_urls = {"http://" + name + ":2379"};
-    config.force_new_cluster = force;
-    config.memtable_bytes = size_t{64} << 10;
-    config.block_cache_bytes = size_t{1} << 20;
-    config.record_cache_bytes = size_t{64} << 10;
+    config.member.peer_urls = {UrlOf(name)};
+    config.member.client_urls = {"http://" + name + ":2379"};
+    config.force.cluster_id = force;
+    config.storage.memtable_bytes = size_t{64} << 10;
+    config.storage.block_cache_bytes = size_t{1} << 20;
+    config.storage.record_cache_bytes = size_t{64} << 10;
     process.network = std::make_unique<HubNetwork>(&hub_, UrlOf(name));
     process.node =
         std::make_unique<Node>(runtime_, *process.network, disk.env(), process, std::move(config));

@@ -26,16 +26,17 @@ enum class MembersFrom { kNowhere, kJoin, kList };
 
 NodeConfig ConfigWith(MembersFrom from) {
   NodeConfig config;
-  config.data_dir = "/data";
-  config.peer_urls = {"http://a:2380"};
-  config.client_urls = {"http://a:2379"};
-  config.memtable_bytes = size_t{64} << 10;
-  config.block_cache_bytes = size_t{1} << 20;
-  config.record_cache_bytes = size_t{64} << 10;
-  if (from != MembersFrom::kNowhere) config.name = "a";
-  std::vector<cluster::ListedMember>& members =
-      from == MembersFrom::kJoin ? config.discovery.emplace().slots : config.initial_cluster;
-  members.push_back({.name = config.name, .peer_urls = config.peer_urls});
+  config.storage.data_dir = "/data";
+  config.member.peer_urls = {"http://a:2380"};
+  config.member.client_urls = {"http://a:2379"};
+  config.storage.memtable_bytes = size_t{64} << 10;
+  config.storage.block_cache_bytes = size_t{1} << 20;
+  config.storage.record_cache_bytes = size_t{64} << 10;
+  if (from != MembersFrom::kNowhere) config.member.name = "a";
+  std::vector<cluster::ListedMember>& members = from == MembersFrom::kJoin
+                                                    ? config.member.discovery.emplace().slots
+                                                    : config.member.initial_cluster;
+  members.push_back({.name = config.member.name, .peer_urls = config.member.peer_urls});
   if (from != MembersFrom::kNowhere)
     members.push_back({.name = "b", .peer_urls = {"http://b:2380"}});
   return config;

@@ -79,15 +79,15 @@ class Nodes {
   }
   NodeConfig ConfigOf(const std::string& name) {
     NodeConfig config;
-    config.name = name;
-    config.data_dir = DataDir(name);
+    config.member.name = name;
+    config.storage.data_dir = DataDir(name);
     for (const std::string& listed : names_) {
-      config.initial_cluster.push_back({.name = listed, .peer_urls = UrlsOf(listed)});
+      config.member.initial_cluster.push_back({.name = listed, .peer_urls = UrlsOf(listed)});
     }
-    config.initial_cluster_token = "token";
-    config.peer_urls = UrlsOf(name);
-    config.client_urls = {"http://" + name + ":2379"};
-    config.version = "test";
+    config.bootstrap.token = "token";
+    config.member.peer_urls = UrlsOf(name);
+    config.member.client_urls = {"http://" + name + ":2379"};
+    config.member.version = "test";
     return config;
   }
 
@@ -95,7 +95,7 @@ class Nodes {
   void Start(const std::string& key, NodeConfig config) {
     Process& process = processes_[key];
     process = Process();
-    process.network = std::make_unique<HubNetwork>(&hub_, config.peer_urls.back());
+    process.network = std::make_unique<HubNetwork>(&hub_, config.member.peer_urls.back());
     process.node = std::make_unique<Node>(runtime_, *process.network, env, process, config);
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
   }
@@ -318,7 +318,7 @@ TEST_CASE("a data directory in use is waited for") {
   nodes.Start("a");
   nodes.AwaitAllServe();
   NodeConfig config = nodes.ConfigOf("a");
-  config.peer_urls = {"http://twin:2380"};
+  config.member.peer_urls = {"http://twin:2380"};
   nodes.Start("twin", config);
   CHECK_FALSE(nodes.AwaitStarted("twin", absl::Seconds(25)));
   const std::vector<std::string>& lines = nodes.process("twin").lines;
@@ -406,10 +406,10 @@ TEST_CASE("a start that must not serve changes no byte, even if a read error hal
   Nodes nodes({"a"});
   nodes.env = env.get();
   NodeConfig config = nodes.ConfigOf("a");
-  const std::string root = config.data_dir;
+  const std::string root = config.storage.data_dir;
   const auto use_etcd_layout = [&] {
-    config.etcd = std::make_shared<EtcdDirectory>(root, "");
-    config.data_dir = root + "/member/kvd";
+    config.storage.etcd = std::make_shared<EtcdDirectory>(root, "");
+    config.storage.data_dir = root + "/member/kvd";
   };
   const auto make_member = [&] {
     nodes.Start("a");
@@ -425,12 +425,13 @@ TEST_CASE("a start that must not serve changes no byte, even if a read error hal
   }
   SECTION("an interrupted restore") {
     if (GENERATE(false, true)) use_etcd_layout();
-    if (GENERATE(false, true)) config.discovery.emplace().slots = config.initial_cluster;
+    if (GENERATE(false, true))
+      config.member.discovery.emplace().slots = config.member.initial_cluster;
     fs::create_directories(root + "/restore.part/snapshot");
   }
   SECTION("a cluster of one with data, and a longer list") {
     make_member();
-    config.initial_cluster.push_back({.name = "b", .peer_urls = {UrlOf("b")}});
+    config.member.initial_cluster.push_back({.name = "b", .peer_urls = {UrlOf("b")}});
   }
   SECTION("a member that has lost its log") {
     make_member();
@@ -555,9 +556,9 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
   }
   SECTION("the directory is that of another listed member") {
     NodeConfig config = nodes.ConfigOf("b");
-    config.data_dir = data;
-    config.initial_cluster = {{.name = "a", .peer_urls = {UrlOf("a")}},
-                              {.name = "b", .peer_urls = {UrlOf("b")}}};
+    config.storage.data_dir = data;
+    config.member.initial_cluster = {{.name = "a", .peer_urls = {UrlOf("a")}},
+                                     {.name = "b", .peer_urls = {UrlOf("b")}}};
     nodes.Start("b", config);
     CHECK(Contains(nodes.Refusal("b"), "holds the data of member \"a\""));
   }
@@ -599,15 +600,15 @@ MembersResult ChangeOn(Nodes& nodes, raft::MemberTarget target) {
 
 NodeConfig JoiningConfig(Nodes& nodes, const std::string& name) {
   NodeConfig config = nodes.ConfigOf(name);
-  config.initial_cluster.push_back({.name = name, .peer_urls = {UrlOf(name)}});
-  config.initial_cluster_exists = true;
+  config.member.initial_cluster.push_back({.name = name, .peer_urls = {UrlOf(name)}});
+  config.bootstrap.cluster_exists = true;
   return config;
 }
 
 // The settings of a member that lists only itself.
 NodeConfig LoneConfig(Nodes& nodes, const std::string& name) {
   NodeConfig config = nodes.ConfigOf(name);
-  config.initial_cluster = {{.name = name, .peer_urls = config.peer_urls}};
+  config.member.initial_cluster = {{.name = name, .peer_urls = config.member.peer_urls}};
   return config;
 }
 
@@ -675,7 +676,7 @@ TEST_CASE("an empty cluster of one stops if its former peers call soon, but not 
     check_serves();
   }
   SECTION("if the operator has named the old cluster in advance") {
-    config.force_new_cluster = lost.cluster_id;
+    config.force.cluster_id = lost.cluster_id;
     start(absl::Seconds(3));
     check_serves();
   }
@@ -731,7 +732,7 @@ TEST_CASE("a second process with a connected member's address isn't told to remo
   nodes.StartAll();
   nodes.AwaitAllServe();
   NodeConfig config = JoiningConfig(nodes, "d");
-  config.peer_urls = {UrlOf("c"), UrlOf("d")};
+  config.member.peer_urls = {UrlOf("c"), UrlOf("d")};
   nodes.runtime().RunFor(absl::Seconds(3));
   nodes.Start("d", config);
   CHECK_FALSE(nodes.AwaitStarted("d", absl::Seconds(10)));
@@ -753,7 +754,7 @@ TEST_CASE("a process that is no member yet says so to a disk that asks to join")
   Nodes nodes({"a", "b"});
   nodes.Start("a");
   NodeConfig config = nodes.ConfigOf("b");
-  config.initial_cluster_exists = true;
+  config.bootstrap.cluster_exists = true;
   nodes.Start("b", config);
   CHECK(nodes.runtime().RunUntil([&] {
     const std::vector<std::string> waits = nodes.node("b").membership_status().waits;
@@ -834,7 +835,7 @@ TEST_CASE("client URLs that changed are published") {
   const MemberId id = nodes.node("b").identity().member_id;
   nodes.Stop("b");
   NodeConfig config = nodes.ConfigOf("b");
-  config.client_urls = {"http://elsewhere:1"};
+  config.member.client_urls = {"http://elsewhere:1"};
   nodes.Start("b", config);
   const auto published = [&nodes, id](const char* at) {
     const raft::Members members = nodes.node(at).machine().members();

@@ -35,7 +35,7 @@ struct MovingDisk {
   // Starts at the first of `listed`, and returns the replaced URLs.
   std::vector<std::string> Start(const Hosts& listed) { return StartAt(PeerUrlsAt(listed)); }
   std::vector<std::string> StartAt(const std::vector<std::string>& urls) {
-    NodeConfig config;
+    MemberOptions config;
     for (const std::string& url : urls) config.initial_cluster.push_back({url, {url}});
     UpdateReplacedUrls(config, {urls.front()}, members, ancestors, identity);
     return identity.replaced_urls;
@@ -61,7 +61,7 @@ TEST_CASE("new addresses for this member and another replace all that the settin
     CHECK(disk.Start({"x", "y", "z"}) == PeerUrlsAt({"a", "b", "d", "c"}));
   }
   SECTION("pods are in another namespace") {
-    NodeConfig config;
+    MemberOptions config;
     config.discovery.emplace().slot_prefix = "m";
     config.discovery->slot_urls = [](const std::string& pod) { return PeerUrlsAt({pod}); };
     UpdateReplacedUrls(config, PeerUrlsAt({"m-1"}), disk.members, {}, disk.identity);

@@ -37,14 +37,14 @@ class Lone {
  public:
   Lone(FaultDisk& disk, uint64_t seed, NodeConfig config = {}) : runtime_(seed) {
     const std::string url = "http://a:2380";
-    config.name = "a";
-    config.data_dir = kDataDir;
-    config.initial_cluster = {{.name = "a", .peer_urls = {url}}};
-    config.peer_urls = {url};
-    config.client_urls = {"http://a:2379"};
-    config.memtable_bytes = size_t{64} << 10;
-    config.block_cache_bytes = size_t{1} << 20;
-    config.record_cache_bytes = size_t{64} << 10;
+    config.member.name = "a";
+    config.storage.data_dir = kDataDir;
+    config.member.initial_cluster = {{.name = "a", .peer_urls = {url}}};
+    config.member.peer_urls = {url};
+    config.member.client_urls = {"http://a:2379"};
+    config.storage.memtable_bytes = size_t{64} << 10;
+    config.storage.block_cache_bytes = size_t{1} << 20;
+    config.storage.record_cache_bytes = size_t{64} << 10;
     network_ = std::make_unique<HubNetwork>(&hub_, url);
     node_ = std::make_unique<Node>(runtime_, *network_, disk.env(), hooks_, std::move(config));
     node_->Start([this](absl::Status status) { started_ = std::move(status); });

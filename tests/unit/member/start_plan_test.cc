@@ -76,17 +76,17 @@ DiskFacts ChooseFacts(Choices& choose) {
   return facts;
 }
 
-NodeConfig ChooseSettings(Choices& choose, DiskFacts& facts) {
-  NodeConfig config;
-  config.name = "a";
-  config.initial_cluster = {{"a", {}}, {"b", {}}};
+StartOptions ChooseSettings(Choices& choose, DiskFacts& facts) {
+  StartOptions config;
+  config.member.name = "a";
+  config.member.initial_cluster = {{"a", {}}, {"b", {}}};
   if (choose.Either()) {
-    config.discovery.emplace().slots = std::exchange(config.initial_cluster, {});
+    config.member.discovery.emplace().slots = std::exchange(config.member.initial_cluster, {});
     if (!facts.identity.initialized)
       config.restore.from = choose.Among<const char*>({"", "-", "/file"});
   }
-  config.force_new_cluster = choose.Among({0U, 1U, 2U});
-  if (config.force_new_cluster != 0 && choose.Either()) facts.refused_orders = {config.force_order};
+  config.force.cluster_id = choose.Among({0U, 1U, 2U});
+  if (config.force.cluster_id != 0 && choose.Either()) facts.refused_orders = {config.force.order};
   return config;
 }
 
@@ -127,7 +127,7 @@ TEST_CASE("no combination of facts makes a start do harm") {
   size_t combinations = 0;
   do {
     DiskFacts facts = ChooseFacts(choose);
-    const NodeConfig config = ChooseSettings(choose, facts);
+    const StartOptions config = ChooseSettings(choose, facts);
     for (const int seconds : {0, 5, 60}) {
       const StartPlan plan = DecideStart(facts, config, absl::Seconds(seconds));
       const std::string_view violation = Violation(facts, plan, absl::Seconds(seconds));
@@ -142,7 +142,7 @@ TEST_CASE("no combination of facts makes a start do harm") {
 }
 
 TEST_CASE("a backup is restored only if it is quiet and continues all others") {
-  NodeConfig config;
+  StartOptions config;
   config.restore.on_total_loss = OnTotalLoss::kRestore;
   const uint64_t first = 0x1111111111111111, second = 0x2222222222222222;
   std::vector<cluster::BackupEnd> ends = {
@@ -164,7 +164,7 @@ TEST_CASE("a backup is restored only if it is quiet and continues all others") {
 }
 
 TEST_CASE("--restore-from waits only if it may be a leftover") {
-  NodeConfig config;
+  StartOptions config;
   config.restore.from = "s3://bucket";
   std::vector<cluster::BackupEnd> ends = {{.url = "u", .cluster_id = 1, .error = "another key"},
                                           {.url = "u", .cluster_id = 2, .complete = true}};

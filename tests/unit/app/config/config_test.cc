@@ -117,8 +117,8 @@ std::string Show(const Config& config, std::string_view what) {
       {"advertise-peer", [&] { return Join(config.initial_advertise_peer_urls); }},
       {"metrics", [&] { return Join(config.listen_metrics_urls); }},
       {"cluster", [&] { return Join(config.initial_cluster); }},
-      {"token", [&] { return config.node.initial_cluster_token; }},
-      {"exists", [&] { return fmt::format("{}", config.node.initial_cluster_exists); }},
+      {"token", [&] { return config.node.bootstrap.token; }},
+      {"exists", [&] { return fmt::format("{}", config.node.bootstrap.cluster_exists); }},
       {"heartbeat", [&] { return Milliseconds(config.node.replica.tick); }},
       {"election", [&] { return Milliseconds(config.services.election_timeout); }},
       {"ticks", [&] { return fmt::format("{}", config.node.replica.raft.election_ticks); }},
@@ -156,7 +156,7 @@ std::string Show(const Config& config, std::string_view what) {
        }},
       {"http", [&] { return Join(config.listen_client_http_urls); }},
       {"learners", [&] { return fmt::format("{}", config.services.learners_max); }},
-      {"hash-check", [&] { return Milliseconds(config.node.state_check_interval); }},
+      {"hash-check", [&] { return Milliseconds(config.node.repair.state_check_interval); }},
       {"join", [&] { return Join(config.discovery.join); }},
       {"marker", [&] { return config.discovery.marker ? config.discovery.MarkerName() : "none"; }},
       {"desired",
@@ -1070,9 +1070,9 @@ TEST_CASE("a value that only etcd supports becomes the nearest one, with a warni
 }
 
 TEST_CASE("only a peer URL that somebody has set can move a member") {
-  CHECK(Load({}, {})->config.node.peer_urls_are_guessed);
-  CHECK_FALSE(
-      Load({"--listen-peer-urls=http://localhost:2380"}, {})->config.node.peer_urls_are_guessed);
+  CHECK(Load({}, {})->config.node.member.peer_urls_are_guessed);
+  CHECK_FALSE(Load({"--listen-peer-urls=http://localhost:2380"}, {})
+                  ->config.node.member.peer_urls_are_guessed);
 }
 
 TEST_CASE("the file is read as etcd reads it") {
@@ -1417,7 +1417,7 @@ TEST_CASE("a removed flag stops the start only if its value is not safe to ignor
 
 TEST_CASE("a member is never replaced or removed earlier than a removed flag says") {
   const auto timers = [](const std::string& flag) {
-    return Load({flag}).value().config.node.reconciler;
+    return Load({flag}).value().config.node.membership.reconciler;
   };
   CHECK(timers("--membership-replace-after-inactive=1m").membership_timeout == absl::Minutes(1));
   CHECK(timers("--membership-stability-window=3m").removal_timeout() == absl::Minutes(3));
@@ -1496,7 +1496,7 @@ tls-max-version: 'TLS1.3'
   REQUIRE(line.ok());
   CHECK(line->config.data_dir == "default.kvd");
   CHECK(Join(line->config.initial_cluster) == "default=http://localhost:2380");
-  CHECK(line->config.node.initial_cluster_token == "etcd-cluster");
+  CHECK(line->config.node.bootstrap.token == "etcd-cluster");
   CHECK(line->config.services.auto_compaction.period == absl::Hours(1));
 }
 
@@ -1569,8 +1569,9 @@ TEST_CASE("the shares of --memory-bytes add up, and write buffers have a limit")
   for (const uint64_t memory : {uint64_t{32} << 20, uint64_t{1} << 30, uint64_t{1} << 40}) {
     const NodeConfig node = Load({fmt::format("--memory-bytes={}", memory)})->config.node;
     const uint64_t log_bytes = node.replica.raft.max_log_bytes;
-    const uint64_t sum = log_bytes + node.log_memtable_bytes + 2 * node.memtable_bytes +
-                         node.block_cache_bytes + node.record_cache_bytes;
+    const uint64_t sum = log_bytes + node.storage.log_memtable_bytes +
+                         2 * node.storage.memtable_bytes + node.storage.block_cache_bytes +
+                         node.storage.record_cache_bytes;
     CHECK(sum <= memory);
     CHECK(sum >= memory / 100 * 99);
     CHECK(node.replica.flush_log_bytes == log_bytes / 2);

@@ -379,12 +379,12 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
   std::optional<raft::Members> decoded;
   if (members) decoded = raft::DecodeMembers(*members);
   ASSIGN_OR_RETURN(const std::optional<std::string> state, view.GetMetadata(kMaintenanceRow));
-  std::optional<Maintenance> maintenance = DecodeMaintenance(state.value_or(""));
-  if (!decoded || !maintenance) {
+  auto maintenance = std::make_shared<MaintenanceState>();
+  if (!decoded || !maintenance->ParseFromString(state.value_or(""))) {
     return DamagedStateError("has no valid list of members");
   }
   metadata.members = *std::move(decoded);
-  metadata.maintenance = *std::move(maintenance);
+  metadata.maintenance = std::move(maintenance);
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
   if (version) metadata.cluster_version = ByteReader(*version).U32();
   RETURN_IF_ERROR(CheckCanApply("the state", metadata.cluster_version, machine_version));
@@ -672,7 +672,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   const std::optional<CommandTraits> traits = TraitsOf(command.kind);
   if (!traits) return UnknownKindError(command.kind);
   RETURN_IF_ERROR(Authorize(batch, command));
-  RETURN_IF_ERROR(CheckAlarms(pending_.maintenance, command));
+  RETURN_IF_ERROR(CheckAlarms(*pending_.maintenance, command));
   switch (traits->part) {
     case kStore:
       return ExecuteOnStore(batch, command, committed.wants_reply);
@@ -811,11 +811,12 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
 }
 
 Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
-  Maintenance state = pending_.maintenance;
-  Reply reply = ChangeMaintenance(state, command, batch.revision());
-  if (state != pending_.maintenance) {
+  auto state = std::make_shared<MaintenanceState>(*pending_.maintenance);
+  Reply reply = ChangeMaintenance(*state, command, batch.revision());
+  std::string row = state->SerializeAsString();
+  if (row != pending_.maintenance->SerializeAsString()) {
     pending_.maintenance = std::move(state);
-    batch.SetMetadata(kMaintenanceRow, Encode(pending_.maintenance));
+    batch.SetMetadata(kMaintenanceRow, std::move(row));
   }
   return reply;
 }
@@ -1013,7 +1014,7 @@ uint32_t KvMachine::cluster_version() const {
   return metadata_.cluster_version;
 }
 
-Maintenance KvMachine::maintenance() const {
+std::shared_ptr<const MaintenanceState> KvMachine::maintenance() const {
   const MutexLock lock(mutex_);
   return metadata_.maintenance;
 }

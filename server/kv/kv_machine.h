@@ -216,7 +216,8 @@ class KvMachine : public StateMachine {
   AppliedState applied_state() const { return store()->applied_state(); }
   uint32_t cluster_version() const override;
   uint32_t cluster_version_at_open() const { return cluster_version_at_open_; }
-  Maintenance maintenance() const;  // Alarms and downgrade, as of applied().
+  std::shared_ptr<const MaintenanceState> maintenance()
+      const;  // Alarms and downgrade, as of applied().
   // The size of the data that counts for the quota.
   uint64_t data_bytes() const override { return store()->data_bytes(); }
   // Returns the clusters that this cluster has replaced, encoded by server/member/cluster. Reads
@@ -255,7 +256,7 @@ class KvMachine : public StateMachine {
   struct Metadata {
     raft::Members members;
     uint32_t cluster_version = kInitialMachineVersion;
-    Maintenance maintenance;
+    std::shared_ptr<const MaintenanceState> maintenance;
     std::shared_ptr<const Users> users;
     std::shared_ptr<const TokenEnds> token_ends;
     Lineage lineage;

@@ -410,8 +410,8 @@ std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
   for (const int64_t id : ids) {
     const auto [lease, granted, ended, known] = unapplied_.Predict(id, machine_.FindLease(id));
     // These alarms make the machine refuse the change.
-    if (granted && !machine_.maintenance().alarms.empty()) break;
-    if (ended && machine_.maintenance().Raised(etcdserverpb::CORRUPT)) break;
+    if (granted && !machine_.maintenance()->alarms().empty()) break;
+    if (ended && HasAlarm(*machine_.maintenance(), etcdserverpb::CORRUPT)) break;
     if (!known) break;
     living.push_back(lease && !ended);
     if (living.back()) lessor_.Granted(*lease, Now());

@@ -1,10 +1,10 @@
 #include "server/kv/maintenance.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "proto/internal/command.pb.h"
 #include "server/kv/command_table.h"
 
 namespace kv {
@@ -23,18 +23,6 @@ bool MayGrow(const CommandView& command) {
   return txn.ok() && HoldsPut(*txn);
 }
 
-void SetPermit(const StopPermit& permit, kvd::internal::StopPermit* message) {
-  message->set_member_id(permit.member);
-  message->set_boot_epoch(permit.boot_epoch);
-  message->set_unknown_reason(permit.unknown_reason);
-}
-
-StopPermit GetPermit(const kvd::internal::StopPermit& message) {
-  return {.member = message.member_id(),
-          .boot_epoch = message.boot_epoch(),
-          .unknown_reason = message.unknown_reason()};
-}
-
 void SetAcknowledged(const std::map<MemberId, Index>& acknowledged,
                      kvd::internal::Acknowledged* message) {
   for (const auto& [id, index] : acknowledged) {
@@ -44,142 +32,135 @@ void SetAcknowledged(const std::map<MemberId, Index>& acknowledged,
   }
 }
 
-std::string AlarmCommand(const RaisedAlarm& alarm, etcdserverpb::AlarmRequest::AlarmAction action) {
+std::string AlarmCommand(etcdserverpb::AlarmRequest::AlarmAction action, int32_t type,
+                         MemberId member) {
   etcdserverpb::AlarmRequest request;
   request.set_action(action);
-  request.set_memberid(alarm.member);
-  request.set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
+  request.set_memberid(member);
+  request.set_alarm(static_cast<etcdserverpb::AlarmType>(type));
   return EncodeCommand(kvd::internal::ALARM, request.SerializeAsString());
 }
 
-std::map<MemberId, Index> GetAcknowledged(const kvd::internal::Acknowledged& message) {
-  std::map<MemberId, Index> acknowledged;
-  for (const auto& member : message.members()) acknowledged[member.member_id()] = member.index();
-  return acknowledged;
+auto FindAlarm(const MaintenanceState& state, int32_t type, MemberId member) {
+  return std::find_if(state.alarms().begin(), state.alarms().end(), [=](const RaisedAlarm& alarm) {
+    return alarm.type() == type && alarm.member_id() == member;
+  });
+}
+
+void InsertAlarm(MaintenanceState& state, int32_t type, MemberId member) {
+  RaisedAlarm* alarm = state.add_alarms();
+  alarm->set_type(type);
+  alarm->set_member_id(member);
+  std::sort(state.mutable_alarms()->pointer_begin(), state.mutable_alarms()->pointer_end(),
+            [](const RaisedAlarm* a, const RaisedAlarm* b) {
+              return std::pair(a->type(), a->member_id()) < std::pair(b->type(), b->member_id());
+            });
 }
 
 // Takes or releases the permit. Taking fails if another member holds it. Releasing a permit that is
 // not held does nothing.
-Reply DoStopPermit(Maintenance& state, const CommandView& command) {
-  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StopPermit>(command));
-  const StopPermit permit = GetPermit(request);
+Reply DoStopPermit(MaintenanceState& state, const CommandView& command) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<StopPermit>(command));
+  const StopPermit& held = state.permit();
+  const bool same_member = held.member_id() == request.member_id();
   if (request.given_back()) {
-    const bool held = state.permit && state.permit->member == permit.member &&
-                      state.permit->boot_epoch == permit.boot_epoch;
-    if (held) state.permit.reset();
+    if (same_member && held.boot_epoch() == request.boot_epoch()) state.clear_permit();
     return {};
   }
-  if (state.permit && state.permit->member != permit.member) {
-    return FailedPrecondition("member {:x} has the permit to stop", state.permit->member);
+  if (state.has_permit() && !same_member) {
+    return FailedPrecondition("member {:x} has the permit to stop", held.member_id());
   }
-  state.permit = permit;
+  *state.mutable_permit() = request;
+  state.mutable_permit()->DiscardUnknownFields();  // Every release must store the same bytes.
   return {};
 }
 
 // Replaces state.acknowledged with the request's indexes, but never lowers a member's index.
-Reply DoAcknowledged(Maintenance& state, const CommandView& command) {
+Reply DoAcknowledged(MaintenanceState& state, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::Acknowledged>(command));
-  std::map<MemberId, Index> acknowledged = GetAcknowledged(request);
-  for (auto& [id, index] : acknowledged) {
-    const auto before = state.acknowledged.find(id);
-    if (before != state.acknowledged.end()) index = std::max(index, before->second);
+  std::map<MemberId, Index> acknowledged;
+  for (const auto& member : request.members()) acknowledged[member.member_id()] = member.index();
+  for (const auto& before : state.acknowledged().members()) {
+    const auto at = acknowledged.find(before.member_id());
+    if (at != acknowledged.end()) at->second = std::max<Index>(at->second, before.index());
   }
-  state.acknowledged = std::move(acknowledged);
+  state.clear_acknowledged();
+  if (!acknowledged.empty()) SetAcknowledged(acknowledged, state.mutable_acknowledged());
   return {};
 }
 
-Reply DoRequireTls(Maintenance& state, const CommandView& command) {
+Reply DoRequireTls(MaintenanceState& state, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::RequireTls>(command));
-  state.tls_required_cluster_id = request.cluster_id();
+  state.set_tls_required_cluster_id(request.cluster_id());
   return {};
 }
 
-Reply DoAlarm(Maintenance& state, const CommandView& command, Revision revision) {
+Reply DoAlarm(MaintenanceState& state, const CommandView& command, Revision revision) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::AlarmRequest>(command));
   etcdserverpb::AlarmResponse response;
-  const RaisedAlarm alarm{.type = request.alarm(), .member = request.memberid()};
-  const auto at = std::lower_bound(state.alarms.begin(), state.alarms.end(), alarm);
-  const bool raised = at != state.alarms.end() && *at == alarm;
+  const auto at = FindAlarm(state, request.alarm(), request.memberid());
+  const bool raised = at != state.alarms().end();
   if (request.action() == etcdserverpb::AlarmRequest::ACTIVATE &&
-      alarm.type != etcdserverpb::NONE) {
-    if (!raised && state.alarms.size() >= kAlarmsMax) {
+      request.alarm() != etcdserverpb::NONE) {
+    if (!raised && std::cmp_greater_equal(state.alarms_size(), kAlarmsMax)) {
       return ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax);
     }
-    if (!raised) state.alarms.insert(at, alarm);
+    if (!raised) InsertAlarm(state, request.alarm(), request.memberid());
   } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
-    state.alarms.erase(at);
+    state.mutable_alarms()->erase(at);
   } else {
     return RepliedAt(revision, std::move(response));
   }
   etcdserverpb::AlarmMember* member = response.add_alarms();
-  member->set_memberid(alarm.member);
+  member->set_memberid(request.memberid());
   member->set_alarm(request.alarm());
   return RepliedAt(revision, std::move(response));
 }
 
-Reply DoDowngrade(Maintenance& state, const CommandView& command, Revision revision) {
+Reply DoDowngrade(MaintenanceState& state, const CommandView& command, Revision revision) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::DowngradeRequest>(command));
   if (request.action() == etcdserverpb::DowngradeRequest::ENABLE) {
-    if (!state.downgrade_target.empty()) return ToStatus(api::Error::kDowngradeInProcess);
-    state.downgrade_target = request.version();
+    if (!state.downgrade_target().empty()) return ToStatus(api::Error::kDowngradeInProcess);
+    state.set_downgrade_target(request.version());
   } else if (request.action() == etcdserverpb::DowngradeRequest::CANCEL) {
-    state.downgrade_target.clear();
+    state.clear_downgrade_target();
   }
   return RepliedAt(revision, etcdserverpb::DowngradeResponse());
 }
 
 }  // namespace
 
-bool Maintenance::Raised(int32_t type) const {
-  return std::ranges::find(alarms, type, &RaisedAlarm::type) != alarms.end();
+bool HasAlarm(const MaintenanceState& state, int32_t type) {
+  return std::ranges::any_of(state.alarms(),
+                             [type](const RaisedAlarm& alarm) { return alarm.type() == type; });
 }
 
-bool Maintenance::Raised(const RaisedAlarm& alarm) const {
-  return std::binary_search(alarms.begin(), alarms.end(), alarm);
+bool HasAlarm(const MaintenanceState& state, int32_t type, MemberId member) {
+  return FindAlarm(state, type, member) != state.alarms().end();
 }
 
-std::string RaiseAlarmCommand(const RaisedAlarm& alarm) {
-  return AlarmCommand(alarm, etcdserverpb::AlarmRequest::ACTIVATE);
-}
-std::string EndAlarmCommand(const RaisedAlarm& alarm) {
-  return AlarmCommand(alarm, etcdserverpb::AlarmRequest::DEACTIVATE);
+std::optional<StopPermit> HeldPermit(const MaintenanceState& state) {
+  if (!state.has_permit()) return std::nullopt;
+  return state.permit();
 }
 
-std::string Encode(const Maintenance& state) {
-  kvd::internal::MaintenanceState message;
-  for (const RaisedAlarm& alarm : state.alarms) {
-    auto* out = message.add_alarms();
-    out->set_type(alarm.type);
-    out->set_member_id(alarm.member);
+Index AcknowledgedIndex(const MaintenanceState& state, MemberId member) {
+  for (const auto& each : state.acknowledged().members()) {
+    if (each.member_id() == member) return each.index();
   }
-  message.set_downgrade_target(state.downgrade_target);
-  if (state.permit) SetPermit(*state.permit, message.mutable_permit());
-  if (!state.acknowledged.empty()) {
-    SetAcknowledged(state.acknowledged, message.mutable_acknowledged());
-  }
-  message.set_tls_required_cluster_id(state.tls_required_cluster_id);
-  return message.SerializeAsString();
+  return 0;
 }
 
-std::optional<Maintenance> DecodeMaintenance(std::string_view bytes) {
-  kvd::internal::MaintenanceState message;
-  if (!message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return std::nullopt;
-  Maintenance state;
-  for (const auto& alarm : message.alarms()) {
-    state.alarms.push_back({.type = alarm.type(), .member = alarm.member_id()});
-  }
-  state.downgrade_target = message.downgrade_target();
-  if (message.has_permit()) state.permit = GetPermit(message.permit());
-  state.acknowledged = GetAcknowledged(message.acknowledged());
-  state.tls_required_cluster_id = message.tls_required_cluster_id();
-  return state;
+std::string RaiseAlarmCommand(int32_t type, MemberId member) {
+  return AlarmCommand(etcdserverpb::AlarmRequest::ACTIVATE, type, member);
+}
+std::string EndAlarmCommand(int32_t type, MemberId member) {
+  return AlarmCommand(etcdserverpb::AlarmRequest::DEACTIVATE, type, member);
 }
 
-std::string StopPermitCommand(const StopPermit& permit, bool given_back) {
-  kvd::internal::StopPermit body;
-  SetPermit(permit, &body);
-  body.set_given_back(given_back);
-  return EncodeCommand(kvd::internal::STOP_PERMIT, body.SerializeAsString());
+std::string StopPermitCommand(StopPermit permit, bool given_back) {
+  permit.set_given_back(given_back);
+  return EncodeCommand(kvd::internal::STOP_PERMIT, permit.SerializeAsString());
 }
 
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged) {
@@ -194,7 +175,7 @@ std::string RequireTlsCommand(uint64_t cluster_id) {
   return EncodeCommand(kvd::internal::REQUIRE_TLS, body.SerializeAsString());
 }
 
-Reply ChangeMaintenance(Maintenance& state, const CommandView& command, Revision revision) {
+Reply ChangeMaintenance(MaintenanceState& state, const CommandView& command, Revision revision) {
   if (command.kind == kvd::internal::ALARM) return DoAlarm(state, command, revision);
   if (command.kind == kvd::internal::DOWNGRADE) return DoDowngrade(state, command, revision);
   if (command.kind == kvd::internal::STOP_PERMIT) return DoStopPermit(state, command);
@@ -203,13 +184,13 @@ Reply ChangeMaintenance(Maintenance& state, const CommandView& command, Revision
   return UnknownKindError(command.kind);
 }
 
-absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
-  if (state.alarms.empty()) return absl::OkStatus();
+absl::Status CheckAlarms(const MaintenanceState& state, const CommandView& command) {
+  if (state.alarms().empty()) return absl::OkStatus();
   using Alarms = CommandTraits::Alarms;
   const Alarms refused_by = TraitsOf(command.kind).value_or(CommandTraits()).refused_by;
   if (refused_by == Alarms::kNone) return absl::OkStatus();
-  if (state.Raised(etcdserverpb::CORRUPT)) return ToStatus(api::Error::kCorrupt);
-  if (state.Raised(etcdserverpb::NOSPACE) && refused_by == Alarms::kAll && MayGrow(command)) {
+  if (HasAlarm(state, etcdserverpb::CORRUPT)) return ToStatus(api::Error::kCorrupt);
+  if (HasAlarm(state, etcdserverpb::NOSPACE) && refused_by == Alarms::kAll && MayGrow(command)) {
     return ToStatus(api::Error::kNoSpace);
   }
   return absl::OkStatus();

@@ -302,8 +302,9 @@ void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
 // Releases the stop permit that this member got before its restart. First does a linearizable read,
 // to make sure that the member has caught up.
 void Membership::ReturnOwnPermit() {
-  const std::optional<StopPermit> permit = machine_.maintenance().permit;
-  if (!permit || permit->member != replica_.id() || permit->boot_epoch >= request_.boot_epoch())
+  const std::optional<StopPermit> permit = HeldPermit(*machine_.maintenance());
+  if (!permit || permit->member_id() != replica_.id() ||
+      permit->boot_epoch() >= request_.boot_epoch())
     return;
   if (std::exchange(returning_permit_, true)) return;
   const auto caught_up = [this, permit](ReadResult read) {

@@ -162,9 +162,10 @@ void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration tim
                                 PeerCompletion caller) {
   Tick();  // Updates which members are active.
   if (!Leads()) return caller.Answer(NotLeading());
-  const StopPermit wanted{.member = request.member_id(),
-                          .boot_epoch = request.boot_epoch(),
-                          .unknown_reason = request.unknown_reason()};
+  StopPermit wanted;
+  wanted.set_member_id(request.member_id());
+  wanted.set_boot_epoch(request.boot_epoch());
+  wanted.set_unknown_reason(request.unknown_reason());
   const auto [verdict, why_not] = leadership_->permits.DecidePermit(wanted, PermitFacts());
   if (verdict != cluster::Permits::Verdict::kRecord) {
     return caller.Answer(MemberAnswer(verdict == cluster::Permits::Verdict::kGranted, why_not));
@@ -184,13 +185,13 @@ cluster::Permits::Facts MembershipLeader::PermitFacts() const {
   return {.now = context_.runtime.Uptime(),
           .members = machine_.members(),
           .activities = leadership_->reconciler.activities(),
-          .held = machine_.maintenance().permit};
+          .held = HeldPermit(*machine_.maintenance())};
 }
 
 void MembershipLeader::RevokeOverduePermit() {
   const std::optional<StopPermit> overdue = leadership_->permits.Overdue(PermitFacts());
   if (!overdue || std::exchange(revoking_, true)) return;
-  context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member));
+  context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member_id()));
   replica_.Propose(StopPermitCommand(*overdue, true), kLeaderTimeout,
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
                    Replica::Route::kThisLeader);
@@ -222,7 +223,7 @@ void MembershipLeader::Tick() {
 
 void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   const raft::CoreStatus& core = status.core;
-  const std::optional<StopPermit> held = machine_.maintenance().permit;
+  const std::optional<StopPermit> held = HeldPermit(*machine_.maintenance());
   cluster::Reconciler::Facts facts{.now = context_.runtime.Uptime(),
                                    .self = replica_.id(),
                                    .members = core.members,
@@ -230,7 +231,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
                                               core.successor == 0 && !changing_,
                                    .commit = status.commit,
                                    .followers = status.followers,
-                                   .permitted = held ? held->member : 0};
+                                   .permitted = held ? held->member_id() : 0};
   for (const MemberId id : core.members.All()) {
     if (!core.members.IsVoter(id) && !IsStandby(core.members, id)) continue;
     const bool known = status.vitals && status.vitals->members.contains(id);
@@ -280,15 +281,16 @@ void MembershipLeader::ReadCount() {
 // synced data. Such a member must not vote, because it could elect a leader that lacks a committed
 // entry. Only the leader knows what was acknowledged after the last record.
 void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
-  std::map<MemberId, Index> recorded = machine_.maintenance().acknowledged;
+  const std::shared_ptr<const MaintenanceState> state = machine_.maintenance();
   std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};
   for (const raft::FollowerStatus& peer : status.followers) matched.emplace(peer.id, peer.match);
   std::map<MemberId, Index> next;
   bool advanced = false;
   for (const MemberId id : status.core.members.All()) {
-    next[id] = std::max(recorded[id], std::min(matched[id], status.commit));
+    const Index recorded = AcknowledgedIndex(*state, id);
+    next[id] = std::max(recorded, std::min(matched[id], status.commit));
     // Each record is a log entry too, so without this margin an idle cluster would write forever.
-    advanced |= next[id] > recorded[id] + 1;
+    advanced |= next[id] > recorded + 1;
   }
   if (!advanced || next.size() < 2) return;
   // No retry: if the entry is lost, the next call proposes it again.

@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <functional>
-#include <map>
 
 #include "base/mark.h"
 #include "base/status.h"
@@ -149,9 +148,7 @@ void Node::MakeReplica(MemberData data) {
   parts.processor_load = config_.processor_load;
   parts.wall_clock = config_.member.now;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
-    const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;
-    const auto at = recorded.find(member);
-    return at == recorded.end() ? Index{0} : at->second;
+    return AcknowledgedIndex(*machine->maintenance(), member);
   };
   parts.found_stale =
       OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });

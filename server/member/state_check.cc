@@ -367,10 +367,10 @@ void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
 }
 
 void StateCheck::Raise(MemberId member) {
-  const RaisedAlarm raised{.type = etcdserverpb::CORRUPT, .member = member};
-  if (machine_.maintenance().Raised(raised)) return;
+  if (HasAlarm(*machine_.maintenance(), etcdserverpb::CORRUPT, member)) return;
   // No retry: the next check finds the difference again.
-  replica_.Propose(RaiseAlarmCommand(raised), kProposalTimeout, [](const ProposalResult&) {});
+  replica_.Propose(RaiseAlarmCommand(etcdserverpb::CORRUPT, member), kProposalTimeout,
+                   [](const ProposalResult&) {});
   Propose(/*mismatch=*/true, [](const ProposalResult&) {});
 }
 

@@ -189,8 +189,8 @@ void Peers(std::string_view input) {
   const auto each = [input](auto... decode) { (static_cast<void>(decode(input)), ...); };
   each(cluster::DecodeHello, cluster::DecodeHelloAnswer, cluster::DecodeRecordRequest,
        cluster::DecodeVerdict, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
-       DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeMaintenance,
-       DecodeUsers, DecodeTokenEnds);
+       DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeUsers,
+       DecodeTokenEnds);
 }
 
 // A backup file; and the manifest and files of one, because a fuzzer cannot guess checksums.

@@ -350,9 +350,7 @@ void PodsRun::PutBackOld(uint64_t slot) {
   if (copy == copies_.end() || !MayLose(host) || leader == host) return;
   const bool known = std::ranges::all_of(cluster_.hosts(), [&](Host& other) {
     if (!other.serving() || &other == host) return true;
-    const auto acknowledged = other.machine().maintenance().acknowledged;
-    const auto at = acknowledged.find(copy->second.id);
-    return at != acknowledged.end() && at->second > copy->second.last;
+    return AcknowledgedIndex(*other.machine().maintenance(), copy->second.id) > copy->second.last;
   });
   if (!known || host->id != copy->second.id) return;
   pods_.PutBack(slot, std::move(copy->second.disk));

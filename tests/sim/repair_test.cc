@@ -213,7 +213,7 @@ TEST_CASE("a member whose keys differ is repaired, unless no majority contradict
   story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
   AwaitRepair(story, rotten);
   CHECK(story.Get(rotten, "k") == "v");
-  CHECK(story.Leader().machine().maintenance().alarms.empty());
+  CHECK(story.Leader().machine().maintenance()->alarms().empty());
 }
 
 TEST_CASE("a member whose keys differ serves nothing after it loses the file of repairs") {

@@ -233,9 +233,7 @@ void Run::CheckOldDisks() {
     Host& host = cluster_.host(number);
     const bool known = std::ranges::all_of(cluster_.hosts(), [&](Host& other) {
       if (!other.serving()) return true;
-      const auto acknowledged = other.machine().maintenance().acknowledged;
-      const auto at = acknowledged.find(host.id);
-      return at != acknowledged.end() && at->second > old.last;
+      return AcknowledgedIndex(*other.machine().maintenance(), host.id) > old.last;
     });
     if (!dead_.contains(number) || !known || old.alone) continue;
     host.retired = false;
@@ -262,11 +260,11 @@ void Run::LiftAlarms() {
         if (leader == nullptr || (asked != 0 && !history_.operation(asked).returned)) return false;
         if (leader->machine().applied().index < cluster_.invariants().last_committed())
           return false;
-        const std::vector<RaisedAlarm> alarms = leader->machine().maintenance().alarms;
+        const auto alarms = leader->machine().maintenance()->alarms();
         if (alarms.empty()) return true;
         Request request{.kind = Kind::kAlarm};
-        request.alarm = {.type = static_cast<Alarm::Type>(alarms.front().type),
-                         .member = alarms.front().member};
+        request.alarm = {.type = static_cast<Alarm::Type>(alarms[0].type()),
+                         .member = alarms[0].member_id()};
         request.lifts = true;
         asked = history_.Issue(*leader, std::move(request), absl::Seconds(5));
         return false;

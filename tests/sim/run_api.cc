@@ -54,9 +54,9 @@ void Run::SetQuota() {
     Host& bounded = cluster_.host(number);
     bounded.disk_bytes = 0;
     if (bounded.up() && bounded.process->number == life) cluster_.SetQuota(bounded, 0);
-    const RaisedAlarm raised{.type = etcdserverpb::NOSPACE, .member = bounded.id};
     Host* asked = DrawServing();
-    if (asked == nullptr || !asked->machine().maintenance().Raised(raised)) return;
+    if (asked == nullptr) return;
+    if (!HasAlarm(*asked->machine().maintenance(), etcdserverpb::NOSPACE, bounded.id)) return;
     Request lift{.kind = sim::Kind::kAlarm};
     lift.alarm = {.type = Alarm::Type::kNoSpace, .member = bounded.id};
     lift.lifts = true;
@@ -326,10 +326,10 @@ void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& 
   const Request put{.kind = sim::Kind::kPut,
                     .key = "full",
                     .value = std::string(std::max<uint64_t>(300, room / 10), 'f')};
-  const RaisedAlarm full{.type = etcdserverpb::NOSPACE, .member = bounded.id};
   const auto raised = [&] {
     const Host* now = cluster_.Leader();
-    return now != nullptr && now->machine().maintenance().Raised(full);
+    return now != nullptr &&
+           HasAlarm(*now->machine().maintenance(), etcdserverpb::NOSPACE, bounded.id);
   };
   uint64_t given_up = 0;  // Bytes of puts that timed out. They may still take effect.
   // A small log takes only a few puts at a time.
@@ -400,10 +400,14 @@ void Run::CheckRottenState() {
   if (cluster_.tracing()) cluster_.Note(&rotten, "gets a damaged state");
   // A member whose disk is nearly full may have an alarm, too.
   const auto corrupt = [this] {
-    std::vector<RaisedAlarm> alarms;
-    if (const Host* now = cluster_.Leader()) alarms = now->machine().maintenance().alarms;
-    std::erase_if(alarms, [](const RaisedAlarm& a) { return a.type != etcdserverpb::CORRUPT; });
-    return alarms;
+    std::vector<MemberId> named;
+    const Host* now = cluster_.Leader();
+    if (now == nullptr) return named;
+    const std::shared_ptr<const MaintenanceState> state = now->machine().maintenance();
+    for (const RaisedAlarm& alarm : state->alarms()) {
+      if (alarm.type() == etcdserverpb::CORRUPT) named.push_back(alarm.member_id());
+    }
+    return named;
   };
   rotten.damaged = true;
   const auto agrees = [&](MemberId id) {
@@ -425,7 +429,7 @@ void Run::CheckRottenState() {
     FailRun(outvoted ? "an outvoted member raises CORRUPT" : "a minority has caused a repair");
   if (outvoted) return;
   scheduler_.RunFor(2 * options.state_check_interval);
-  const std::vector<RaisedAlarm> only = {{.type = etcdserverpb::CORRUPT, .member = rotten.id}};
+  const std::vector<MemberId> only = {rotten.id};
   if (corrupt() != only) FailRun("the CORRUPT alarm names the wrong member");
 }
 

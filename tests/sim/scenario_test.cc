@@ -4,6 +4,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 
+#include "proto/etcd/rpc.pb.h"
 #include "server/api/limits/space_guard.h"
 #include "server/api/services/service_set.h"
 #include "server/replica/forward.h"
@@ -745,7 +746,7 @@ TEST_CASE("a small disk stops writes only while the quorum needs it, and raises 
   story.wire().Heal();
   story.cluster().Crash(other);
   CHECK(refuses(leader));
-  CHECK(leader.machine().maintenance().alarms.empty());
+  CHECK(leader.machine().maintenance()->alarms().empty());
   story.cluster().Start(other);
   CHECK_FALSE(refuses(leader));
   story.cluster().Crash(small);
@@ -765,7 +766,7 @@ TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is
     cluster.SetDiskSize(host, 1000);
   }
   story.RunFor(10 * kSecond);
-  REQUIRE(leader.machine().maintenance().alarms.empty());
+  REQUIRE(leader.machine().maintenance()->alarms().empty());
   for (Host& host : cluster.hosts()) {  // This is what 0.3.0 did.
     Request raise{.kind = Kind::kAlarm};
     raise.alarm = {.type = Alarm::Type::kNoSpace, .member = host.id};
@@ -773,12 +774,12 @@ TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is
   }
   cluster.Crash(down);
   story.RunFor(10 * kSecond);
-  REQUIRE(leader.machine().maintenance().alarms.size() == 3);
+  REQUIRE(leader.machine().maintenance()->alarms().size() == 3);
   for (Host& host : cluster.hosts()) {
     if (host.up()) cluster.SetDiskSize(host, 1'000'000);
   }
   story.RunFor(10 * kSecond);
-  CHECK(leader.machine().maintenance().alarms.empty());
+  CHECK(leader.machine().maintenance()->alarms().empty());
 }
 
 TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have raised it") {
@@ -795,12 +796,12 @@ TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have rais
     story.RunFor(2 * kSecond);
     cluster.SetQuota(bounded, 1'000'000);
     story.RunFor(10 * kSecond);
-    REQUIRE(bounded.machine().maintenance().alarms.size() == 1);
+    REQUIRE(bounded.machine().maintenance()->alarms().size() == 1);
     Host& restarted = story.Follower();
     cluster.Crash(restarted);
     cluster.Start(restarted);
     story.RunFor(10 * kSecond);
-    CHECK(bounded.machine().maintenance().alarms.empty() == (version == 3));
+    CHECK(bounded.machine().maintenance()->alarms().empty() == (version == 3));
   }
 }
 
@@ -816,7 +817,7 @@ TEST_CASE("a new cluster keeps an alarm that is raised in its first seconds") {
   raise.alarm = {.type = Alarm::Type::kNoSpace, .member = leader.id};
   REQUIRE(Story::IsDone(story.Outcome(story.Ask(leader, raise))));
   story.RunFor(10 * kSecond);
-  CHECK(leader.machine().maintenance().alarms.size() == 1);
+  CHECK(leader.machine().maintenance()->alarms().size() == 1);
 }
 
 TEST_CASE("a majority of small disks stops all writes until there is space again") {
@@ -1172,9 +1173,9 @@ TEST_CASE("an idle cluster writes no notes about acknowledged entries") {
   story.PutMany(story.Leader(), 10);
   story.RunFor(60 * kSecond);
   const Index before = story.Leader().core().commit();
-  const auto noted = story.Leader().machine().maintenance().acknowledged;
+  const auto noted = story.Leader().machine().maintenance()->acknowledged().members();
   CHECK(noted.size() == 3);
-  for (const auto& [id, index] : noted) CHECK(index + 1 >= before);
+  for (const auto& member : noted) CHECK(member.index() + 1 >= before);
   story.RunFor(300 * kSecond);
   CHECK(story.Leader().core().commit() == before);
 }
@@ -1383,8 +1384,10 @@ TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until 
   CHECK(story.Put(bounded, "k", "v").answer.refusal == Refusal::kNoSpace);
   CHECK(story.Put(bounded, "k", "v").answer.refusal == Refusal::kNoSpace);
   story.AwaitAllCaughtUp();
-  const std::vector<RaisedAlarm> raised = {{.type = 1, .member = bounded.id}};
-  for (Host& host : story.cluster().hosts()) CHECK(host.machine().maintenance().alarms == raised);
+  for (Host& host : story.cluster().hosts()) {
+    CHECK(host.machine().maintenance()->alarms().size() == 1);
+    CHECK(HasAlarm(*host.machine().maintenance(), etcdserverpb::NOSPACE, bounded.id));
+  }
   CHECK(story.Put(story.Leader(), "k", "v").answer.refusal == Refusal::kNoSpace);
   // Clearing the alarm helps only after the quota was raised.
   story.cluster().SetQuota(bounded, 0);
@@ -1481,7 +1484,7 @@ TEST_CASE("the alarm of a removed member ends") {
                       {{.id = removed.id, .role = raft::TargetRole::kRemoved, .record = {}}})
               .error == ReplicaError::kNone);
   story.cluster().Await(
-      "the alarm to end", [&] { return story.Leader().machine().maintenance().alarms.empty(); },
+      "the alarm to end", [&] { return story.Leader().machine().maintenance()->alarms().empty(); },
       30 * kSecond);
   story.CheckHistory();
 }

@@ -59,7 +59,7 @@ TEST_CASE("a copy is a witness after it has agreed with the others") {
   Falsify(story, wrong);
   story.RunFor(2 * kCheckInterval);
   CHECK(RepairsOf(wrong) == before + 1);
-  CHECK(story.Leader().machine().maintenance().alarms.empty());
+  CHECK(story.Leader().machine().maintenance()->alarms().empty());
 }
 
 // Asks `victim` for its hash, and sends that back as the hash that a majority contradicts.

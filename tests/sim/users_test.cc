@@ -93,8 +93,8 @@ class UsersRun {
     const uint64_t choice = Below(400);
     if (choice == 0) return cluster_.LosePower(host);
     if (choice < 12) {
-      const RaisedAlarm alarm{etcdserverpb::NOSPACE, 1};
-      return Propose(host, choice < 3 ? RaiseAlarmCommand(alarm) : EndAlarmCommand(alarm), {});
+      const auto command = choice < 3 ? RaiseAlarmCommand : EndAlarmCommand;
+      return Propose(host, command(etcdserverpb::NOSPACE, 1), {});
     }
     if (choice < 160) {
       const test::PermissionsDice::Change change = draw_.DrawChange();

@@ -92,7 +92,7 @@ bool SpaceGuard::IsAtDiskLimit() const {
 bool SpaceGuard::IsFullStandby() const {
   return DataBytes() + kLeastCost >= QuotaBytes() &&
          IsStandby(parts_.machine->members(), parts_.replica->id()) &&
-         !parts_.machine->maintenance().Raised(etcdserverpb::NOSPACE);
+         !HasAlarm(*parts_.machine->maintenance(), etcdserverpb::NOSPACE);
 }
 
 std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
@@ -223,34 +223,37 @@ void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused do
     std::move(done)(ToStatus(Error::kNoSpace));
   };
   if (DataBytes() + bytes >= disk_limit_) rejected_bytes_ = bytes;
-  const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
-  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) {
+  const MemberId self = parts_.replica->id();
+  if (!NeedsAlarm(bytes) || HasAlarm(*parts_.machine->maintenance(), etcdserverpb::NOSPACE, self)) {
     LogRejection(bytes);
     return reject({});
   }
   MARK("quota.member_without_space");
   LogAlarm();
-  parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(reject));
+  parts_.replica->Propose(RaiseAlarmCommand(etcdserverpb::NOSPACE, self), timeout,
+                          std::move(reject));
 }
 
 void SpaceGuard::KeepAlarm() {
   KvMachine& machine = *parts_.machine;
   if (*proposing_) return;
-  const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
-  const Maintenance state = machine.maintenance();
-  if (!state.Raised(mine) && NeedsAlarm(kLeastCost)) {
+  const MemberId self = parts_.replica->id();
+  const std::shared_ptr<const MaintenanceState> state = machine.maintenance();
+  const bool raised = HasAlarm(*state, etcdserverpb::NOSPACE, self);
+  if (!raised && NeedsAlarm(kLeastCost)) {
     LogAlarm();
-    return Propose(RaiseAlarmCommand(mine));
+    return Propose(RaiseAlarmCommand(etcdserverpb::NOSPACE, self));
   }
-  if (state.Raised(mine) && QuotaBytes() == kUnlimited && parts_.replica->leader() != 0) {
+  if (raised && QuotaBytes() == kUnlimited && parts_.replica->leader() != 0) {
     spdlog::info("clearing this member's NOSPACE alarm, because --quota-backend-bytes is not set");
-    return Propose(EndAlarmCommand(mine));
+    return Propose(EndAlarmCommand(etcdserverpb::NOSPACE, self));
   }
   ClearDiskAlarms();
-  if (state.alarms.empty() || !parts_.replica->leading()) return;
+  if (state->alarms().empty() || !parts_.replica->leading()) return;
   const raft::Members members = machine.members();
-  for (const RaisedAlarm& alarm : state.alarms) {
-    if (members.IsRemoved(alarm.member)) return Propose(EndAlarmCommand(alarm));
+  for (const RaisedAlarm& alarm : state->alarms()) {
+    const MemberId member = alarm.member_id();
+    if (members.IsRemoved(member)) return Propose(EndAlarmCommand(alarm.type(), member));
   }
 }
 
@@ -275,12 +278,12 @@ void SpaceGuard::ClearDiskAlarms() {
   if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
   const raft::Members members = machine.members();
   if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
-  const Maintenance state = machine.maintenance();
-  for (const RaisedAlarm& alarm : state.alarms) {
-    if (alarm.type != etcdserverpb::NOSPACE || !members.IsMember(alarm.member)) continue;
+  const std::shared_ptr<const MaintenanceState> state = machine.maintenance();
+  for (const RaisedAlarm& alarm : state->alarms()) {
+    if (alarm.type() != etcdserverpb::NOSPACE || !members.IsMember(alarm.member_id())) continue;
     spdlog::info("clearing the NOSPACE alarm of member {:x}, because the data is within the quota",
-                 alarm.member);
-    parts_.replica->Propose(EndAlarmCommand(alarm), kProposalTimeout,
+                 alarm.member_id());
+    parts_.replica->Propose(EndAlarmCommand(alarm.type(), alarm.member_id()), kProposalTimeout,
                             [retry = may_have_disk_alarms_](const ProposalResult& result) {
                               if (result.error != ReplicaError::kNone) *retry = true;
                             });

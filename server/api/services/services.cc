@@ -199,7 +199,7 @@ class Services::Running {
 
   Gauges ReadGauges() {
     const AppliedState state = parts_.machine->applied_state();
-    const Maintenance maintenance = parts_.machine->maintenance();
+    const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine->maintenance();
     kvd::v1::MemberStatus described;
     if (parts_.admin.describe) parts_.admin.describe(described);
     return {.replica = parts_.replica->Status(),
@@ -220,8 +220,8 @@ class Services::Running {
             .compaction_debt_bytes = parts_.machine->CompactionDebt(),
             .disk = services_.space().disk(),
             .disk_limit_exceeded = services_.space().IsAtDiskLimit(),
-            .no_space_alarm = maintenance.Raised(etcdserverpb::NOSPACE),
-            .corrupt_alarm = maintenance.Raised(etcdserverpb::CORRUPT),
+            .no_space_alarm = HasAlarm(*maintenance, etcdserverpb::NOSPACE),
+            .corrupt_alarm = HasAlarm(*maintenance, etcdserverpb::CORRUPT),
             .audit_lines_lost = options_.audit.lost_lines(),
             .backup = described.backup(),
             .slow_tolerance = options_.slow_tolerance,
@@ -259,8 +259,8 @@ class Services::Running {
     });
     const auto no_alarm = [this](etcdserverpb::AlarmType type, const char* error) {
       return [this, type, error] {
-        return parts_.machine->maintenance().Raised(type) ? absl::UnavailableError(error)
-                                                          : absl::OkStatus();
+        return HasAlarm(*parts_.machine->maintenance(), type) ? absl::UnavailableError(error)
+                                                              : absl::OkStatus();
       };
     };
     add_check(ProbeKind::kReady, "data_corruption", [this, no_alarm] {

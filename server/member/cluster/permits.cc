@@ -4,6 +4,8 @@
 
 #include <algorithm>
 
+#include "server/member/cluster/identity.h"
+
 namespace kv::cluster {
 namespace {
 
@@ -16,7 +18,7 @@ constexpr absl::Duration kPermitRequestLifetime = absl::Seconds(10);
 // Then all may stop at once, because nobody would be left to wait for.
 bool Permits::AllStopForUnknownReason(const Facts& facts) const {
   return std::ranges::all_of(facts.members.voters, [&](MemberId id) {
-    if (facts.held && facts.held->member == id) return facts.held->unknown_reason;
+    if (facts.held && facts.held->member_id() == id) return facts.held->unknown_reason();
     const auto at = requests_.find(id);
     return at != requests_.end() && at->second.unknown_reason &&
            facts.now - at->second.at <= kPermitRequestLifetime;
@@ -37,17 +39,17 @@ void Permits::Update(const Facts& facts) {
 
 Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& facts) {
   Update(facts);
-  const MemberId id = wanted.member;
+  const MemberId id = wanted.member_id();
   // A learner may always stop, because it does not count for the quorum.
   if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted};
-  requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
-  const bool has_it =
-      facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
+  requests_[id] = {.unknown_reason = wanted.unknown_reason(), .at = facts.now};
+  const bool has_it = facts.held && facts.held->member_id() == id &&
+                      facts.held->boot_epoch() == wanted.boot_epoch();
   if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted};
-  if (facts.held && facts.held->member != id) {
+  if (facts.held && facts.held->member_id() != id) {
     return {.verdict = Verdict::kWait,
             .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
-                                  NameOf(facts.members, facts.held->member))};
+                                  NameOf(facts.members, facts.held->member_id()))};
   }
   if (facts.members.IsJoint()) {
     return {.verdict = Verdict::kWait, .reason = "a membership change is in progress"};
@@ -71,7 +73,7 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
 std::optional<StopPermit> Permits::Overdue(const Facts& facts) {
   Update(facts);
   if (!tracked_) return std::nullopt;
-  const bool gone = !facts.members.IsMember(tracked_->permit.member);
+  const bool gone = !facts.members.IsMember(tracked_->permit.member_id());
   if (!gone && facts.now - tracked_->since < kPermitLifetime) return std::nullopt;
   return tracked_->permit;
 }

@@ -136,7 +136,7 @@ absl::Status Bases::TryWork() {
   const Options& options = parts_.options;
   // Do not upload a corrupt state, because it would eventually replace the good bases.
   // The alarm may name the only member that is right.
-  if (parts_.machine.maintenance().Raised(etcdserverpb::CORRUPT))
+  if (HasAlarm(*parts_.machine.maintenance(), etcdserverpb::CORRUPT))
     return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
   const absl::Duration now = parts_.runtime.Uptime();

@@ -28,7 +28,7 @@ std::string EventText(std::string_view text) {
 
 bool EventLog::Observe(Facts facts) {
   if (!facts_) {
-    facts_ = Facts{.members = facts.members, .alarms = facts.alarms};
+    facts_ = Facts{.members = facts.members, .maintenance = facts.maintenance};
     Record(Event::START, self_, "", NameInCluster(facts.members, self_) + " started",
            "no earlier run is recorded", facts.now - facts.uptime);
   }
@@ -37,11 +37,11 @@ bool EventLog::Observe(Facts facts) {
   // A member that has joined first replays configurations from before it was added.
   if (facts_->members != before.members && before.members.IsMember(self_))
     ObserveMembers(before.members);
-  for (const RaisedAlarm& alarm : facts_->alarms) {
-    if (!std::ranges::binary_search(before.alarms, alarm)) ObserveAlarm(alarm, true);
+  for (const RaisedAlarm& alarm : facts_->maintenance.alarms()) {
+    if (!HasAlarm(before.maintenance, alarm.type(), alarm.member_id())) ObserveAlarm(alarm, true);
   }
-  for (const RaisedAlarm& alarm : before.alarms) {
-    if (!std::ranges::binary_search(facts_->alarms, alarm)) ObserveAlarm(alarm, false);
+  for (const RaisedAlarm& alarm : before.maintenance.alarms()) {
+    if (!HasAlarm(facts_->maintenance, alarm.type(), alarm.member_id())) ObserveAlarm(alarm, false);
   }
   ObserveDisk(before.disk);
   return std::exchange(has_news_, false);
@@ -115,15 +115,15 @@ void EventLog::ObserveMembers(const raft::Members& before) {
 
 // Only the leader records alarms, because nothing tells two occurrences of one alarm apart.
 void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
-  const bool space = alarm.type == etcdserverpb::NOSPACE;
-  if (facts_->leader != self_ || (!space && alarm.type != etcdserverpb::CORRUPT)) return;
-  const std::string summary =
-      fmt::format("alarm {} on {} {}", space ? "NOSPACE" : "CORRUPT",
-                  NameInCluster(facts_->members, alarm.member), raised ? "was raised" : "ended");
-  const Event* newest = Newest(Event::ALARM, alarm.member);
+  const bool space = alarm.type() == etcdserverpb::NOSPACE;
+  if (facts_->leader != self_ || (!space && alarm.type() != etcdserverpb::CORRUPT)) return;
+  const std::string summary = fmt::format("alarm {} on {} {}", space ? "NOSPACE" : "CORRUPT",
+                                          NameInCluster(facts_->members, alarm.member_id()),
+                                          raised ? "was raised" : "ended");
+  const Event* newest = Newest(Event::ALARM, alarm.member_id());
   if (newest != nullptr && newest->summary() == summary) return;  // The previous leader saw it.
-  Record(Event::ALARM, alarm.member,
-         fmt::format("alarm-{}-{}", alarm.type, absl::ToUnixMicros(facts_->now)), summary,
+  Record(Event::ALARM, alarm.member_id(),
+         fmt::format("alarm-{}-{}", alarm.type(), absl::ToUnixMicros(facts_->now)), summary,
          !raised ? "its cause is gone, or a client disarmed it"
          : space ? "the store was reported as full"
                  : "its data was reported to differ from that of other members");

@@ -30,7 +30,7 @@ class EventLog {
     MemberId leader = 0;
     LeaderTransfer transfer{};  // The last transfer that this member began.
     raft::Members members{};    // The applied configuration.
-    std::vector<RaisedAlarm> alarms{};
+    MaintenanceState maintenance{};
     kvd::v1::DiskHealth disk{};
   };
 

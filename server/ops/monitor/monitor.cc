@@ -331,11 +331,13 @@ MemberStatus Monitor::OwnStatus() const {
     *refusal.mutable_client() = ToWire({.address = row.address, .user = row.user});
   }
   status.set_data_bytes(parts_.machine->data_bytes());
-  for (const RaisedAlarm& raised : parts_.machine->maintenance().alarms) {
-    if (!etcdserverpb::AlarmType_IsValid(raised.type)) continue;  // Unknown alarms have no effect.
+  const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine->maintenance();
+  for (const RaisedAlarm& raised : maintenance->alarms()) {
+    // Unknown alarms have no effect.
+    if (!etcdserverpb::AlarmType_IsValid(raised.type())) continue;
     kvd::v1::Alarm& alarm = *status.add_alarms();
-    alarm.set_type(etcdserverpb::AlarmType_Name(raised.type));
-    alarm.set_member_id(raised.member);
+    alarm.set_type(etcdserverpb::AlarmType_Name(raised.type()));
+    alarm.set_member_id(raised.member_id());
   }
   for (const raft::FollowerStatus& follower : replica.followers) {
     if (follower.active && replica.core.leader == id) status.add_active_follower_ids(follower.id);
@@ -372,7 +374,7 @@ bool Monitor::FindEvents() {
        .leader = replica.core.leader,
        .transfer = replica.last_transfer ? *replica.last_transfer : LeaderTransfer(),
        .members = parts_.machine->members(),
-       .alarms = parts_.machine->maintenance().alarms,
+       .maintenance = *parts_.machine->maintenance(),
        .disk = parts_.disk_health ? parts_.disk_health() : kvd::v1::DiskHealth()});
 }
 

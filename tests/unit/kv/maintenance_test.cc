@@ -39,12 +39,11 @@ TEST_CASE("an alarm survives a crash") {
   MachineFixture fixture;
   REQUIRE(fixture.Do(ALARM, AlarmOf(AlarmRequest::ACTIVATE, etcdserverpb::CORRUPT, 9)).status.ok());
   REQUIRE(fixture.Do(ALARM, AlarmOf(AlarmRequest::ACTIVATE, etcdserverpb::NOSPACE, 7)).status.ok());
-  const Maintenance raised = fixture.machine().maintenance();
-  REQUIRE(raised.alarms.size() == 2);
-  CHECK(raised.alarms[0] == RaisedAlarm{.type = etcdserverpb::NOSPACE, .member = 7});
-  CHECK(raised.alarms[1] == RaisedAlarm{.type = etcdserverpb::CORRUPT, .member = 9});
+  // The stored format: NOSPACE (1) of member 7, and then CORRUPT (2) of member 9.
+  const std::string row = "\x0a\x04\x08\x01\x10\x07\x0a\x04\x08\x02\x10\x09";
+  CHECK(fixture.machine().Latest().GetMetadata("maintenance").value().value_or("") == row);
   fixture.CrashAndRecover();
-  CHECK(fixture.machine().maintenance() == raised);
+  CHECK(fixture.machine().maintenance()->SerializeAsString() == row);
   CHECK(fixture.Do(PUT, PutOf("k")).status.code() == absl::StatusCode::kDataLoss);
   CHECK(fixture.machine().applied_state().revision == 1);
 }
@@ -60,7 +59,7 @@ TEST_CASE("the number of alarms is limited") {
   };
   CHECK(raise(kAlarmsMax + 1).code() == absl::StatusCode::kResourceExhausted);
   CHECK(raise(kAlarmsMax).ok());  // It is raised already.
-  CHECK(fixture.machine().maintenance().alarms.size() == kAlarmsMax);
+  CHECK(fixture.machine().maintenance()->alarms().size() == int{kAlarmsMax});
 }
 
 TEST_CASE("an alarm refuses lease commands as in etcd, except for checkpoints") {
@@ -97,11 +96,11 @@ TEST_CASE("only one downgrade at a time is allowed") {
   CHECK(Message(fixture.Do(DOWNGRADE, request).status) ==
         "etcdserver: cluster has a downgrade job in progress");
   fixture.CrashAndRecover();
-  CHECK(fixture.machine().maintenance().downgrade_target == "3.6.0");
+  CHECK(fixture.machine().maintenance()->downgrade_target() == "3.6.0");
   request.set_action(DowngradeRequest::CANCEL);
   CHECK(fixture.Do(DOWNGRADE, request).status.ok());
   CHECK(fixture.Do(DOWNGRADE, request).status.ok());
-  CHECK(fixture.machine().maintenance().downgrade_target.empty());
+  CHECK(fixture.machine().maintenance()->downgrade_target().empty());
 }
 
 TEST_CASE(
@@ -115,15 +114,17 @@ TEST_CASE(
     request.set_given_back(given_back);
     return fixture.Do(kvd::internal::STOP_PERMIT, request).status;
   };
-  const auto held = [&fixture] { return fixture.machine().maintenance().permit; };
+  const auto held = [&fixture] { return HeldPermit(*fixture.machine().maintenance()); };
   CHECK(permit(7, 3, false).ok());
   CHECK(permit(9, 1, false).code() == absl::StatusCode::kFailedPrecondition);
   fixture.CrashAndRecover();
-  CHECK(held() == StopPermit{.member = 7, .boot_epoch = 3});
+  CHECK(held().value().member_id() == 7);
+  CHECK(held().value().boot_epoch() == 3);
   // Delayed commands of an earlier start or of another member change nothing.
   CHECK(permit(7, 2, true).ok());
   CHECK(permit(9, 3, true).ok());
-  CHECK(held() == StopPermit{.member = 7, .boot_epoch = 3});
+  CHECK(held().value().member_id() == 7);
+  CHECK(held().value().boot_epoch() == 3);
   // Its next start, which crashed before it could give the first one back.
   CHECK(permit(7, 4, false).ok());
   CHECK(permit(7, 4, true).ok());
@@ -133,7 +134,14 @@ TEST_CASE(
 
 TEST_CASE("acknowledged indexes never decrease, and are removed with their member") {
   MachineFixture fixture;
-  const auto note = [&fixture](const std::map<MemberId, Index>& acknowledged) {
+  using Noted = std::map<MemberId, Index>;
+  const auto stored = [&fixture] {
+    const kvd::internal::Acknowledged message = fixture.machine().maintenance()->acknowledged();
+    Noted noted;
+    for (const auto& member : message.members()) noted[member.member_id()] = member.index();
+    return noted;
+  };
+  const auto note = [&](const Noted& acknowledged) {
     kvd::internal::Acknowledged request;
     for (const auto& [id, index] : acknowledged) {
       auto* member = request.add_members();
@@ -141,13 +149,12 @@ TEST_CASE("acknowledged indexes never decrease, and are removed with their membe
       member->set_index(index);
     }
     CHECK(fixture.Do(kvd::internal::ACKNOWLEDGED, request).status.ok());
-    return fixture.machine().maintenance().acknowledged;
+    return stored();
   };
-  using Noted = std::map<MemberId, Index>;
   CHECK(note({{7, 10}, {9, 12}}) == Noted{{7, 10}, {9, 12}});
   CHECK(note({{7, 11}, {9, 5}}) == Noted{{7, 11}, {9, 12}});
   fixture.CrashAndRecover();
-  CHECK(fixture.machine().maintenance().acknowledged == Noted{{7, 11}, {9, 12}});
+  CHECK(stored() == Noted{{7, 11}, {9, 12}});
   CHECK(note({{9, 13}, {11, 0}}) == Noted{{9, 13}, {11, 0}});
 }
 

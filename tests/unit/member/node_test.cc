@@ -909,7 +909,7 @@ TEST_CASE("the member whose keys differ from those of the others counts as damag
   REQUIRE(nodes.runtime().RunUntil(damaged, absl::Minutes(5)));
   CHECK_FALSE(nodes.node("b").machine().IsTrusted());
   nodes.Put("a", "k", "w");
-  CHECK(nodes.node("a").machine().maintenance().alarms.empty());
+  CHECK(nodes.node("a").machine().maintenance()->alarms().empty());
 }
 
 TEST_CASE("members that hold the same raise nothing") {
@@ -920,7 +920,7 @@ TEST_CASE("members that hold the same raise nothing") {
   const absl::Duration begun = nodes.runtime().Uptime();
   nodes.runtime().RunUntil([&] { return nodes.runtime().Uptime() - begun > absl::Minutes(4); },
                            absl::Minutes(5));
-  CHECK(nodes.node("a").machine().maintenance().alarms.empty());
+  CHECK(nodes.node("a").machine().maintenance()->alarms().empty());
 }
 
 TEST_CASE("most decide who differs, the leader where there is no majority") {

@@ -26,11 +26,11 @@ namespace {
 
 // Formats an alarm as etcd does in Status.errors: Go's text form of the protobuf message.
 std::string AlarmText(const RaisedAlarm& alarm) {
-  std::string text = alarm.member == 0 ? "" : fmt::format("memberID:{} ", alarm.member);
-  const auto type = static_cast<etcdserverpb::AlarmType>(alarm.type);
+  std::string text = alarm.member_id() == 0 ? "" : fmt::format("memberID:{} ", alarm.member_id());
+  const auto type = static_cast<etcdserverpb::AlarmType>(alarm.type());
   return text + "alarm:" +
          (etcdserverpb::AlarmType_IsValid(type) ? etcdserverpb::AlarmType_Name(type)
-                                                : std::to_string(alarm.type));
+                                                : std::to_string(alarm.type()));
 }
 
 absl::Status CheckAlarmAction(const etcdserverpb::AlarmRequest& request) {
@@ -134,14 +134,14 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
   }
   const bool is_stalled = parts_.machine.health() == raft::Health::kStalled;
   if (replica.core.repair) response.add_errors(is_stalled ? kStalledText : "damaged disk");
-  const Maintenance maintenance = parts_.machine.maintenance();
-  for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
+  const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine.maintenance();
+  for (const RaisedAlarm& alarm : maintenance->alarms()) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
   response.set_islearner(parts_.machine.members().IsLearner(parts_.replica.id()));
   response.set_storageversion(std::string(kClusterVersion));
   response.set_dbsizequota(parts_.space.limit());
-  response.mutable_downgradeinfo()->set_enabled(!maintenance.downgrade_target.empty());
-  response.mutable_downgradeinfo()->set_targetversion(maintenance.downgrade_target);
+  response.mutable_downgradeinfo()->set_enabled(!maintenance->downgrade_target().empty());
+  response.mutable_downgradeinfo()->set_targetversion(maintenance->downgrade_target());
   std::move(done)(std::move(response));
 }
 
@@ -158,12 +158,12 @@ Task<Encoded<etcdserverpb::AlarmResponse>> MaintenanceService::Alarm(
   const int32_t type = request.message.alarm();
   etcdserverpb::AlarmResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
-  const Maintenance maintenance = parts_.machine.maintenance();
-  for (const RaisedAlarm& alarm : maintenance.alarms) {
-    if (type != etcdserverpb::NONE && type != alarm.type) continue;
+  const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine.maintenance();
+  for (const RaisedAlarm& alarm : maintenance->alarms()) {
+    if (type != etcdserverpb::NONE && type != alarm.type()) continue;
     etcdserverpb::AlarmMember* member = response.add_alarms();
-    member->set_memberid(alarm.member);
-    member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
+    member->set_memberid(alarm.member_id());
+    member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type()));
   }
   co_return Encoded<etcdserverpb::AlarmResponse>{response.SerializeAsString()};
 }
@@ -232,7 +232,7 @@ Task<etcdserverpb::DowngradeResponse> MaintenanceService::Downgrade(
   }
   if (request.action() == etcdserverpb::DowngradeRequest::VALIDATE) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
-    const bool begun = !parts_.machine.maintenance().downgrade_target.empty();
+    const bool begun = !parts_.machine.maintenance()->downgrade_target().empty();
     if (begun) co_return ToStatus(Error::kDowngradeInProcess);
   } else {
     request.set_version(target);

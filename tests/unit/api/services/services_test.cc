@@ -815,9 +815,8 @@ TEST_CASE("an exhausted quota raises an alarm, which stays until it is disarmed"
   int puts = 0;
   while (answer == "OK" && ++puts < 20) answer = Show(member.Put(fmt::format("{}", puts), large));
   CHECK(answer == Show(Error::kNoSpace));
-  const std::vector<RaisedAlarm> alarms = member.machine().maintenance().alarms;
-  REQUIRE(alarms.size() == 1);
-  CHECK(alarms[0] == RaisedAlarm{.type = NOSPACE, .member = LoneMember::kId});
+  CHECK(member.machine().maintenance()->alarms().size() == 1);
+  CHECK(HasAlarm(*member.machine().maintenance(), NOSPACE, LoneMember::kId));
   // This put would fit into the quota.
   CHECK(Show(member.Put("small", "v")) == Show(Error::kNoSpace));
   AlarmRequest disarm;

@@ -83,7 +83,7 @@ void ReconcilerWorld::Start(const std::string& name) {
   disk.back_at = 0;
   stopping_.erase(disk.id);
   // A member returns its permit once it has caught up.
-  if (permit_ && permit_->member == disk.id) permit_.reset();
+  if (permit_ && permit_->member_id() == disk.id) permit_.reset();
 }
 
 std::string ReconcilerWorld::DiskOf(MemberId id) const {
@@ -151,7 +151,7 @@ Reconciler::Facts ReconcilerWorld::FactsNow() const {
                           .settled = true,
                           .commit = kCommit,
                           .followers = {},
-                          .permitted = permit_ ? permit_->member : 0};
+                          .permitted = permit_ ? permit_->member_id() : 0};
   for (const MemberId id : members_.All()) {
     if (id == leader_) continue;
     const Disk& disk = disks_.at(DiskOf(id));
@@ -206,8 +206,8 @@ void ReconcilerWorld::Tick() {
                          .held = permit_});
   if (overdue) {
     events_.push_back(
-        fmt::format("{} s: the permit of {} is over", seconds_, DiskOf(overdue->member)));
-    stopping_.erase(overdue->member);
+        fmt::format("{} s: the permit of {} is over", seconds_, DiskOf(overdue->member_id())));
+    stopping_.erase(overdue->member_id());
     permit_.reset();
   }
 }
@@ -342,25 +342,24 @@ void ReconcilerWorld::JudgePermit(const Disk& disk) {
   if (members_.voters.size() > 2 && !IsMajority(up, members_.voters)) {
     Break("a permit leaves no majority");
   }
-  if (permit_ && permit_->member != disk.id) Break("two have the permit");
+  if (permit_ && permit_->member_id() != disk.id) Break("two have the permit");
 }
 
 Permits::Decision ReconcilerWorld::AskPermit(const std::string& name, PermitReason reason) {
   Disk& disk = disks_.at(name);
   if (leader_ == 0) return {.verdict = Permits::Verdict::kWait, .reason = "no leader"};
+  StopPermit wanted;
+  wanted.set_member_id(disk.id);
+  wanted.set_boot_epoch(disk.boot_epoch);
+  wanted.set_unknown_reason(reason == PermitReason::kUnknown);
   Permits::Decision decision =
-      permits_->DecidePermit({.member = disk.id,
-                              .boot_epoch = disk.boot_epoch,
-                              .unknown_reason = reason == PermitReason::kUnknown},
-                             {.now = absl::Seconds(seconds_),
-                              .members = members_,
-                              .activities = reconciler_->activities(),
-                              .held = permit_});
+      permits_->DecidePermit(wanted, {.now = absl::Seconds(seconds_),
+                                      .members = members_,
+                                      .activities = reconciler_->activities(),
+                                      .held = permit_});
   if (decision.verdict != Permits::Verdict::kRecord) return decision;
   JudgePermit(disk);
-  permit_ = StopPermit{.member = disk.id,
-                       .boot_epoch = disk.boot_epoch,
-                       .unknown_reason = reason == PermitReason::kUnknown};
+  permit_ = wanted;
   stopping_.insert(disk.id);
   return decision;
 }

@@ -73,7 +73,9 @@ TEST_CASE_METHOD(TwoEventLogs, "an election names the shutdown of the previous l
 TEST_CASE_METHOD(TwoEventLogs, "a change that two members see is one event") {
   facts.members.voters = {1, 2};
   facts.members.removed = {3};
-  facts.alarms = {{.type = 1, .member = 2}};
+  RaisedAlarm* alarm = facts.maintenance.add_alarms();
+  alarm->set_type(1);
+  alarm->set_member_id(2);
   Observe(first);
   second.Merge(first.List());
   facts.term = facts.leader = 2;

@@ -402,7 +402,7 @@ void Server::Serve() {
       api::Monitor::Parts{.runtime = &runtime_,
                           .network = &network_,
                           .replica = &node_.replica(),
-                          .machine = &node_.machine(),
+                          .store = &node_.store(),
                           .metrics = &metrics_,
                           .activity = activity_.get(),
                           .now = auth::CoarseNow,
@@ -412,7 +412,8 @@ void Server::Serve() {
   services_ = std::make_unique<api::Services>(
       options_, api::Services::Parts{.runtime = &runtime_,
                                      .replica = &node_.replica(),
-                                     .machine = &node_.machine(),
+                                     .store = &node_.store(),
+                                     .backend = &node_.backend(),
                                      .metrics = &metrics_,
                                      .probes = &admin_.probes(),
                                      .leases = &node_.leases(),

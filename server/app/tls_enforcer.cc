@@ -29,7 +29,8 @@ TlsEnforcer::TlsEnforcer(Parts parts) : parts_(std::move(parts)) {
 }
 
 void TlsEnforcer::Tick() {
-  if (parts_.machine->maintenance()->tls_required_cluster_id() == parts_.replica->cluster_id()) {
+  if (parts_.machine->store().maintenance()->tls_required_cluster_id() ==
+      parts_.replica->cluster_id()) {
     return parts_.require_tls();
   }
   if (awaited_ > 0 || (parts_.tls_required() && !parts_.replica->leading())) return;

@@ -1,8 +1,9 @@
 # The state machine: it applies the commands of the log and serves reads. It does not use gRPC.
 kv_module(kv
-  SRCS command.cc command_table.cc declared_users.cc encode.cc kv_machine.cc lease_commands.cc lease_manager.cc
-       lessor.cc machine_version.cc maintenance.cc permissions.cc quota_check.cc quota_commands.cc range.cc
-       rate_limiter.cc state_directory.cc txn.cc unapplied_leases.cc users.cc
+  SRCS command.cc command_table.cc declared_users.cc encode.cc kv_backend.cc kv_machine.cc kv_store.cc
+       lease_commands.cc lease_manager.cc lessor.cc machine_version.cc maintenance.cc permissions.cc quota_check.cc
+       quota_commands.cc range.cc rate_limiter.cc state_directory.cc state_metadata.cc txn.cc unapplied_leases.cc
+       users.cc
   DEPS kv_replica kv_mvcc kv_storage kv_raft kv_proto absl::status absl::statusor
        absl::any_invocable fmt::fmt)
 # This file is compiled alone, so that kvd_next can link its own version instead.

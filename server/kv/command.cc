@@ -50,6 +50,13 @@ std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t m
   return command.SerializeAsString();
 }
 
+// The body encodes ClusterVersion{version: 1}. This is a no-op, because no version is lower.
+const std::string& LandmarkCommand() {
+  static const auto* command =
+      new std::string(EncodeCommand(kvd::internal::CLUSTER_VERSION, "\x08\x01"));
+  return *command;
+}
+
 std::string WithPrincipal(std::string_view command, const Principal& principal) {
   kvd::internal::Command more;
   more.set_user(principal.user);

@@ -19,6 +19,9 @@ namespace kv {
 // `min_version` is the lowest machine version that can apply the command (machine_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
+// Returns a no-op command whose log entry is always recorded in the Lineage (mvcc/lineage.h).
+const std::string& LandmarkCommand();
+
 // Marks an encoded command as a client's request, so that the machine checks its permissions.
 std::string WithPrincipal(std::string_view command, const Principal& principal);
 

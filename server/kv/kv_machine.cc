@@ -2,8 +2,6 @@
 
 #include <algorithm>
 #include <atomic>
-#include <future>
-#include <map>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -11,7 +9,6 @@
 #include "absl/cleanup/cleanup.h"
 #include "base/check.h"
 #include "base/mark.h"
-#include "base/runtime/completion.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -26,18 +23,6 @@
 namespace kv {
 namespace {
 
-constexpr std::string_view kMembersRow = "members";
-constexpr std::string_view kClusterVersionRow = "cluster_version";
-constexpr std::string_view kMaintenanceRow = "maintenance";
-constexpr std::string_view kAncestorsRow = "ancestors";
-constexpr std::string_view kMismatchRow = "mismatch";
-constexpr std::string_view kTokensRow = "token-ends";
-// History rows per compaction step. A step blocks commits for a few milliseconds.
-constexpr size_t kCompactionRows = 256;
-// While clients write, a compaction pauses for kCompactionRest between steps to leave them CPU
-// time. To keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
-constexpr size_t kCompactionRowsPerChange = 4;
-constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
 // The number of commands whose keys are prefetched together. They must fit the processor's cache.
 constexpr size_t kPrefetchedCommands = 64;
 // Up to this Batch::cost, a batch has too few keys to slow down any command (BeginsBatch).
@@ -60,16 +45,6 @@ uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
   return Fold(digest, static_cast<uint64_t>(batch.compacted()));
 }
 
-// Reports `error` to `damage` and returns true if data is corrupt or missing, or if the state is
-// already known to be damaged. ResourceExhausted never counts as damage.
-bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Status& error) {
-  if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
-  const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
-  if (!is_gone && damage->kind() == StateDamage::Kind::kNone) return false;
-  damage->Report(kind, DiskFinding::Of(error));
-  return true;
-}
-
 StateDirectory DirectoryOf(const KvMachineOptions& options) {
   const auto damaged = [damage = options.damage](const absl::Status& error) {
     ReportDamage(damage.get(), StateDamage::Kind::kFiles, error);
@@ -88,8 +63,8 @@ StateDirectory DirectoryOf(const KvMachineOptions& options) {
                         options.open_database);
 }
 
-absl::StatusOr<std::shared_ptr<Mvcc>> OpenStore(const KvMachineOptions& options,
-                                                std::shared_ptr<Database> database) {
+absl::StatusOr<std::shared_ptr<Mvcc>> OpenMvcc(const KvMachineOptions& options,
+                                               std::shared_ptr<Database> database) {
   return Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
                                           .cache_hash = options.record_cache_hash});
 }
@@ -100,7 +75,7 @@ std::string EncodeVersion(uint32_t version) {
   return encoded;
 }
 
-absl::Status CreateStore(Database& database, Position at, const raft::Members& members) {
+absl::Status CreateMvcc(Database& database, Position at, const raft::Members& members) {
   return Mvcc::Create(database, at,
                       {{std::string(kMembersRow), raft::Encode(members)},
                        {std::string(kClusterVersionRow), EncodeVersion(kInitialMachineVersion)}});
@@ -152,15 +127,6 @@ void PrefetchKeys(const Batch& batch, std::span<const Committed> run) {
   batch.Prefetch(keys);
 }
 
-absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& current,
-                                                          const etcdserverpb::RangeRequest& request,
-                                                          uint64_t bytes_max) {
-  etcdserverpb::RangeResponse response;
-  response.mutable_header()->set_revision(current.revision);
-  RETURN_IF_ERROR(AnswerOneKey(current.record.get(), request, bytes_max, response));
-  return response;
-}
-
 // Describes the batch for the listener, which may be null.
 AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Batch& batch) {
   AppliedRevisions revisions{.before = before, .after = batch.revision(), .events = {}};
@@ -172,21 +138,6 @@ AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Ba
     if (events.ok()) revisions.events = *std::move(events);
   }
   return revisions;
-}
-
-// The first call of the result's `hash` computes it, and releases the view.
-KvMachine::CheckedState CheckedStateOf(const View& latest) {
-  auto compute = [kept = latest]() mutable -> absl::StatusOr<uint32_t> {
-    const View view = std::move(kept);
-    const AppliedState& state = view.applied_state();
-    const std::string head = fmt::format("{} {} {}", state.revision, state.compacted, state.keys);
-    const std::string quotas = view.quotas() ? view.quotas()->Encode(0) : "";
-    ASSIGN_OR_RETURN(const uint32_t of_rows, view.HashAttached(Crc32c(head + quotas)));
-    return view.HashLeasesAndUsers(of_rows);
-  };
-  const auto hash = std::async(std::launch::deferred, std::move(compute)).share();
-  return {latest.applied_state().applied.index, latest.revision(), latest.applied_state().compacted,
-          [hash] { return hash.get(); }};
 }
 
 Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
@@ -220,190 +171,12 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
 
 }  // namespace
 
-// Runs the compactor step by step on other threads, and notifies the callers that wait for it.
-//
-// All members compact at the same time, so a compaction at full speed delays all writes. Therefore
-// it pauses between steps while clients write, unless a caller waits for it. It still deletes
-// history several times as fast as the clients create it.
-class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> {
- public:
-  explicit Compactions(const KvMachineOptions& options)
-      : work_(options.work),
-        work_after_(options.work_after),
-        failed_(options.on_background_error),
-        damage_(options.damage) {}
-
-  void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
-
-  // Switches to `store` and starts compacting it.
-  void Use(std::shared_ptr<Mvcc> store) {
-    {
-      const MutexLock lock(mutex_);
-      store_.swap(store);
-    }
-    Start();
-  }
-
-  // Starts a compaction, unless one is running.
-  void Start() {
-    {
-      const MutexLock lock(mutex_);
-      wanted_ = true;
-      if (running_ || store_ == nullptr) return;
-      running_ = true;
-      changes_ = 0;
-      earned_rows_ = 0;
-    }
-    PostStep(/*rests=*/false);
-  }
-
-  // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running. Also
-  // continues a compaction that an error has interrupted.
-  void Reclaim(Mvcc::Space space) {
-    if (interrupted_.exchange(false)) Start();
-    if (reclaiming_.exchange(true)) return;
-    work_([weak = weak_from_this(), space] {
-      const std::shared_ptr<Compactions> self = weak.lock();
-      if (self == nullptr) return;
-      if (const std::shared_ptr<Mvcc> store = self->store())
-        self->Check(store, store->Reclaim(space));
-      self->reclaiming_ = false;
-    });
-  }
-
-  void Await(Revision revision, CompactionDone done) {
-    Waiter waiter(std::move(done), ToStatus(api::Error::kStopped));
-    {
-      const MutexLock lock(mutex_);
-      if (store_ == nullptr) return;
-      waiters_.emplace(revision, std::move(waiter));
-    }
-    AnswerWaiters();
-  }
-
-  void Close() {
-    std::multimap<Revision, Waiter> waiters;  // Both variables are destroyed after the unlock.
-    std::shared_ptr<Mvcc> store;
-    const MutexLock lock(mutex_);
-    store_.swap(store);
-    waiters_.swap(waiters);
-  }
-
- private:
-  using Waiter = Completion<absl::Status>;  // Answers kStopped if destroyed unanswered.
-
-  void PostStep(bool rests) {
-    auto step = [weak = weak_from_this()] {
-      if (const std::shared_ptr<Compactions> self = weak.lock()) self->Step();
-    };
-    if (rests && work_after_) return work_after_(kCompactionRest, std::move(step));
-    work_(std::move(step));
-  }
-
-  void Step() {
-    std::shared_ptr<Mvcc> store;
-    {
-      const MutexLock lock(mutex_);
-      store = store_;
-      wanted_ = false;
-      if (store == nullptr) {
-        running_ = false;
-        return;
-      }
-    }
-    const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
-    Check(store, more.status());
-    interrupted_ = !more.ok();
-    AnswerWaiters();
-    bool rests = false;
-    {
-      const MutexLock lock(mutex_);
-      running_ = more.value_or(false) || wanted_;
-      if (!running_) return;
-      const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
-      earned_rows_ += kCompactionRowsPerChange * changes;
-      rests = changes > 0 && earned_rows_ < kCompactionRows && waiters_.empty();
-      earned_rows_ -= std::min(earned_rows_, kCompactionRows);
-    }
-    PostStep(rests);
-  }
-
-  std::shared_ptr<Mvcc> store() {
-    const MutexLock lock(mutex_);
-    return store_;
-  }
-
-  // Reports a failed `status` as damage or as fatal. Ignores it if a snapshot has replaced `used`.
-  void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
-    if (status.ok() || used != store()) return;
-    if (ReportDamage(damage_.get(), StateDamage::Kind::kFiles, status)) return;
-    KV_CHECK(failed_, Describe(status));
-    failed_(status);
-  }
-
-  void AnswerWaiters() {
-    const std::shared_ptr<Mvcc> store = this->store();
-    if (store == nullptr) return;
-    const Revision finished = store->compaction_finished();
-    std::vector<Waiter> ready;
-    {
-      const MutexLock lock(mutex_);
-      while (!waiters_.empty() && waiters_.begin()->first <= finished) {
-        ready.push_back(std::move(waiters_.extract(waiters_.begin()).mapped()));
-      }
-    }
-    for (Waiter& waiter : ready) waiter.Answer(absl::OkStatus());
-  }
-
-  const std::function<void(absl::AnyInvocable<void() &&>)> work_;
-  const decltype(KvMachineOptions::work_after) work_after_;
-  const std::function<void(const absl::Status&)> failed_;
-  const std::shared_ptr<StateDamage> damage_;
-  std::atomic<bool> reclaiming_ = false;
-  std::atomic<bool> interrupted_ = false;
-  std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
-
-  Mutex mutex_;
-  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // It is null after Close.
-  bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
-  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
-  // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
-  size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;
-  std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
-};
-
-absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
-                                                            uint32_t machine_version) {
-  Metadata metadata;
-  ASSIGN_OR_RETURN(const std::optional<std::string> members, view.GetMetadata(kMembersRow));
-  std::optional<raft::Members> decoded;
-  if (members) decoded = raft::DecodeMembers(*members);
-  ASSIGN_OR_RETURN(const std::optional<std::string> state, view.GetMetadata(kMaintenanceRow));
-  auto maintenance = std::make_shared<MaintenanceState>();
-  if (!decoded || !maintenance->ParseFromString(state.value_or(""))) {
-    return DamagedStateError("has no valid list of members");
-  }
-  metadata.members = *std::move(decoded);
-  metadata.maintenance = std::move(maintenance);
-  ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
-  if (version) metadata.cluster_version = ByteReader(*version).U32();
-  RETURN_IF_ERROR(CheckCanApply("the state", metadata.cluster_version, machine_version));
-  ASSIGN_OR_RETURN(metadata.lineage, Lineage::Read(view));
-  ASSIGN_OR_RETURN(Users users, UsersOf(view));
-  ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
-  std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
-  if (!token_ends) return DamagedStateError("has no valid list of ended tokens");
-  metadata.users = std::make_shared<Users>(std::move(users));
-  metadata.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
-  return metadata;
-}
-
 absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
                                const raft::Members& members) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
-  RETURN_IF_ERROR(CreateStore(*database, at, members));
+  RETURN_IF_ERROR(CreateMvcc(*database, at, members));
   database.reset();
   return directory.Switch(kInitialMachineVersion);
 }
@@ -431,10 +204,11 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                                {std::string(kMismatchRow), ""},
                                {std::string(kAncestorsRow), ancestors},
                                {std::string(kRestoreRecordRow), record.Encode()}}}));
-  ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
-  ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
-  // OpenStore wrote to the database. Flush before Switch makes it the current state.
-  RETURN_IF_ERROR(store->Flush());
+  ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> map, OpenMvcc(options, database));
+  ASSIGN_OR_RETURN(const StateMetadata metadata,
+                   StateMetadata::Read(map->Latest(), options.machine_version));
+  // OpenMvcc wrote to the database. Flush before Switch makes it the current state.
+  RETURN_IF_ERROR(map->Flush());
   return directory.Switch(metadata.cluster_version);
 }
 
@@ -442,12 +216,13 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   KV_CHECK(options.work || options.read_only, "KvMachineOptions::work is not set");
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
-  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
-  ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
+  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
+  ASSIGN_OR_RETURN(StateMetadata metadata,
+                   StateMetadata::Read(map->Latest(), options.machine_version));
   // Record the version in the STATE file, which lacks it after OpenSnapshot or a manual edit.
   RETURN_IF_ERROR(directory.RaiseMachineVersion(metadata.cluster_version));
-  return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
-                                                  std::move(store), std::move(metadata)));
+  return std::unique_ptr<KvMachine>(
+      new KvMachine(std::move(options), std::move(directory), std::move(map), std::move(metadata)));
 }
 
 absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineOptions options,
@@ -457,11 +232,12 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineO
   options.damage->Report(StateDamage::Kind::kLost, DiskFinding::Of(why));
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.CreatePlaceholder());
-  RETURN_IF_ERROR(CreateStore(*database, at, members));
-  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
-  ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
-  return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
-                                                  std::move(store), std::move(metadata)));
+  RETURN_IF_ERROR(CreateMvcc(*database, at, members));
+  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
+  ASSIGN_OR_RETURN(StateMetadata metadata,
+                   StateMetadata::Read(map->Latest(), options.machine_version));
+  return std::unique_ptr<KvMachine>(
+      new KvMachine(std::move(options), std::move(directory), std::move(map), std::move(metadata)));
 }
 
 absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOptions options,
@@ -473,45 +249,13 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOpti
   return Open(std::move(options));
 }
 
-KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
-                     std::shared_ptr<Mvcc> store, Metadata metadata)
+KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> map,
+                     StateMetadata metadata)
     : options_(std::move(options)),
-      compactions_(std::make_shared<Compactions>(options_)),
-      cluster_version_at_open_(metadata.cluster_version),
       directory_(std::move(directory)),
       pending_(metadata),
-      store_(std::move(store)),
-      metadata_(std::move(metadata)) {
-  if (!options_.read_only) compactions_->Use(this->store());
-}
-
-KvMachine::~KvMachine() { compactions_->Close(); }
-
-std::shared_ptr<Mvcc> KvMachine::store() const {
-  const MutexLock lock(mutex_);
-  return store_;
-}
-
-std::shared_ptr<ApplyListener> KvMachine::apply_listener() const {
-  const MutexLock lock(mutex_);
-  return apply_listener_;
-}
-
-void KvMachine::SetApplyListener(std::shared_ptr<ApplyListener> listener) {
-  const MutexLock lock(mutex_);
-  apply_listener_.swap(listener);
-}
-
-std::shared_ptr<const Database> KvMachine::database() const {
-  const std::shared_ptr<Mvcc> store = this->store();
-  return {store, &store->database()};
-}
-
-raft::Health KvMachine::health() const {
-  const StateDamage::Kind kind = damage();
-  if (kind == StateDamage::Kind::kNone) return raft::Health::kSound;
-  return kind < StateDamage::Kind::kStalled ? raft::Health::kDamaged : raft::Health::kStalled;
-}
+      store_(std::move(map), std::move(metadata), options_.damage),
+      backend_(options_, store_) {}
 
 bool KvMachine::Require(const absl::Status& status) {
   if (status.ok()) return true;
@@ -524,7 +268,7 @@ bool KvMachine::Require(const absl::Status& status) {
 absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const {
   if (status.ok()) return status;
   const bool explained =
-      used != store() || ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status);
+      used != mvcc() || ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status);
   if (!explained) return status;
   return DiskError(absl::DataLossError(status.message()), TypeOfDiskError(status));
 }
@@ -533,8 +277,8 @@ absl::Status KvMachine::DryRun(std::string_view bytes) {
   const std::optional<CommandView> command = ReadCommand(bytes);
   const std::optional<CommandTraits> traits = command ? TraitsOf(command->kind) : std::nullopt;
   if (!traits || traits->reads != CommandTraits::Reads::kKeys) return absl::OkStatus();
-  const std::shared_ptr<Mvcc> store = this->store();
-  Batch batch(*store);
+  const std::shared_ptr<Mvcc> map = mvcc();
+  Batch batch(*map);
   const Position at = batch.applied_state().applied;
   std::vector<LeaseChange> unused;
   Execute(batch, *command,
@@ -545,23 +289,15 @@ absl::Status KvMachine::DryRun(std::string_view bytes) {
 
 void KvMachine::UndoPending(std::shared_ptr<const Users> users,
                             std::shared_ptr<const TokenEnds> token_ends) {
-  const MutexLock lock(mutex_);
-  pending_ = metadata_;
+  pending_ = store_.metadata();
   pending_.users = std::move(users);
   pending_.token_ends = std::move(token_ends);
 }
 
-// The body encodes ClusterVersion{version: 1}. This is a no-op, because no version is lower.
-const std::string& LandmarkCommand() {
-  static const auto* command =
-      new std::string(EncodeCommand(kvd::internal::CLUSTER_VERSION, "\x08\x01"));
-  return *command;
-}
-
 std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
-  const std::shared_ptr<Mvcc> store = this->store();
-  const AppliedState state = store->applied_state();
+  const std::shared_ptr<Mvcc> map = mvcc();
+  const AppliedState state = map->applied_state();
   Position applied = state.applied;
   uint64_t digest = state.digest;
   std::vector<LeaseChange> lease_changes;
@@ -573,11 +309,11 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   std::vector<AppliedEntry> recorded;
 
   // The commit counts for the last entry, because an expensive entry ends its batch.
-  const absl::Cleanup idle = [this] { applying_.store(0, std::memory_order_relaxed); };
+  const absl::Cleanup idle = [this] { store_.applying_.store(0, std::memory_order_relaxed); };
 
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.
-  Batch batch(*store);
+  Batch batch(*map);
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
     if (i % kPrefetchedCommands == 0 && i + 1 < run.size()) {
       PrefetchKeys(batch, run.subspan(i, std::min(kPrefetchedCommands, run.size() - i)));
@@ -588,7 +324,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
              fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
                          entry.term, applied.index, applied.term));
-    applying_.store(entry.index, std::memory_order_relaxed);
+    store_.applying_.store(entry.index, std::memory_order_relaxed);
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {
       // Entry i failed. Drop the batch and reapply entries [0, i), which may be acknowledged.
@@ -604,38 +340,27 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     if (pending_.lineage.Advance(entry, digest, entry.data.starts_with(LandmarkCommand()))) {
       batch.SetMetadata(kLineageRow, pending_.lineage.Encode());
     }
-    if (record_)
+    if (store_.record_)
       recorded.push_back({&entry, batch.revision(), digest, batch.applied_state().time_ms});
   }
-  if (record_) record_(state, recorded);
+  if (store_.record_) store_.record_(state, recorded);
   const bool changes_metadata = batch.changes_metadata();
   const bool compacts = batch.compacted() != state.compacted;
-  AppliedRevisions revisions = RevisionsFor(apply_listener().get(), state.revision, batch);
-  compactions_->CountChanges(batch.changes());
-  if (!Require(store->Commit(std::move(batch), applied, digest))) return {};
+  AppliedRevisions revisions = RevisionsFor(store_.apply_listener().get(), state.revision, batch);
+  backend_.CountChanges(batch.changes());
+  if (!Require(map->Commit(std::move(batch), applied, digest))) return {};
   // Flush if a permission was revoked. Otherwise a crash could undo the revocation, and
   // serializable reads would use the old permission until the log is replayed.
   const bool revokes_permissions =
       pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
   // A new machine version is flushed too, because the next release may not support the old one.
-  if (revokes_permissions || pending_.cluster_version != version_before) Require(store->Flush());
-  if (changes_metadata) {
-    const MutexLock lock(mutex_);
-    metadata_ = pending_;
-  }
-  if (applied.index == check_index_) KeepCheckedState();
-  if (compacts) compactions_->Start();
+  if (revokes_permissions || pending_.cluster_version != version_before) Require(map->Flush());
+  if (changes_metadata) store_.PublishMetadata(pending_);
+  if (applied.index == check_index_) backend_.KeepCheckedState();
+  if (compacts) backend_.StartCompaction();
   if (revisions.after > revisions.before) NotifyListener(std::move(revisions));
   if (!lease_changes.empty() && options_.on_leases) options_.on_leases(std::move(lease_changes));
   return replies;
-}
-
-void KvMachine::KeepCheckedState() {
-  if (!options_.damage) return;  // A restore compares nothing.
-  const CheckedState checked = CheckedStateOf(Latest());
-  options_.work([checked] { checked.hash().IgnoreError(); });
-  const MutexLock lock(mutex_);
-  checked_ = checked;
 }
 
 Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
@@ -662,7 +387,7 @@ Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
 }
 
 void KvMachine::NotifyListener(AppliedRevisions applied) {
-  const std::shared_ptr<ApplyListener> listener = this->apply_listener();
+  const std::shared_ptr<ApplyListener> listener = store_.apply_listener();
   if (listener != nullptr && listener->WantsEvents()) listener->OnApplied(std::move(applied));
 }
 
@@ -722,10 +447,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   }
   batch.AddCost(row.size());
   batch.SetMetadata(kUsersRow, std::move(row));
-  {
-    const MutexLock lock(mutex_);
-    metadata_.users = users;
-  }
+  store_.PublishUsers(users);
   pending_.users = std::move(users);
   // Any response type will do, because all responses to these commands have only a header.
   return RepliedAt(batch.revision(), etcdserverpb::AuthEnableResponse());
@@ -737,11 +459,8 @@ Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
   std::string row = Encode(*ends);
   batch.AddCost(row.size());
   batch.SetMetadata(kTokensRow, std::move(row));
-  {
-    const MutexLock lock(mutex_);
-    metadata_.token_ends = ends;
-  }
-  pending_.token_ends = std::move(ends);  // This frees the old map outside of the mutex.
+  store_.PublishTokenEnds(ends);
+  pending_.token_ends = std::move(ends);  // This frees the old map outside of the store's mutex.
   return {};
 }
 
@@ -775,24 +494,6 @@ Reply KvMachine::ExecuteCheck(Batch& batch, const CommandView& command, Index in
   return {};
 }
 
-absl::StatusOr<KvMachine::CheckedState> KvMachine::StateAt(Index index) const {
-  const View latest = Latest();
-  if (latest.applied_state().applied.index == index) return CheckedStateOf(latest);
-  const MutexLock lock(mutex_);
-  if (checked_.index == index) return checked_;
-  return absl::AbortedError("the state is at another log index");
-}
-
-void KvMachine::ForgetSources(const Database* confirmed) {
-  const std::shared_ptr<Mvcc> used = store();
-  // After an error, the state still counts as a copy, which is safe.
-  if (&used->database() == confirmed) used->SetLocalMetadata(kSourcesRow, "").IgnoreError();
-}
-
-Index KvMachine::LastMismatch() const {
-  return ByteReader(Latest().GetMetadata(kMismatchRow).value_or(std::nullopt).value_or("")).U64();
-}
-
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::ClusterVersion>(command));
   if (request.version() > pending_.cluster_version) {
@@ -822,61 +523,23 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
 }
 
 absl::StatusOr<Position> KvMachine::Durable() const {
-  const std::shared_ptr<Mvcc> used = store();
+  const std::shared_ptr<Mvcc> used = mvcc();
   const absl::StatusOr<AppliedState> state = used->DurableState();
   RETURN_IF_ERROR(Explain(used, state.status()));
   return state->applied;
 }
 
-raft::Members KvMachine::members() const {
-  const MutexLock lock(mutex_);
-  return metadata_.members;
-}
-
-std::string KvMachine::Ancestors() const {
-  return Latest().GetMetadata(kAncestorsRow).value_or(std::nullopt).value_or("");
-}
-
 absl::Status KvMachine::Flush() {
-  const std::shared_ptr<Mvcc> used = store();
+  const std::shared_ptr<Mvcc> used = mvcc();
   return Explain(used, used->Flush());
 }
 
-absl::StatusOr<View> KvMachine::Checkpoint(const std::string& path) {
-  // Only a member checks its values, because one bad value must not prevent a restore.
-  if (options_.damage && health() == raft::Health::kSound)
-    RETURN_IF_ERROR(Latest().CheckValues(View::Values::kNew));
-  if (health() == raft::Health::kSound) return store()->Checkpoint(path);
-  const StateDamage::Finding finding = options_.damage->finding();
-  return DiskError(DataLoss("a damaged state is not copied: {}", finding.text), finding.type);
-}
-
 absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
-  ASSIGN_OR_RETURN(Copied copied, Copy(path));
+  ASSIGN_OR_RETURN(KvBackend::Copied copied, backend_.Copy(path));
   return std::move(copied.snapshot);
 }
 
-absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
-  ASSIGN_OR_RETURN(const View view, Checkpoint(path));
-  return AddManifest(view, path);
-}
-
-absl::StatusOr<KvMachine::Copied> KvMachine::AddManifest(const View& view,
-                                                         const std::string& path) {
-  ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(view, options_.machine_version));
-  absl::StatusOr<Snapshot> snapshot = WriteManifest(
-      options_.env, path, view.applied_state().applied, raft::Encode(metadata.members));
-  CheckOriginals(snapshot.status());
-  RETURN_IF_ERROR(snapshot.status());
-  snapshot->on_read_error = [weak = std::weak_ptr(store())](const absl::Status& error) {
-    if (const auto original = weak.lock()) original->CheckOriginals(error);
-  };
-  return Copied{.snapshot = *std::move(snapshot),
-                .head = view.applied_state(),
-                .cluster_version = metadata.cluster_version};
-}
-
-absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> entries,
+absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> entries,
                                                       const std::string& path) {
   KvMachineOptions options = options_;
   options.data_dir = path + ".state";
@@ -887,9 +550,9 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   const std::string base_path = path + ".base";
   const bool usable = health() == raft::Health::kSound || options_.damage->only_bad_values();
   ASSIGN_OR_RETURN(const View view,
-                   usable ? store()->Checkpoint(base_path) : Checkpoint(base_path));
-  ASSIGN_OR_RETURN(const Copied base, AddManifest(view, base_path));
-  absl::StatusOr<Copied> copied;
+                   usable ? mvcc()->Checkpoint(base_path) : backend_.Checkpoint(base_path));
+  ASSIGN_OR_RETURN(const KvBackend::Copied base, backend_.AddManifest(view, base_path));
+  absl::StatusOr<KvBackend::Copied> copied;
   {
     ASSIGN_OR_RETURN(const std::unique_ptr<KvMachine> machine,
                      OpenSnapshot(options, base.snapshot));
@@ -897,7 +560,7 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
       const Committed committed{.entry = entry};
       machine->Apply({&committed, 1});
     }
-    copied = machine->Copy(path);
+    copied = machine->backend().Copy(path);
   }
   RETURN_IF_ERROR(copied.status());
   RETURN_IF_ERROR(RemoveDirectory(options.env, options.data_dir));
@@ -906,7 +569,7 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
 
 absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory_.Place(snapshot));
-  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenStore(options_, std::move(database)));
+  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenMvcc(options_, std::move(database)));
   const Position applied = next->applied_state().applied;
   if (applied != snapshot.manifest.position) {
     return DataLoss(
@@ -915,22 +578,19 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
         snapshot.manifest.position.index, snapshot.manifest.position.term, applied.index,
         applied.term);
   }
-  ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(next->Latest(), options_.machine_version));
+  ASSIGN_OR_RETURN(StateMetadata metadata,
+                   StateMetadata::Read(next->Latest(), options_.machine_version));
   ASSIGN_OR_RETURN(const auto sources, next->Latest().GetMetadata(kSourcesRow));
   RETURN_IF_ERROR(
       next->SetLocalMetadata(kSourcesRow, sources.value_or("") + EncodeU64(snapshot.sender)));
-  // OpenStore wrote to the database. Flush before Switch makes it the current state.
+  // OpenMvcc wrote to the database. Flush before Switch makes it the current state.
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch(metadata.cluster_version));
-  compactions_->Use(next);
+  backend_.SwitchTo(next);
   pending_ = metadata;
   const Revision revision = next->applied_state().revision;
-  {
-    const MutexLock lock(mutex_);
-    store_.swap(next);
-    checked_.index = 0;
-    metadata_ = std::move(metadata);
-  }
+  // Closing the old database deletes its files, so keep it open until KeepOlderIn has run.
+  const std::shared_ptr<Mvcc> replaced = store_.Replace(std::move(next), std::move(metadata));
   if (health() != raft::Health::kSound) {
     // The damaged files are kept only for diagnosis. If the move fails, they are removed later.
     directory_.KeepOlderIn(options_.damaged_dir).IgnoreError();
@@ -938,89 +598,6 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   }
   NotifyListener({.before = 0, .after = revision, .events = {}});
   return absl::OkStatus();
-}
-
-std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvMachine::RangeAtOnce(
-    const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const {
-  if (!ReadsOneCurrentKey(request)) return std::nullopt;
-  const std::optional<Mvcc::Current> current = store()->FindCurrent(request.key());
-  if (!current) return std::nullopt;
-  return AnswerCurrent(*current, request, bytes_max);
-}
-
-absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
-    const etcdserverpb::RangeRequest& request, uint64_t bytes_max, ShouldContinue should_continue,
-    View::Meter meter) const {
-  const std::shared_ptr<Mvcc> store = this->store();
-  if (ReadsOneCurrentKey(request)) {
-    ASSIGN_OR_RETURN(const Mvcc::Current current, store->GetCurrent(request.key()));
-    return AnswerCurrent(current, request, bytes_max);
-  }
-  etcdserverpb::RangeResponse response;
-  const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
-  ASSIGN_OR_RETURN(const View view, store->At(request.revision(), &range));
-  response.mutable_header()->set_revision(view.applied_state().revision);
-  const View read = view.WithCancel(std::move(should_continue)).WithMeter(std::move(meter));
-  RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, response));
-  return response;
-}
-
-absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::RangeRequest request,
-                                                                 uint64_t page_bytes,
-                                                                 ShouldContinue should_continue,
-                                                                 uint64_t sort_bytes_max,
-                                                                 View::Meter sort_meter) const {
-  const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
-  ASSIGN_OR_RETURN(const View view, store()->At(request.revision(), &range));
-  return std::make_unique<RangePages>(
-      view.WithCancel(std::move(should_continue)).WithMeter(std::move(sort_meter)),
-      std::move(request), page_bytes, sort_bytes_max);
-}
-
-absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(
-    Revision revision, ShouldContinue should_continue) const {
-  ASSIGN_OR_RETURN(const View view, At(revision));
-  etcdserverpb::HashKVResponse response;
-  const View read = view.WithCancel(std::move(should_continue));
-  ASSIGN_OR_RETURN(const uint32_t hash,
-                   cluster_version() < kWholeHashVersion ? read.HashKeys() : read.Hash());
-  response.set_hash(hash);
-  response.set_compact_revision(view.applied_state().compacted);
-  response.set_hash_revision(view.revision());
-  response.mutable_header()->set_revision(view.applied_state().revision);
-  return response;
-}
-
-void KvMachine::AwaitCompacted(Revision revision, CompactionDone done) {
-  compactions_->Await(revision, std::move(done));
-}
-
-std::shared_ptr<const Users> KvMachine::users() const {
-  const MutexLock lock(mutex_);
-  return metadata_.users;
-}
-
-std::shared_ptr<const TokenEnds> KvMachine::token_ends() const {
-  const MutexLock lock(mutex_);
-  return metadata_.token_ends;
-}
-
-Permissions KvMachine::PermissionsWithLeases(const Principal& principal) const {
-  return {users(), principal, std::bind_front(&View::FindAttached, Latest())};
-}
-
-uint32_t KvMachine::cluster_version() const {
-  const MutexLock lock(mutex_);
-  return metadata_.cluster_version;
-}
-
-std::shared_ptr<const MaintenanceState> KvMachine::maintenance() const {
-  const MutexLock lock(mutex_);
-  return metadata_.maintenance;
-}
-
-void KvMachine::Reclaim(Mvcc::Space space) {
-  if (health() == raft::Health::kSound) compactions_->Reclaim(space);
 }
 
 }  // namespace kv

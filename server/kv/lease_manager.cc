@@ -10,7 +10,7 @@
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/replica.h"
 #include "server/replica/serve_on_loop.h"
 
@@ -92,10 +92,10 @@ std::optional<LeaseAnswer> Decode(std::string_view bytes, size_t leases_asked) {
 
 }  // namespace
 
-LeaseManager::LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
+LeaseManager::LeaseManager(Runtime& runtime, const KvStore& store, Replica& replica,
                            absl::Duration election_timeout, LeaseMetrics metrics)
     : runtime_(runtime),
-      machine_(machine),
+      store_(store),
       replica_(replica),
       metrics_(std::move(metrics)),
       lessor_(election_timeout),
@@ -134,7 +134,7 @@ void LeaseManager::OnCommitted(const Entry& entry) {
   handle_->Post([this, changes = std::move(changes)]() mutable {
     loop_->AssertCurrent();
     unapplied_.Add(std::move(changes));
-    unapplied_.DropThrough(machine_.applied().index);
+    unapplied_.DropThrough(store_.applied().index);
   });
 }
 
@@ -178,7 +178,7 @@ void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
     StopLeading();
     return ScheduleTick();
   }
-  std::vector<Lease> leases = machine_.Leases();
+  std::vector<Lease> leases = store_.mvcc()->Leases();
   for (Lease& lease : leases) lease = WithNewestCheckpoint(lease);
   lessor_.Begin(leases, Now());
   established_ = true;
@@ -198,7 +198,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
     switch (change.kind) {
       case LeaseChange::Kind::kGranted:
         // The grant of an earlier leader may have a checkpoint already.
-        if (const std::optional<Lease> lease = machine_.FindLease(change.lease.id)) {
+        if (const std::optional<Lease> lease = store_.mvcc()->FindLease(change.lease.id)) {
           lessor_.Granted(WithNewestCheckpoint(*lease), Now());
         }
         break;
@@ -262,7 +262,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
     for (const Lease& lease : leases) {  // The machine may have refused a predicted grant.
-      if (!machine_.FindLease(lease.id)) lessor_.Ended(lease.id);
+      if (!store_.mvcc()->FindLease(lease.id)) lessor_.Ended(lease.id);
     }
     lessor_.Retry(leases, Now());  // Requeue leases with too many keys for one command.
     return Expire();
@@ -391,8 +391,8 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
 // reads the keys of leases from the disk, but only if the users have changed since its check.
 void LeaseManager::DropForbidden(Request& request) const {
   const std::optional<LeaseClient>& client = request.client;
-  if (!client || client->users_revision >= RevisionEnforcedBy(*machine_.users())) return;
-  const Permissions permissions = machine_.PermissionsWithLeases(client->principal);
+  if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) return;
+  const Permissions permissions = store_.PermissionsWithLeases(client->principal);
   if (permissions.unlimited()) return;
   std::vector<int64_t>& ids = request.ids;
   ids.resize(permissions.CheckUser().ok() ? std::min(ids.size(), kLeasesPerRecheck) : 0);
@@ -405,13 +405,14 @@ void LeaseManager::DropForbidden(Request& request) const {
 // Returns whether each lease exists after all committed entries, and adds it to the lessor if so.
 // The result ends before the first lease for which only the state machine can tell.
 std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
-  unapplied_.DropThrough(machine_.applied().index);
+  unapplied_.DropThrough(store_.applied().index);
   std::vector<bool> living;
   for (const int64_t id : ids) {
-    const auto [lease, granted, ended, known] = unapplied_.Predict(id, machine_.FindLease(id));
+    const auto [lease, granted, ended, known] =
+        unapplied_.Predict(id, store_.mvcc()->FindLease(id));
     // These alarms make the machine refuse the change.
-    if (granted && !machine_.maintenance()->alarms().empty()) break;
-    if (ended && HasAlarm(*machine_.maintenance(), etcdserverpb::CORRUPT)) break;
+    if (granted && !store_.maintenance()->alarms().empty()) break;
+    if (ended && HasAlarm(*store_.maintenance(), etcdserverpb::CORRUPT)) break;
     if (!known) break;
     living.push_back(lease && !ended);
     if (living.back()) lessor_.Granted(*lease, Now());
@@ -503,7 +504,7 @@ void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> don
         if (established_ && LeadsIn(term_)) {
           ids = lessor_.InOrder();
         } else {
-          std::vector<Lease> leases = machine_.Leases();
+          std::vector<Lease> leases = store_.mvcc()->Leases();
           std::erase_if(leases, [](const Lease& lease) { return lease.ended(); });
           std::ranges::sort(leases, {}, [](const Lease& lease) {
             return std::pair(lease.remaining == 0 ? lease.ttl : lease.remaining, lease.id);

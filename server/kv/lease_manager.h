@@ -61,7 +61,7 @@ struct LeaseMetrics {
   std::function<void()> expired;             // This member expired a lease as the leader.
 };
 
-class KvMachine;
+class KvStore;
 class Replica;
 
 class LeaseManager {
@@ -70,10 +70,10 @@ class LeaseManager {
 
   // Registers a handler for forwarded lease requests, so it must run before `replica` starts. The
   // references must be valid until Close() returns.
-  LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
+  LeaseManager(Runtime& runtime, const KvStore& store, Replica& replica,
                absl::Duration election_timeout, LeaseMetrics metrics);
   ~LeaseManager();
-  // Answers all waiting requests. Afterwards the manager uses neither machine nor replica.
+  // Answers all waiting requests. Afterwards the manager uses neither store nor replica.
   void Close();
 
   // Reports applied lease changes. The state machine calls it on the apply loop.
@@ -135,7 +135,7 @@ class LeaseManager {
   bool LeadsIn(uint64_t term) const;
 
   Runtime& runtime_;
-  const KvMachine& machine_;
+  const KvStore& store_;
   Replica& replica_;
   const LeaseMetrics metrics_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "proto/internal/command.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "storage/disk/files.h"
 
 namespace kv {
@@ -24,7 +24,7 @@ std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands,
 absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
   const std::optional<CommandView> view = ReadCommand(command);
   if (!view || view->rate_charges.empty() || view->over_rate) return absl::OkStatus();
-  const std::shared_ptr<const Quotas> quotas = machine_->quotas();
+  const std::shared_ptr<const Quotas> quotas = store_->quotas();
   if (quotas == nullptr) return absl::OkStatus();
   if (buckets_.size() > 2 * kQuotasMax) buckets_.clear();  // Most belong to removed quotas.
   ByteReader charges(view->rate_charges);

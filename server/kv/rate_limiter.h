@@ -14,7 +14,7 @@
 
 namespace kv {
 
-class KvMachine;
+class KvStore;
 
 // What happens to a command that is above a rate. kMark is for a transaction whose comparisons
 // choose a deletion: it enters the log with Command.over_rate, because deletions always work.
@@ -26,7 +26,7 @@ std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands,
 
 class RateLimiter {
  public:
-  explicit RateLimiter(const KvMachine* machine) : machine_(machine) {}
+  explicit RateLimiter(const KvStore* store) : store_(store) {}
 
   // Takes the tokens for all charges of the command, or for none. `now` is the uptime.
   absl::Status Admit(std::string& command, absl::Duration now);
@@ -37,7 +37,7 @@ class RateLimiter {
     double taken = 0;  // The tokens that were missing at the time `at`.
     absl::Duration at;
   };
-  const KvMachine* machine_;
+  const KvStore* store_;
   std::unordered_map<std::string, Bucket> buckets_;  // By prefix.
 };
 

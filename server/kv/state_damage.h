@@ -11,6 +11,7 @@
 #include <string_view>
 #include <utility>
 
+#include "absl/status/status.h"
 #include "base/mutex.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -77,5 +78,15 @@ class StateDamage {
   DiskFinding cause_ ABSL_GUARDED_BY(mutex_);
   uint64_t repairs_ ABSL_GUARDED_BY(mutex_) = 0;
 };
+
+// Reports `error` to `damage` and returns true if data is corrupt or missing, or if the state is
+// already known to be damaged. ResourceExhausted never counts as damage.
+inline bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Status& error) {
+  if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
+  const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
+  if (!is_gone && damage->kind() == StateDamage::Kind::kNone) return false;
+  damage->Report(kind, DiskFinding::Of(error));
+  return true;
+}
 
 }  // namespace kv

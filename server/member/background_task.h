@@ -10,7 +10,8 @@
 #include "base/entry.h"
 #include "base/runtime/runtime.h"
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/replica.h"
 
 namespace kv {
@@ -22,7 +23,8 @@ class BackgroundTask {
   struct Parts {
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    KvStore& store;
+    KvBackend& backend;
     rocksdb::Env* env = nullptr;
     std::string scratch_dir;  // An existing directory for temporary files, emptied at each start.
   };

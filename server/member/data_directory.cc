@@ -185,7 +185,7 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   if (!is_known || !IsDamage(data.log_error)) RETURN_IF_ERROR(data.log_error);
   if (data.machine == nullptr) return data.state_error;
   holding_ = data.Summary();
-  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
+  ancestors_ = cluster::DecodeAncestors(data.machine->store().Ancestors());
   data.stored.first_start = identity_.boot_epoch == 1;
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms",
                             holding_->last().index(), holding_->term(), data.stored.applied,

@@ -29,9 +29,10 @@ raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
 
 // Whether a client ever wrote data. Also checks unapplied entries, which may be acknowledged.
 bool WasWrittenTo(const MemberData& data) {
-  const std::shared_ptr<const Users> users = data.machine->users();
-  return data.machine->applied_state().revision > AppliedState().revision ||
-         data.machine->lease_count() > 0 || !users->users.empty() || !users->roles.empty() ||
+  const std::shared_ptr<const Users> users = data.machine->store().users();
+  return data.machine->store().applied_state().revision > AppliedState().revision ||
+         data.machine->store().mvcc()->lease_count() > 0 || !users->users.empty() ||
+         !users->roles.empty() ||
          std::ranges::any_of(data.stored.entries, [&data](const EntryPtr& entry) {
            return entry->index > data.stored.applied && cluster::MayWriteData(*entry);
          });
@@ -120,7 +121,8 @@ cluster::Holding MemberData::Summary() const {
   const Position last = stored.entries.empty() ? stored.base : stored.entries.back()->position();
   cluster::Holding holding = cluster::MakeHolding(
       stored.hard_state.term, last, std::max(stored.applied, stored.commit), NewestMembers(stored));
-  if (const AppliedState state = machine->applied_state(); state.applied.index >= stored.commit) {
+  if (const AppliedState state = machine->store().applied_state();
+      state.applied.index >= stored.commit) {
     holding.set_revision(state.revision);
     holding.set_time_ms(state.time_ms);
   }
@@ -218,7 +220,7 @@ DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageO
   facts.members = NewestMembers(data.stored);
   if (data.machine == nullptr) return facts;
   facts.holds = data.Summary();
-  facts.ancestors = cluster::DecodeAncestors(data.machine->Ancestors());
+  facts.ancestors = cluster::DecodeAncestors(data.machine->store().Ancestors());
   facts.was_written = WasWrittenTo(data);
   return facts;
 }

@@ -302,7 +302,7 @@ void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
 // Releases the stop permit that this member got before its restart. First does a linearizable read,
 // to make sure that the member has caught up.
 void Membership::ReturnOwnPermit() {
-  const std::optional<StopPermit> permit = HeldPermit(*machine_.maintenance());
+  const std::optional<StopPermit> permit = HeldPermit(*machine_.store().maintenance());
   if (!permit || permit->member_id() != replica_.id() ||
       permit->boot_epoch() >= request_.boot_epoch())
     return;

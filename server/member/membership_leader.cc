@@ -185,7 +185,7 @@ cluster::Permits::Facts MembershipLeader::PermitFacts() const {
   return {.now = context_.runtime.Uptime(),
           .members = machine_.members(),
           .activities = leadership_->reconciler.activities(),
-          .held = HeldPermit(*machine_.maintenance())};
+          .held = HeldPermit(*machine_.store().maintenance())};
 }
 
 void MembershipLeader::RevokeOverduePermit() {
@@ -223,7 +223,7 @@ void MembershipLeader::Tick() {
 
 void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   const raft::CoreStatus& core = status.core;
-  const std::optional<StopPermit> held = HeldPermit(*machine_.maintenance());
+  const std::optional<StopPermit> held = HeldPermit(*machine_.store().maintenance());
   cluster::Reconciler::Facts facts{.now = context_.runtime.Uptime(),
                                    .self = replica_.id(),
                                    .members = core.members,
@@ -281,7 +281,7 @@ void MembershipLeader::ReadCount() {
 // synced data. Such a member must not vote, because it could elect a leader that lacks a committed
 // entry. Only the leader knows what was acknowledged after the last record.
 void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
-  const std::shared_ptr<const MaintenanceState> state = machine_.maintenance();
+  const std::shared_ptr<const MaintenanceState> state = machine_.store().maintenance();
   std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};
   for (const raft::FollowerStatus& peer : status.followers) matched.emplace(peer.id, peer.match);
   std::map<MemberId, Index> next;

@@ -92,11 +92,11 @@ void Node::Run(MemberData data) {
   MakeReplica(std::move(data));
   // The lease manager must exist before the replica starts, because replica and machine call it.
   leases_ = std::make_unique<LeaseManager>(
-      context_.runtime, *machine_, *replica_,
+      context_.runtime, store(), *replica_,
       config_.replica.tick * config_.replica.raft.election_ticks, config_.lease_metrics);
   for (const BackgroundTask::Factory& create : config_.tasks) {
-    tasks_.push_back(create(
-        {context_.runtime, *replica_, *machine_, context_.env, disk_.Path("member/outgoing")}));
+    tasks_.push_back(create({context_.runtime, *replica_, store(), backend(), context_.env,
+                             disk_.Path("member/outgoing")}));
   }
   probation_.emplace(context_, disk_, *machine_, config_.force.cluster_id);
   probation_->Start();
@@ -136,7 +136,7 @@ void Node::MakeReplica(MemberData data) {
     if (machine->cluster_version() >= version) return std::nullopt;
     return RaiseClusterVersion(version);
   };
-  options.admit_command = std::bind_front(&RateLimiter::Admit, RateLimiter(machine_.get()));
+  options.admit_command = std::bind_front(&RateLimiter::Admit, RateLimiter(&store()));
   Replica::Parts parts;
   parts.runtime = &context_.runtime;
   parts.network = &context_.network;
@@ -148,7 +148,7 @@ void Node::MakeReplica(MemberData data) {
   parts.processor_load = config_.processor_load;
   parts.wall_clock = config_.member.now;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
-    return AcknowledgedIndex(*machine->maintenance(), member);
+    return AcknowledgedIndex(*machine->store().maintenance(), member);
   };
   parts.found_stale =
       OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });
@@ -265,7 +265,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
     context_.After(kDataPoll, std::bind_front(&Node::LookForData, this, std::move(done)));
   };
   if (probation_->DelaysClients()) return look_again();
-  const bool trusted = machine_->IsTrusted();
+  const bool trusted = machine_->store().IsTrusted();
   const Position applied = machine_->applied();
   const bool replays =
       applied.index < commit_at_start_ && machine_->health() != raft::Health::kStalled;
@@ -338,11 +338,11 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   if (status.applied.index >= awaited_.first)
     awaited_ = {std::min(status.last.index, status.applied.index + 1), now};
   node_status.set_stuck(now - awaited_.second > kStuckAfter);
-  *node_status.mutable_ancestors() = cluster::DecodeAncestors(machine_->Ancestors());
+  *node_status.mutable_ancestors() = cluster::DecodeAncestors(machine_->store().Ancestors());
   cluster::Holding& holds = *node_status.mutable_holds();
   holds = cluster::MakeHolding(status.core.term, status.last, status.commit, status.core.members);
-  holds.set_revision(machine_->applied_state().revision);
-  holds.set_time_ms(machine_->applied_state().time_ms);
+  holds.set_revision(machine_->store().applied_state().revision);
+  holds.set_time_ms(machine_->store().applied_state().time_ms);
   disk_.Describe(node_status);
 }
 
@@ -362,7 +362,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
                       {.who = cluster::ListingOf(self), .node_status = startup_.node_status()});
           backups_->Read(
               self.cluster_id(), backup_timeout,
-              machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage(),
+              machine_ ? Lineage::Read(machine_->store().Latest()).value_or(Lineage()) : Lineage(),
               [seen = std::move(seen), done = std::move(done)](BackupSurvey::Found found) mutable {
                 std::move(done)(cluster::WithoutDuplicates({seen, std::move(found.ends)}));
               });

@@ -90,9 +90,11 @@ class Node {
     membership_->AskPermit(reason, std::move(done));
   }
 
-  // The next six functions are valid once Start has succeeded.
+  // The following accessors are valid once Start has succeeded.
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
+  KvStore& store() { return machine_->store(); }
+  KvBackend& backend() { return machine_->backend(); }
   LeaseManager& leases() { return *leases_; }
   const cluster::Identity& identity() const { return disk_.identity(); }
   // These two ask all background tasks (see BackgroundTask). Thread-safe.

@@ -27,7 +27,7 @@ void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
   if (options_.scrub_interval > absl::ZeroDuration()) {
     scrubber_.emplace(context_.runtime, options_.scrub_interval, [&machine, &log] {
       const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
-      return std::vector{unowned, machine.database()};
+      return std::vector{unowned, machine.backend().database()};
     });
   }
   StartScrubber();
@@ -58,7 +58,7 @@ void SelfRepair::StartScrubber() {
 // Periodically looks for missing or damaged files. Each check reports damage as a side effect.
 void SelfRepair::CheckFiles() {
   log_->database().CheckFilesExist().IgnoreError();
-  machine_->database()->CheckFilesExist().IgnoreError();
+  machine_->backend().database()->CheckFilesExist().IgnoreError();
   disk_.CheckSmallFiles();
   // Keep damaged/ until this member has data again. Right after rejoining it has none.
   const ReplicaStatus status = replica_->Status();
@@ -112,11 +112,11 @@ void SelfRepair::ReadAgain() {
       state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
     } else if (finding.kind != StateDamage::Kind::kNone) {
       state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
-              machine_->database()->Recheck(finding.text).ok();
+              machine_->backend().database()->Recheck(finding.text).ok();
     }
     // A value may have been wrong before its file got a checksum.
     if (state && !finding.transient()) {
-      const View view = machine_->Latest().WithCancel([this] { return !closed_; });
+      const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
       state = view.CheckValues(View::Values::kAll).ok();
     }
     done(checks_log && log_->database().Recheck({}).ok(), state);
@@ -184,7 +184,7 @@ void SelfRepair::Decide(Seen others) {
        .others = std::move(others),
        .history = disk_.history(),
        .votes = IsRunning(),
-       .readable = IsRunning() && machine_->IsTrusted(),
+       .readable = IsRunning() && machine_->store().IsTrusted(),
        .discovers = context_.config.discovery.has_value(),
        .missing_bytes = MissingBytes(),
        .data_dir = disk_.storage().data_dir,
@@ -209,7 +209,7 @@ uint64_t SelfRepair::MissingBytes() {
   const std::optional<DiskSpace> disk = disk_.storage().measure_disk();
   if (!disk) return 0;
   most_free_bytes_ = std::max(most_free_bytes_, disk->free);
-  const uint64_t needed = machine_->SizeOnDisk() + SnapshotReceiver::kReservedBytes;
+  const uint64_t needed = machine_->store().mvcc()->SizeOnDisk() + SnapshotReceiver::kReservedBytes;
   return needed - std::min(needed, most_free_bytes_);
 }
 
@@ -221,7 +221,7 @@ void SelfRepair::Publish() {
       disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
     *health_.mutable_damage() +=
         fmt::format("; the member cannot apply any write after revision {}",
-                    machine_->applied_state().revision);
+                    machine_->store().applied_state().revision);
   }
   health_.set_last_repair_time(absl::ToUnixSeconds(history.last_repair));
   context_.SetDiskHealth(health_);

@@ -140,7 +140,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   };
   const Revision revision = message.revision();
   const Index index = message.index();
-  if (revision <= machine_.applied_state().revision && index <= machine_.applied().index)
+  if (revision <= machine_.store().applied_state().revision && index <= machine_.applied().index)
     return Hash(revision, index, std::move(answer));
   // This member is behind. Catch up with a linearizable read, then hash.
   replica_.Read(kCatchUpMax,
@@ -151,11 +151,12 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
 
 void StateCheck::Hash(Revision revision, Index index,
                       absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
-  const std::weak_ptr<const Database> state = machine_.database();
+  const std::weak_ptr<const Database> state = machine_.backend().database();
   if (machine_.health() != raft::Health::kSound) return std::move(done)(DamagedMemberError());
-  const auto rest =
-      index != 0 ? machine_.StateAt(index) : KvMachine::CheckedState{.revision = revision};
-  const absl::StatusOr<View> view = rest.ok() ? machine_.At(rest->revision) : rest.status();
+  const auto rest = index != 0 ? machine_.backend().StateAt(index)
+                               : KvBackend::CheckedState{.revision = revision};
+  const absl::StatusOr<View> view =
+      rest.ok() ? machine_.store().mvcc()->At(rest->revision) : rest.status();
   if (!view.ok()) return std::move(done)(view.status());
   // The view keeps its data alive, even if the machine is destroyed meanwhile.
   const auto compute = [=, version = context_.config.version]() -> absl::StatusOr<StateHash> {
@@ -193,10 +194,10 @@ Task<> StateCheck::Run() {
     if (machine_.health() == raft::Health::kSound) {
       const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
       co_await context_.AwaitOnLoop<bool>([&](auto done) {
-        context_.work->Post(
-            [view = machine_.Latest().WithCancel(wanted), done = std::move(done)]() mutable {
-              done(view.CheckValues(View::Values::kNew).ok());  // The view reports damage.
-            });
+        context_.work->Post([view = machine_.store().Latest().WithCancel(wanted),
+                             done = std::move(done)]() mutable {
+          done(view.CheckValues(View::Values::kNew).ok());  // The view reports damage.
+        });
       });
     }
     const absl::StatusOr<absl::Duration> at_least = co_await Compare();
@@ -356,8 +357,8 @@ void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeo
 }
 
 void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
-  if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.database()) return;
-  if (verdict == Verdict::kConfirmed) return machine_.ForgetSources(hashed_.lock().get());
+  if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.backend().database()) return;
+  if (verdict == Verdict::kConfirmed) return machine_.backend().ForgetSources(hashed_.lock().get());
   MARK("state_check.member_is_outvoted");
   machine_.options().damage->Report(
       StateDamage::Kind::kDiverged,
@@ -367,7 +368,7 @@ void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
 }
 
 void StateCheck::Raise(MemberId member) {
-  if (HasAlarm(*machine_.maintenance(), etcdserverpb::CORRUPT, member)) return;
+  if (HasAlarm(*machine_.store().maintenance(), etcdserverpb::CORRUPT, member)) return;
   // No retry: the next check finds the difference again.
   replica_.Propose(RaiseAlarmCommand(etcdserverpb::CORRUPT, member), kProposalTimeout,
                    [](const ProposalResult&) {});

@@ -121,7 +121,7 @@ struct BaseManifest {
   std::vector<std::string> objects;  // For each file of `snapshot`, its name in kFilesFolder.
   uint32_t hash = 0;                 // The result of View::HashState.
   std::string key_id;                // The id of the key that encrypts the manifest and its files.
-  std::string ancestors = {};        // The result of KvMachine::Ancestors.
+  std::string ancestors = {};        // The result of KvStore::Ancestors.
   uint64_t landmark = 0;             // The result of Lineage::LandmarkAt.
 
   std::string Encode() const;

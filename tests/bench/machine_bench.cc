@@ -116,7 +116,7 @@ class Bench {
     for (uint64_t i = 0; i < kGets; ++i) requests[i].set_key(KeyOf(pick(i)));
     const double before = Micros();
     int64_t found = 0;
-    for (const auto& request : requests) found += machine_->Range(request)->count();
+    for (const auto& request : requests) found += machine_->store().Range(request)->count();
     std::printf("%-32s %10.2f us  (%lld found)\n", name, (Micros() - before) / kGets,
                 static_cast<long long>(found));
   }
@@ -128,7 +128,7 @@ class Bench {
       const double before = Micros();
       for (int i = 0; i < repeat; ++i) {
         request.set_key(KeyOf(Mixed(static_cast<uint64_t>(i)) % keys_));
-        count += machine_->Range(request)->count();
+        count += machine_->store().Range(request)->count();
       }
       std::printf("%-32s %10.1f us  (%lld counted)\n", name, (Micros() - before) / repeat,
                   static_cast<long long>(count / repeat));
@@ -141,13 +141,13 @@ class Bench {
     time("range, limit 1000", 200, request);
     request.set_limit(1);
     time("range, limit 1", 200, request);
-    request.set_revision(machine_->applied_state().revision - 1000);
+    request.set_revision(machine_->store().applied_state().revision - 1000);
     time("range, limit 1, 1000 back", 5, request);
   }
 
   void Compaction() {
     etcdserverpb::CompactionRequest request;
-    request.set_revision(machine_->applied_state().revision);
+    request.set_revision(machine_->store().applied_state().revision);
     machine_->Apply(std::vector<Committed>{
         {.entry = NextEntry(kvd::internal::COMPACT, request), .wants_reply = true}});
     const double before = Micros();

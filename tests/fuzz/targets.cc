@@ -54,7 +54,8 @@ class FuzzedMember final : private ProcessHooks {
     KV_CHECK(started.get_future().get().ok(), "the member does not start");
     api::Options options{.http = {.listen_urls = {"unix://" + socket_path_}}};
     options.auth.bcrypt_cost = 4;
-    api::Services::Parts parts{&runtime_, &node_.replica(), &node_.machine(), &metrics_};
+    api::Services::Parts parts{&runtime_, &node_.replica(), &node_.store(), &node_.backend(),
+                               &metrics_};
     parts.leases = &node_.leases();
     parts.activity = &activity_;
     parts.monitor =

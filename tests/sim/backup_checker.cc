@@ -315,8 +315,8 @@ void BackupChecker::Restore(backup::Planner planner, const backup::Target& targe
       return;
     FailRun("a listed state cannot be restored: " + error);
   }
-  const KvMachine& machine = (*replay)->machine();
-  const AppliedState head = machine.applied_state();
+  const KvStore& state = (*replay)->store();
+  const AppliedState head = state.applied_state();
   if (!target.time && !target.revision && head.applied.index < head_.last.index) {
     FailRun("a restore of the newest state ends before the head");
   }
@@ -325,7 +325,7 @@ void BackupChecker::Restore(backup::Planner planner, const backup::Target& targe
              head.digest);
   if (target.time) CheckComplete(head.applied.index, *target.time, "a restore to a time");
   restored_[head.applied.index].push_back(
-      {.rows = RowsIn(machine), .hash = OrFailRun(machine.Latest().HashState())});
+      {.rows = RowsIn(state), .hash = OrFailRun(state.Latest().HashState())});
 }
 
 // The model knows the keys. Digests, leases and users come from a machine that gets the whole log,
@@ -359,10 +359,11 @@ void BackupChecker::CompareWithLog() {
     };
     for (const Revision each : revisions_[at]) require(each == model.revision(), "revision");
     for (const uint64_t each : digests_[at])
-      require(each == machine->applied_state().digest, "digest");
+      require(each == machine->store().applied_state().digest, "digest");
     for (const Restored& state : restored_[at]) {
       require(state.rows == model.Rows(), "keys");
-      require(state.hash == OrFailRun(machine->Latest().HashState()), "history, leases or users");
+      require(state.hash == OrFailRun(machine->store().Latest().HashState()),
+              "history, leases or users");
     }
   }
 }

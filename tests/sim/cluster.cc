@@ -298,7 +298,7 @@ void Cluster::Start(Host& host) {
       }
       const KvMachine& machine = process->node->machine();
       // A placeholder knows no members.
-      if (machine.IsTrusted() && !std::exchange(founded_, true))
+      if (machine.store().IsTrusted() && !std::exchange(founded_, true))
         invariants_.Founded(machine.applied(), machine.members());
       cluster_id_ = cluster_id;
       return Serve(started);
@@ -365,7 +365,7 @@ void Cluster::ReplaceDisk(Host& host) {
 }
 
 std::string Cluster::TakeBackup(Host& host) {
-  auto copied = host.machine().Copy("/backup");
+  auto copied = host.backend().Copy("/backup");
   KV_CHECK(copied.ok(), Describe(copied.status()));
   SnapshotFileHeader header{.cluster_id = cluster_id_,
                             .machine_version = copied->cluster_version,
@@ -488,7 +488,7 @@ void Cluster::Serve(Host& host) {
   options.auth.bcrypt_cost = 4;  // The least.
   options.measure_disk = [&host]() -> std::optional<DiskSpace> {
     if (host.disk_bytes == 0 || !host.serving()) return DiskSpace{.free = uint64_t{1} << 40};
-    const uint64_t used = host.machine().SizeOnDisk();
+    const uint64_t used = host.store().mvcc()->SizeOnDisk();
     return DiskSpace{.used = used, .free = host.disk_bytes - std::min(host.disk_bytes, used)};
   };
   Process& process = *host.process;
@@ -770,7 +770,7 @@ void Cluster::After(SimLoop& loop) {
     if (tracing() && process->life.led && before != raft::Role::kLeader) {
       Note(process->host, fmt::format("becomes leader in term {}", core.term()));
     }
-  } else if (loop.kind() == LoopKind::kApply && process->node->machine().IsTrusted()) {
+  } else if (loop.kind() == LoopKind::kApply && process->node->store().IsTrusted()) {
     CheckOldReleaseCanStart(*process->host);
     InvariantsOf(*process->node)
         .AfterApply(process->life, process->host->id, process->node->machine(), scheduler_.now());

@@ -113,6 +113,8 @@ struct Host {
   bool serving() const { return process != nullptr && process->serving(); }
   Replica& replica() const { return process->node->replica(); }
   KvMachine& machine() const { return process->node->machine(); }
+  KvStore& store() const { return process->node->store(); }
+  KvBackend& backend() const { return process->node->backend(); }
   MemberPort& port() const { return *process->port; }
   const raft::Core& core() const { return replica().core(); }
   kvd::v1::ContinuousBackup BackupStatus() const {  // Empty if there is no continuous backup.

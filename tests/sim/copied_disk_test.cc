@@ -70,7 +70,7 @@ struct Twin final : ObjectStore {
     for (const auto& [name, bytes] : store->objects) names += name + "\n";
     CAPTURE(names, status.timeline(), status.first_revision(), host.machine().applied().index);
     REQUIRE(status.error().empty());
-    REQUIRE(status.restorable_revision() == host.machine().applied_state().revision);
+    REQUIRE(status.restorable_revision() == host.store().applied_state().revision);
     REQUIRE(status.other_timelines_size() >= 2);
     for (Revision at = status.first_revision(); at <= status.restorable_revision(); ++at) {
       backup::Planner planner = backup::Planner::Open({store, status.timeline(), {}}).value();
@@ -80,7 +80,7 @@ struct Twin final : ObjectStore {
       if (at < status.restorable_revision()) options.target.revision = at;
       const auto replay = backup::Replay::Run(planner, options);
       REQUIRE(replay.status() == absl::OkStatus());
-      REQUIRE((*replay)->machine().HashKv(0)->hash() == host.machine().HashKv(at)->hash());
+      REQUIRE((*replay)->backend().HashKv(0)->hash() == host.backend().HashKv(at)->hash());
     }
     return status.timeline();
   }

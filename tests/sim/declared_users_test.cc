@@ -53,7 +53,7 @@ class DeclaredUsersRun {
     }
     const auto in_force = [this] {
       const Host* leader = cluster_.Leader();
-      return leader != nullptr && FileNumberOf(*leader->machine().users()) == newest_;
+      return leader != nullptr && FileNumberOf(*leader->store().users()) == newest_;
     };
     cluster_.Await("the newest users", in_force, 60 * kSecond);
   }
@@ -102,7 +102,7 @@ TEST_CASE("a declaration needs the current auth revision") {
   Story story(1);
   Host& leader = story.Leader();
   UserDeclaration changes;
-  changes.set_revision(leader.machine().users()->revision);
+  changes.set_revision(leader.store().users()->revision);
   changes.add_users()->set_name("shop");
   const auto declare = [&] {
     std::optional<absl::Status> reply;

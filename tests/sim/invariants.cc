@@ -58,11 +58,11 @@ OperationId OperationOf(std::string_view command) {
   return tag > kFirstTag && tag < 2 * kFirstTag ? tag - kFirstTag : 0;
 }
 
-std::vector<Row> RowsIn(const KvMachine& machine) {
+std::vector<Row> RowsIn(const KvStore& store) {
   etcdserverpb::RangeRequest all;
   all.set_key(std::string(1, '\0'));
   all.set_range_end(std::string(1, '\0'));
-  const auto found = machine.Range(all);
+  const auto found = store.Range(all);
   KV_CHECK(found.ok(), kv::Describe(found.status()));
   std::vector<Row> held;
   for (const mvccpb::KeyValue& kv : found->kvs()) {
@@ -250,7 +250,7 @@ bool InvariantChecker::IsDurable(const raft::Members& members, const Entry& entr
 }
 
 void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now) {
-  const AppliedState head = machine.applied_state();
+  const AppliedState head = machine.store().applied_state();
   const Index applied = head.applied.index;
   if (applied == life.applied) return;
   if (applied < life.applied) FailRun("a member's applied index went back");

@@ -126,7 +126,7 @@ class InvariantChecker {
   std::set<std::pair<std::string, std::string>> adjacent_;  // Pairs of configurations checked.
 };
 
-std::vector<Row> RowsIn(const KvMachine& machine);  // Its live keys.
+std::vector<Row> RowsIn(const KvStore& store);  // Its live keys.
 
 // Whether a quorum of `a` and a quorum of `b` can have no member in common.
 bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b);

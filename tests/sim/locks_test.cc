@@ -99,8 +99,8 @@ TEST_CASE_METHOD(LockStory, "renewals are answered during a long entry, also by 
     if (second == 10) CHECK(Renew(Follower(), 2) == false);  // The old leader has expired it.
   }
   EndLongEntry();
-  CHECK(Leader().machine().FindLease(1));
-  CHECK_FALSE(Leader().machine().FindLease(2));
+  CHECK(Leader().store().mvcc()->FindLease(1));
+  CHECK_FALSE(Leader().store().mvcc()->FindLease(2));
   CheckHistory();
 }
 
@@ -114,7 +114,7 @@ TEST_CASE_METHOD(LockStory, "a renewal after a checkpoint holds at a leader that
   ReplaceLeader();
   RunFor(15 * kSecond);
   EndLongEntry();
-  CHECK(Leader().machine().FindLease(1));
+  CHECK(Leader().store().mvcc()->FindLease(1));
   CheckHistory();
 }
 
@@ -134,7 +134,7 @@ TEST_CASE("a renewal clears the checkpoint before it, even on a leader with a co
   REQUIRE(*lives == true);
   leader.process->runtime->Release(LoopKind::kApply);
   story.RunFor(kSecond);
-  CHECK(leader.machine().FindLease(1).value().remaining == 0);
+  CHECK(leader.store().mvcc()->FindLease(1).value().remaining == 0);
 }
 
 TEST_CASE("a renewal that cannot clear its checkpoint promises only what a new leader gives") {

@@ -31,7 +31,8 @@ api::Services::Parts PartsOf(SimRuntime* runtime, Node* node, api::ActivityRecor
   };
   return {.runtime = runtime,
           .replica = &node->replica(),
-          .machine = &node->machine(),
+          .store = &node->store(),
+          .backend = &node->backend(),
           .metrics = metrics,
           .leases = &node->leases(),
           .activity = activity,

@@ -350,7 +350,7 @@ void PodsRun::PutBackOld(uint64_t slot) {
   if (copy == copies_.end() || !MayLose(host) || leader == host) return;
   const bool known = std::ranges::all_of(cluster_.hosts(), [&](Host& other) {
     if (!other.serving() || &other == host) return true;
-    return AcknowledgedIndex(*other.machine().maintenance(), copy->second.id) > copy->second.last;
+    return AcknowledgedIndex(*other.store().maintenance(), copy->second.id) > copy->second.last;
   });
   if (!known || host->id != copy->second.id) return;
   pods_.PutBack(slot, std::move(copy->second.disk));

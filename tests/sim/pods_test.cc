@@ -262,12 +262,12 @@ TEST_CASE("no pod gets a stop permit while another member is down, and unreturne
       "the pod to stop", [&] { return !story.pods().HostOf(0)->up(); }, 60 * kSecond);
   story.pods().KeepDown(0, true);
   story.story().RunFor(10 * kSecond);
-  CHECK(story.story().Leader().machine().maintenance()->has_permit());
+  CHECK(story.story().Leader().store().maintenance()->has_permit());
   story.cluster().Await(
       "the permit to expire",
       [&] {
         Host* leader = story.cluster().Leader();
-        return leader != nullptr && !leader->machine().maintenance()->has_permit();
+        return leader != nullptr && !leader->store().maintenance()->has_permit();
       },
       120 * kSecond);
   story.pods().KeepDown(0, false);

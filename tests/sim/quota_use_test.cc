@@ -125,7 +125,7 @@ class QuotaRun {
       if (std::exchange(checked_[host.process->number], index) == index) continue;
       if (index < expected_.begin()->first) continue;  // It waits for its first snapshot.
       CAPTURE(host.name, index);
-      REQUIRE(CountedUse(host.machine().Latest()) == expected_.at(index));
+      REQUIRE(CountedUse(host.store().Latest()) == expected_.at(index));
     }
   }
 

@@ -313,10 +313,10 @@ bool RecoveryRun::FollowCommands(const cluster::RecoveryPlan& plan, const Keys& 
     if (!Force(host, ParseId(Split(parts[1], ':')[0]))) return false;
   }
   cluster_.Await("the new cluster", [this] { return Leader() != nullptr; }, kOperatorTimeout);
-  const KvMachine& machine = Leader()->machine();
-  writes_[current_].inherited = Acknowledged(machine);
+  const KvStore& store = Leader()->store();
+  writes_[current_].inherited = Acknowledged(store);
   for (const auto& [key, position] : writes_[current_].own) writes_[current_].inherited.erase(key);
-  if (!flag.empty() && machine.applied_state().revision <= seen)
+  if (!flag.empty() && store.applied_state().revision <= seen)
     FailRun("a recovery has lowered the revision");
   CheckHas(wanted);
   return true;
@@ -552,13 +552,13 @@ RecoveryRun::Keys RecoveryRun::Reachable(uint64_t cluster_id) {
   ScratchDisk scratch;
   backup::ReplayOptions options = scratch.ForReplay(cluster_);
   options.target.revision = planner.Chains().back().end.revision;
-  keys.merge(Acknowledged(backup::Replay::Run(planner, options).value()->machine()));
+  keys.merge(Acknowledged(backup::Replay::Run(planner, options).value()->store()));
   return keys;
 }
 
-RecoveryRun::Keys RecoveryRun::Acknowledged(const KvMachine& machine) const {
+RecoveryRun::Keys RecoveryRun::Acknowledged(const KvStore& store) const {
   Keys keys;
-  for (const Row& row : RowsIn(machine)) {
+  for (const Row& row : RowsIn(store)) {
     if (acknowledged_.contains(row.key)) keys.insert(row.key);
   }
   return keys;
@@ -566,7 +566,7 @@ RecoveryRun::Keys RecoveryRun::Acknowledged(const KvMachine& machine) const {
 
 void RecoveryRun::CheckHas(const Keys& wanted) {
   Await("a leader", [this] { return Leader() != nullptr; });
-  CheckIncludes(Acknowledged(Leader()->machine()), wanted, "the recovered cluster lacks");
+  CheckIncludes(Acknowledged(Leader()->store()), wanted, "the recovered cluster lacks");
 }
 
 }  // namespace kv::sim

@@ -76,7 +76,7 @@ class RecoveryRun {
   Host* Leader();  // The leader of the current cluster, if it has applied all committed entries.
   Keys OnDisk(const Host& host);
   Keys Reachable(uint64_t cluster_id);
-  Keys Acknowledged(const KvMachine& machine) const;
+  Keys Acknowledged(const KvStore& store) const;
   void CheckHas(const Keys& wanted);
 
   test::MemoryStore store_;

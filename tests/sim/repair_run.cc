@@ -294,7 +294,7 @@ void RepairRun::CompareStates() {
       },
       kRepairTimeout);
   std::set<uint32_t> hashes;
-  for (const Host& host : cluster_.hosts()) hashes.insert(host.machine().Latest().Hash().value());
+  for (const Host& host : cluster_.hosts()) hashes.insert(host.store().Latest().Hash().value());
   if (hashes.size() > 1) FailRun("the members have different states after the repair");
 }
 

@@ -213,7 +213,7 @@ TEST_CASE("a member whose keys differ is repaired, unless no majority contradict
   story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
   AwaitRepair(story, rotten);
   CHECK(story.Get(rotten, "k") == "v");
-  CHECK(story.Leader().machine().maintenance()->alarms().empty());
+  CHECK(story.Leader().store().maintenance()->alarms().empty());
 }
 
 TEST_CASE("a member whose keys differ serves nothing after it loses the file of repairs") {
@@ -244,7 +244,7 @@ TEST_CASE("a member whose keys differ serves nothing after it loses the file of 
   REQUIRE(RemoveFile(rotten.disk->env(), "/data/repairs").ok());
   story.cluster().Start(rotten);
   story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
-  CHECK_FALSE(rotten.machine().IsTrusted());
+  CHECK_FALSE(rotten.store().IsTrusted());
   AwaitRepair(story, rotten);
   CHECK(story.Get(rotten, "k") == "3");
   CHECK_FALSE(FileExists(rotten.disk->env(), "/data/diverged").value());

@@ -29,7 +29,7 @@ std::string BackupWithValue(const std::string& value) {
 std::string SavedValueOn(Host& host) {
   etcdserverpb::RangeRequest request;
   request.set_key("saved");
-  const auto response = host.machine().Range(request);
+  const auto response = host.store().Range(request);
   return response.ok() && response->kvs_size() == 1 ? response->kvs(0).value() : "";
 }
 

@@ -233,7 +233,7 @@ void Run::CheckOldDisks() {
     Host& host = cluster_.host(number);
     const bool known = std::ranges::all_of(cluster_.hosts(), [&](Host& other) {
       if (!other.serving()) return true;
-      return AcknowledgedIndex(*other.machine().maintenance(), host.id) > old.last;
+      return AcknowledgedIndex(*other.store().maintenance(), host.id) > old.last;
     });
     if (!dead_.contains(number) || !known || old.alone) continue;
     host.retired = false;
@@ -260,7 +260,7 @@ void Run::LiftAlarms() {
         if (leader == nullptr || (asked != 0 && !history_.operation(asked).returned)) return false;
         if (leader->machine().applied().index < cluster_.invariants().last_committed())
           return false;
-        const auto alarms = leader->machine().maintenance()->alarms();
+        const auto alarms = leader->store().maintenance()->alarms();
         if (alarms.empty()) return true;
         Request request{.kind = Kind::kAlarm};
         request.alarm = {.type = static_cast<Alarm::Type>(alarms[0].type()),
@@ -281,7 +281,7 @@ void Run::CheckLeasesEnd() {
       [this] {
         StartFallen();
         Host* leader = cluster_.Leader();
-        return leader != nullptr && leader->machine().lease_count() == 0;
+        return leader != nullptr && leader->store().mvcc()->lease_count() == 0;
       },
       kLongest + kLongest / 100 + 10 * cluster_.election_timeout() + 10 * kSecond);
 }
@@ -393,14 +393,14 @@ Model Run::CheckContents() {
   for (const MemberId id : leader->core().members().All()) {
     Host* host = cluster_.HostOf(id);
     if (host == nullptr || !host->serving()) continue;
-    if (host->machine().applied_state().revision != model.revision()) {
+    if (host->store().applied_state().revision != model.revision()) {
       if (host->machine().applied().index < cluster_.invariants().last_committed()) continue;
       FailRun(fmt::format("{} has revision {} at the end instead of {}", host->name,
-                          host->machine().applied_state().revision, model.revision()));
+                          host->store().applied_state().revision, model.revision()));
     }
-    if (RowsIn(host->machine()) != rows)
+    if (RowsIn(host->store()) != rows)
       FailRun(host->name + " has other keys than the log produces");
-    const auto hashed = host->machine().Latest().Hash();
+    const auto hashed = host->store().Latest().Hash();
     KV_CHECK(hashed.ok(), Describe(hashed.status()));
     if (!hash) hash = *hashed;
     if (*hash != *hashed) FailRun(host->name + " has a different hash of its history");

@@ -56,7 +56,7 @@ void Run::SetQuota() {
     if (bounded.up() && bounded.process->number == life) cluster_.SetQuota(bounded, 0);
     Host* asked = DrawServing();
     if (asked == nullptr) return;
-    if (!HasAlarm(*asked->machine().maintenance(), etcdserverpb::NOSPACE, bounded.id)) return;
+    if (!HasAlarm(*asked->store().maintenance(), etcdserverpb::NOSPACE, bounded.id)) return;
     Request lift{.kind = sim::Kind::kAlarm};
     lift.alarm = {.type = Alarm::Type::kNoSpace, .member = bounded.id};
     lift.lifts = true;
@@ -329,7 +329,7 @@ void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& 
   const auto raised = [&] {
     const Host* now = cluster_.Leader();
     return now != nullptr &&
-           HasAlarm(*now->machine().maintenance(), etcdserverpb::NOSPACE, bounded.id);
+           HasAlarm(*now->store().maintenance(), etcdserverpb::NOSPACE, bounded.id);
   };
   uint64_t given_up = 0;  // Bytes of puts that timed out. They may still take effect.
   // A small log takes only a few puts at a time.
@@ -371,8 +371,7 @@ void Run::EmptyQuota(Host& bounded, const std::function<bool()>& gone) {
   for (int tries = 0; !gone(); ++tries) {
     if (tries == 30) FailRun(bounded.name + " stays full after a deletion and a compaction");
     if (succeeds({.kind = sim::Kind::kDelete, .key = "full"})) {
-      succeeds(
-          {.kind = sim::Kind::kCompact, .revision = bounded.machine().applied_state().revision});
+      succeeds({.kind = sim::Kind::kCompact, .revision = bounded.store().applied_state().revision});
     }
     scheduler_.RunFor(500 * kMillisecond);
     LiftAlarms();
@@ -403,7 +402,7 @@ void Run::CheckRottenState() {
     std::vector<MemberId> named;
     const Host* now = cluster_.Leader();
     if (now == nullptr) return named;
-    const std::shared_ptr<const MaintenanceState> state = now->machine().maintenance();
+    const std::shared_ptr<const MaintenanceState> state = now->store().maintenance();
     for (const RaisedAlarm& alarm : state->alarms()) {
       if (alarm.type() == etcdserverpb::CORRUPT) named.push_back(alarm.member_id());
     }
@@ -416,7 +415,7 @@ void Run::CheckRottenState() {
   const bool outvoted = raft::IsQuorum(leader.core().members(), agrees);
   // A state that still counts as a copy may be no witness.
   const bool has_copy = std::ranges::any_of(holders, [](const Host* host) {
-    return !host->machine().Latest().GetMetadata(kSourcesRow).value().value_or("").empty();
+    return !host->store().Latest().GetMetadata(kSourcesRow).value().value_or("").empty();
   });
   const Time limit =
       100 * kSecond *

@@ -746,7 +746,7 @@ TEST_CASE("a small disk stops writes only while the quorum needs it, and raises 
   story.wire().Heal();
   story.cluster().Crash(other);
   CHECK(refuses(leader));
-  CHECK(leader.machine().maintenance()->alarms().empty());
+  CHECK(leader.store().maintenance()->alarms().empty());
   story.cluster().Start(other);
   CHECK_FALSE(refuses(leader));
   story.cluster().Crash(small);
@@ -766,7 +766,7 @@ TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is
     cluster.SetDiskSize(host, 1000);
   }
   story.RunFor(10 * kSecond);
-  REQUIRE(leader.machine().maintenance()->alarms().empty());
+  REQUIRE(leader.store().maintenance()->alarms().empty());
   for (Host& host : cluster.hosts()) {  // This is what 0.3.0 did.
     Request raise{.kind = Kind::kAlarm};
     raise.alarm = {.type = Alarm::Type::kNoSpace, .member = host.id};
@@ -774,12 +774,12 @@ TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is
   }
   cluster.Crash(down);
   story.RunFor(10 * kSecond);
-  REQUIRE(leader.machine().maintenance()->alarms().size() == 3);
+  REQUIRE(leader.store().maintenance()->alarms().size() == 3);
   for (Host& host : cluster.hosts()) {
     if (host.up()) cluster.SetDiskSize(host, 1'000'000);
   }
   story.RunFor(10 * kSecond);
-  CHECK(leader.machine().maintenance()->alarms().empty());
+  CHECK(leader.store().maintenance()->alarms().empty());
 }
 
 TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have raised it") {
@@ -796,12 +796,12 @@ TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have rais
     story.RunFor(2 * kSecond);
     cluster.SetQuota(bounded, 1'000'000);
     story.RunFor(10 * kSecond);
-    REQUIRE(bounded.machine().maintenance()->alarms().size() == 1);
+    REQUIRE(bounded.store().maintenance()->alarms().size() == 1);
     Host& restarted = story.Follower();
     cluster.Crash(restarted);
     cluster.Start(restarted);
     story.RunFor(10 * kSecond);
-    CHECK(bounded.machine().maintenance()->alarms().empty() == (version == 3));
+    CHECK(bounded.store().maintenance()->alarms().empty() == (version == 3));
   }
 }
 
@@ -817,7 +817,7 @@ TEST_CASE("a new cluster keeps an alarm that is raised in its first seconds") {
   raise.alarm = {.type = Alarm::Type::kNoSpace, .member = leader.id};
   REQUIRE(Story::IsDone(story.Outcome(story.Ask(leader, raise))));
   story.RunFor(10 * kSecond);
-  CHECK(leader.machine().maintenance()->alarms().size() == 1);
+  CHECK(leader.store().maintenance()->alarms().size() == 1);
 }
 
 TEST_CASE("a majority of small disks stops all writes until there is space again") {
@@ -831,12 +831,12 @@ TEST_CASE("a majority of small disks stops all writes until there is space again
   }
   for (int round = 0; round < 2; ++round) {
     while (story.Put(leader, "k", std::string(900, 'x')).answer.refusal != Refusal::kNoSpace) {
-      REQUIRE(small.machine().SizeOnDisk() < kDiskBytes);
+      REQUIRE(small.store().mvcc()->SizeOnDisk() < kDiskBytes);
       story.RunFor(100 * kMillisecond);
     }
     CHECK(small.machine().data_bytes() > kDiskBytes / 4);
     story.Outcome(story.Ask(
-        leader, {.kind = Kind::kCompact, .revision = leader.machine().applied_state().revision}));
+        leader, {.kind = Kind::kCompact, .revision = leader.store().applied_state().revision}));
     story.RunFor(5 * kSecond);
     CHECK(story.Put(leader, "k", "v").answer.refusal == Refusal::kNone);
   }
@@ -851,7 +851,8 @@ TEST_CASE("the entries that a leader keeps for an absent follower do not make it
   constexpr uint64_t kHalf = uint64_t{4} << 20;  // Too little to stand in for the follower.
   api::SpaceGuard space({.runtime = leader.process->runtime.get(),
                          .replica = &leader.replica(),
-                         .machine = &leader.machine(),
+                         .store = &leader.store(),
+                         .backend = &leader.backend(),
                          .measure_disk = [] { return DiskSpace{.used = kHalf, .free = kHalf}; }},
                         /*quota_bytes=*/0);
   story.cluster().Crash(story.Follower());
@@ -874,7 +875,8 @@ TEST_CASE("a short disk stands in for a voter that is down, but is never filled"
   DiskSpace disk{.used = 200 << 20, .free = 100 << 20};
   api::SpaceGuard space({.runtime = leader.process->runtime.get(),
                          .replica = &leader.replica(),
-                         .machine = &leader.machine(),
+                         .store = &leader.store(),
+                         .backend = &leader.backend(),
                          .measure_disk = [&disk] { return disk; }},
                         /*quota_bytes=*/0);
   const auto has_room = [&] {
@@ -1173,7 +1175,7 @@ TEST_CASE("an idle cluster writes no notes about acknowledged entries") {
   story.PutMany(story.Leader(), 10);
   story.RunFor(60 * kSecond);
   const Index before = story.Leader().core().commit();
-  const auto noted = story.Leader().machine().maintenance()->acknowledged().members();
+  const auto noted = story.Leader().store().maintenance()->acknowledged().members();
   CHECK(noted.size() == 3);
   for (const auto& member : noted) CHECK(member.index() + 1 >= before);
   story.RunFor(300 * kSecond);
@@ -1277,9 +1279,9 @@ TEST_CASE("a lease that nobody renews ends one percent and half a second late at
   story.RunFor(kSecond);  // A new leader adds an election timeout to the leases that it finds.
   REQUIRE(Story::IsDone(story.Outcome(AskGrant(story, 7, 60))));
   story.RunFor(60'200 * kMillisecond);  // The client's clock may be half a percent slower.
-  CHECK(story.Leader().machine().lease_count() == 1);
+  CHECK(story.Leader().store().mvcc()->lease_count() == 1);
   story.RunFor(900 * kMillisecond);
-  CHECK(story.Leader().machine().lease_count() == 0);
+  CHECK(story.Leader().store().mvcc()->lease_count() == 0);
   story.CheckHistory();
 }
 
@@ -1307,7 +1309,7 @@ TEST_CASE("a lease ends at one revision, and a clock that is too fast shortens i
           story.Ask(story.Leader(), {.kind = Kind::kPut, .key = key, .value = "v", .lease = 7}))));
     }
     story.cluster().Await(
-        "the lease to end", [&] { return story.Leader().machine().lease_count() == 0; },
+        "the lease to end", [&] { return story.Leader().store().mvcc()->lease_count() == 0; },
         10 * kSecond);
     CHECK(story.Get(story.Leader(), "b").empty());
     story.AwaitAllCaughtUp();
@@ -1324,8 +1326,8 @@ TEST_CASE("a leader that was paused cannot renew a lease that its successor has 
     old.process->runtime->Pause();
     Host& next = story.AwaitOtherLeader(old);
     story.cluster().Await(
-        "the lease to end", [&] { return next.serving() && next.machine().lease_count() == 0; },
-        20 * kSecond);
+        "the lease to end",
+        [&] { return next.serving() && next.store().mvcc()->lease_count() == 0; }, 20 * kSecond);
     const auto answer = story.AskRenewal(old, 7);
     old.process->runtime->Continue();
     story.cluster().Await("a response", [&] { return answer->has_value(); }, 20 * kSecond);
@@ -1341,11 +1343,11 @@ TEST_CASE("a lease that expires during a CORRUPT alarm ends after the alarm is c
   REQUIRE(Story::IsDone(
       story.Outcome(story.Ask(story.Leader(), AlarmOf(Alarm::Type::kCorrupt, false)))));
   story.RunFor(10 * kSecond);
-  CHECK(story.Leader().machine().lease_count() == 1);
+  CHECK(story.Leader().store().mvcc()->lease_count() == 1);
   REQUIRE(Story::IsDone(
       story.Outcome(story.Ask(story.Leader(), AlarmOf(Alarm::Type::kCorrupt, true)))));
   story.cluster().Await(
-      "the lease to end", [&] { return story.Leader().machine().lease_count() == 0; },
+      "the lease to end", [&] { return story.Leader().store().mvcc()->lease_count() == 0; },
       10 * kSecond);
   story.CheckHistory();
 }
@@ -1385,8 +1387,8 @@ TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until 
   CHECK(story.Put(bounded, "k", "v").answer.refusal == Refusal::kNoSpace);
   story.AwaitAllCaughtUp();
   for (Host& host : story.cluster().hosts()) {
-    CHECK(host.machine().maintenance()->alarms().size() == 1);
-    CHECK(HasAlarm(*host.machine().maintenance(), etcdserverpb::NOSPACE, bounded.id));
+    CHECK(host.store().maintenance()->alarms().size() == 1);
+    CHECK(HasAlarm(*host.store().maintenance(), etcdserverpb::NOSPACE, bounded.id));
   }
   CHECK(story.Put(story.Leader(), "k", "v").answer.refusal == Refusal::kNoSpace);
   // Clearing the alarm helps only after the quota was raised.
@@ -1418,9 +1420,9 @@ TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster n
     CHECK(small.machine().data_bytes() < 50'000);
     REQUIRE(Story::IsDone(
         story.Outcome(story.Ask(story.Leader(), {.kind = Kind::kDelete, .key = "k", .end = "l"}))));
-    CHECK(small.machine().SizeOnDisk() < 100'000);
+    CHECK(small.store().mvcc()->SizeOnDisk() < 100'000);
     Request compact{.kind = Kind::kCompact};
-    compact.revision = story.Leader().machine().applied_state().revision;
+    compact.revision = story.Leader().store().applied_state().revision;
     REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), compact))));
     story.cluster().Await("room on the disks", [&] { return !at_limit(); }, 30 * kSecond);
   }
@@ -1484,7 +1486,7 @@ TEST_CASE("the alarm of a removed member ends") {
                       {{.id = removed.id, .role = raft::TargetRole::kRemoved, .record = {}}})
               .error == ReplicaError::kNone);
   story.cluster().Await(
-      "the alarm to end", [&] { return story.Leader().machine().maintenance()->alarms().empty(); },
+      "the alarm to end", [&] { return story.Leader().store().maintenance()->alarms().empty(); },
       30 * kSecond);
   story.CheckHistory();
 }

@@ -59,7 +59,7 @@ TEST_CASE("a copy is a witness after it has agreed with the others") {
   Falsify(story, wrong);
   story.RunFor(2 * kCheckInterval);
   CHECK(RepairsOf(wrong) == before + 1);
-  CHECK(story.Leader().machine().maintenance()->alarms().empty());
+  CHECK(story.Leader().store().maintenance()->alarms().empty());
 }
 
 // Asks `victim` for its hash, and sends that back as the hash that a majority contradicts.
@@ -74,7 +74,7 @@ void ForgeVerdict(Story& story, Host& forger, const Host& victim) {
   };
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(victim.id);
-  request.set_revision(victim.machine().applied_state().revision);
+  request.set_revision(victim.store().applied_state().revision);
   const std::string hash = call(request);
   REQUIRE(request.mutable_outvoted()->ParseFromString(hash));
   call(request);
@@ -89,7 +89,7 @@ TEST_CASE("a verdict that the leader did not issue stops no member") {
   for (Host* victim : {&story.Follower(1), &story.Leader()}) {
     ForgeVerdict(story, forger, *victim);
     story.RunFor(5 * kSecond);
-    CHECK(victim->machine().IsTrusted());
+    CHECK(victim->store().IsTrusted());
     CHECK(RepairsOf(*victim) == 0);
   }
 }

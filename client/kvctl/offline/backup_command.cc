@@ -23,7 +23,7 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
   const bool newest = !job.options.target.time && !job.options.target.revision;
   Outcome outcome =
       WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) -> Outcome {
-        const KvMachine& state = replay.machine();
+        const KvStore& state = replay.store();
         const absl::Status restorable =
             CheckMachineVersion("the backup", state.cluster_version(), kMachineVersion);
         if (!restorable.ok()) return Fail(kError, Message(restorable));
@@ -31,11 +31,11 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
             arguments,
             fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
                         "cluster's. The hash of keys, leases and users matches at revision {}.\n",
-                        state.applied_state().keys, state.lease_count(),
+                        state.applied_state().keys, state.mvcc()->lease_count(),
                         state.users()->users.size(), PointText(replay.plan().end),
                         replay.hashed_revision()),
             {{"keys", state.applied_state().keys},
-             {"leases", state.lease_count()},
+             {"leases", state.mvcc()->lease_count()},
              {"users", state.users()->users.size()},
              {"revision", replay.plan().end.revision},
              {"time", backup::TimeText(replay.plan().end.time)}});
@@ -62,7 +62,7 @@ Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
   const std::string& prefix = arguments.prefix;
   const KeyRange range = KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
   return WithScratchState(job, arguments.scratch_dir, [&range](backup::Replay& replay) -> Outcome {
-    const View view = replay.machine().Latest();
+    const View view = replay.store().Latest();
     KeyIterator iterator = view.NewIterator(range, Direction::kAscending);
     int64_t keys = 0;
     for (; iterator.Next() && iterator.ReadValue(); ++keys) {

@@ -137,7 +137,7 @@ class Revert {
       }
       Outcome outcome =
           WithScratchState(job, arguments_.scratch_dir, [this](backup::Replay& replay) {
-            backup_ = &replay.machine();
+            backup_ = &replay.store();
             range_.set_revision(replay.plan().end.revision);
             return Run();
           });
@@ -430,8 +430,8 @@ class Revert {
   const Session& session_;
   pb::RangeRequest range_;  // The range to revert, with the old revision.
   const StoreQueries store_;
-  const KvMachine* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
-  uint64_t other_cluster_ = 0;         // The backup's cluster ID if it is unexpected, or 0.
+  const KvStore* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
+  uint64_t other_cluster_ = 0;       // The backup's cluster ID if it is unexpected, or 0.
   int64_t latest_ = 0;
   std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".
   Tally planned_;

@@ -8,7 +8,7 @@
 #include "base/sha256.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "storage/disk/files.h"
 
 namespace kv::auth {
@@ -73,8 +73,8 @@ absl::Time Tokens::Now() const {
 }
 
 std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
-  const std::shared_ptr<const Users> users = parts_.machine->users();
-  const raft::Members members = parts_.machine->members();
+  const std::shared_ptr<const Users> users = parts_.store->users();
+  const raft::Members members = parts_.store->members();
   // Only a current member creates a key: a leader that has removed itself must not know it.
   if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id)) {
     return std::nullopt;
@@ -113,7 +113,7 @@ std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
   body += Hmac(nonce_key_, body + principal.user).substr(0, kNonceBytes) + principal.user;
   // Without a signing key the signature is zeros. The token is then valid only as a recorded one.
   const std::string signature =
-      Signature(*parts_.machine->users(), parts_.cluster_id, principal.user, body)
+      Signature(*parts_.store->users(), parts_.cluster_id, principal.user, body)
           .value_or(std::string(kSecretBytes, '\0'));
   std::string token = absl::WebSafeBase64Escape(signature + body);
   const TokenId id = IdOf(token);
@@ -123,7 +123,7 @@ std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
 }
 
 bool Tokens::NeedsRecord(const std::string& token) const {
-  return parts_.jwt == nullptr && !parts_.machine->token_ends()->contains(IdOf(token));
+  return parts_.jwt == nullptr && !parts_.store->token_ends()->contains(IdOf(token));
 }
 
 absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time now) {
@@ -192,21 +192,21 @@ std::optional<Tokens::VerifiedToken> Tokens::FindRecorded(const std::string& tok
     end = end_in(unreplicated_);
   }
   return VerifiedToken{std::move(parts->principal),
-                       std::max(end, end_in(*parts_.machine->token_ends())), id};
+                       std::max(end, end_in(*parts_.store->token_ends())), id};
 }
 
 // Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
 Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr || now >= parts->initial_expiry) return Principal::Invalid();
-  const std::shared_ptr<const Users> users = parts_.machine->users();
+  const std::shared_ptr<const Users> users = parts_.store->users();
   const std::optional<std::string> signature =
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
   // Reject a future revision, because the token would survive the next password change. Also reject
   // if a member was removed after the signing key was created, because that member knows the key.
   if (!signature || !SameSecret(parts->signature, *signature) ||
       parts->principal.revision > users->revision ||
-      users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
+      users->signing_key.removed_members != SumOfRemoved(parts_.store->members())) {
     return Principal::Invalid();
   }
   return {std::move(parts->principal.user), parts->principal.revision, /*ends_with_token=*/true};
@@ -244,7 +244,7 @@ std::string Tokens::UserOf(const std::string& token) {
 }
 
 std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
-  const std::shared_ptr<const TokenEnds> replicated = parts_.machine->token_ends();
+  const std::shared_ptr<const TokenEnds> replicated = parts_.store->token_ends();
   const int64_t milliseconds = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);
   std::erase_if(unreplicated_, [&](const auto& token) {

@@ -44,7 +44,7 @@
 #include "server/kv/users.h"
 
 namespace kv {
-class KvMachine;
+class KvStore;
 }
 
 namespace kv::auth {
@@ -52,7 +52,7 @@ namespace kv::auth {
 class Tokens {
  public:
   struct Parts {  // Dependencies. They must outlive this object.
-    const KvMachine* machine = nullptr;
+    const KvStore* store = nullptr;
     uint64_t cluster_id = 0;
     uint64_t member_id = 0;
     const JwtKeys* jwt = nullptr;                 // Null unless the settings ask for JWTs.

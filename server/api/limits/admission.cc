@@ -44,11 +44,11 @@ constexpr double kMicrosecondCost = 256;  // Tombstones show up only in a dry ru
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
 // Adds the cost of a range. Returns the number of keys that it counted.
-uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
+uint64_t AddRange(const KvStore& store, const std::string& key, const std::string& range_end,
                   const RangeCost& rate, Cost& cost) {
   if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
   const KeyRange range = KeyRange::FromRequest(key, range_end);
-  auto keys = static_cast<uint64_t>(machine.CountAtLeast(range));
+  auto keys = static_cast<uint64_t>(store.mvcc()->CountAtLeast(range));
   const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
   if (measures) {
     KeyIterator iterator = cost.view->NewIterator(range, Direction::kAscending);
@@ -60,9 +60,9 @@ uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::s
 }
 
 // Adds the cost of rewriting or comparing the values of a range.
-void AddValue(const KvMachine& machine, const std::string& key, const std::string& range_end,
+void AddValue(const KvStore& store, const std::string& key, const std::string& range_end,
               Cost& cost) {
-  if (machine.quotas() != nullptr) {
+  if (store.quotas() != nullptr) {
     cost.bytes += kTenantValueCost;
   } else if (cost.view == nullptr || cost.bytes >= kCountedMax || !range_end.empty()) {
     cost.bytes += kValueCost;
@@ -78,39 +78,38 @@ uint64_t MostReturned(const std::string& range_end, int64_t limit) {
   return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;
 }
 
-void AddCost(const KvMachine& machine, const etcdserverpb::DeleteRangeRequest& request,
-             Cost& cost) {
+void AddCost(const KvStore& store, const etcdserverpb::DeleteRangeRequest& request, Cost& cost) {
   if (request.range_end().empty()) {
     ++cost.deletions;
   } else {
     cost.deletes_range = true;
   }
   if (request.prev_kv()) cost.returned += MostReturned(request.range_end(), /*limit=*/0);
-  AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
+  AddRange(store, request.key(), request.range_end(), kDeletionCost, cost);
 }
 
-void AddCost(const KvMachine& machine, const etcdserverpb::PutRequest& request, Cost& cost) {
-  if (request.ignore_value()) AddValue(machine, request.key(), {}, cost);
+void AddCost(const KvStore& store, const etcdserverpb::PutRequest& request, Cost& cost) {
+  if (request.ignore_value()) AddValue(store, request.key(), {}, cost);
   if (request.prev_kv()) ++cost.returned;
 }
 
-void AddCost(const KvMachine& machine, const etcdserverpb::TxnRequest& request, Cost& cost) {
+void AddCost(const KvStore& store, const etcdserverpb::TxnRequest& request, Cost& cost) {
   for (const etcdserverpb::Compare& compare : request.compare()) {
-    cost.compared_keys += AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
-    if (OrdersValues(compare)) AddValue(machine, compare.key(), compare.range_end(), cost);
+    cost.compared_keys += AddRange(store, compare.key(), compare.range_end(), kReadCost, cost);
+    if (OrdersValues(compare)) AddValue(store, compare.key(), compare.range_end(), cost);
   }
   const uint64_t before = cost.bytes;
   uint64_t most = before;  // Only one of the branches runs.
   for (const auto* ops : {&request.success(), &request.failure()}) {
     cost.bytes = before;
     for (const etcdserverpb::RequestOp& op : *ops) {
-      if (op.has_request_put()) AddCost(machine, op.request_put(), cost);
-      if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
-      if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
+      if (op.has_request_put()) AddCost(store, op.request_put(), cost);
+      if (op.has_request_delete_range()) AddCost(store, op.request_delete_range(), cost);
+      if (op.has_request_txn()) AddCost(store, op.request_txn(), cost);
       if (op.has_request_range()) {
         const etcdserverpb::RangeRequest& range = op.request_range();
         if (!range.count_only()) cost.returned += MostReturned(range.range_end(), range.limit());
-        cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
+        cost.read_keys += AddRange(store, range.key(), range.range_end(), kReadCost, cost);
       }
     }
     most = std::max(most, cost.bytes);
@@ -147,7 +146,7 @@ template <typename Request>
 std::optional<AdmittedWrite> WriteAdmission<Request>::AtOnce(const Quotas* quotas,
                                                              const Throttle& throttle) const {
   Cost cost;
-  AddCost(machine, request, cost);
+  AddCost(store, request, cost);
   if (cost.deletes_range || cost.deletions > kPointOpsMax) return std::nullopt;
   if (MayReturnTooMuch(cost, request_bytes_max, reply_bytes_max)) return std::nullopt;
   // While the throttle has headroom, an overestimate delays nobody, so there is no need to measure.
@@ -166,9 +165,9 @@ template <typename Request>
 absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view, bool is_root,
                                                                Runtime& clock) const {
   Cost assumed;
-  AddCost(machine, request, assumed);
+  AddCost(store, request, assumed);
   const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest> &&
-                            machine.cluster_version() >= kWorkLimitsVersion;
+                            store.cluster_version() >= kWorkLimitsVersion;
   const WorkLimits usual{.deletion_bytes = deletion_bytes_max};
   const WorkLimits large{.keys = kLargeDeletionKeysMax, .deletion_bytes = UINT64_MAX};
   std::optional<uint64_t> reply_limit;
@@ -178,7 +177,7 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view,
   ASSIGN_OR_RETURN(const Trial trial,
                    TryWrite(view, request, may_be_large ? large : usual, reply_limit));
   Cost measured{.view = &view};
-  AddCost(machine, request, measured);
+  AddCost(store, request, measured);
   const auto time =
       static_cast<uint64_t>(absl::ToDoubleMicroseconds(clock.Uptime() - began) * kMicrosecondCost);
   AdmittedWrite admitted{.cost = std::max(measured.bytes, std::min(time, assumed.bytes)),

@@ -17,7 +17,7 @@
 #include "base/runtime/runtime.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/api/limits/throttle.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/kv/txn.h"
 
 namespace kv::api {
@@ -43,7 +43,7 @@ struct WriteAdmission {
   // Fails if the write exceeds a limit or a quota. May block on the disk.
   absl::StatusOr<AdmittedWrite> ByTrial(const View& view, bool is_root, Runtime& clock) const;
 
-  const KvMachine& machine;
+  const KvStore& store;
   const Request& request;
   uint64_t request_bytes_max = 0;
   uint64_t reply_bytes_max = 0;

@@ -5,7 +5,7 @@
 #include <fstream>
 #include <string>
 
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
 
 namespace kv::api {
 
@@ -29,7 +29,7 @@ void MemoryGuard::Measure() {
                  available >> 10);
     size_ = CacheSize::kFull;
   }
-  machine_->SetCacheSize(size_);
+  backend_->SetCacheSize(size_);
 }
 
 }  // namespace kv::api

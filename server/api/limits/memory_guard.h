@@ -10,7 +10,7 @@
 #include "storage/db/database.h"
 
 namespace kv {
-class KvMachine;
+class KvBackend;
 }
 
 namespace kv::api {
@@ -18,7 +18,7 @@ namespace kv::api {
 // Not thread-safe.
 class MemoryGuard {
  public:
-  explicit MemoryGuard(KvMachine* machine) : machine_(machine) {}
+  explicit MemoryGuard(KvBackend* backend) : backend_(backend) {}
 
   // Reads /proc/meminfo, and sets the size of the caches. Call it about once a second.
   void Measure();
@@ -26,7 +26,7 @@ class MemoryGuard {
   uint64_t available_bytes() const { return available_bytes_; }
 
  private:
-  KvMachine* const machine_;
+  KvBackend* const backend_;
   CacheSize size_ = CacheSize::kFull;
   std::atomic<uint64_t> available_bytes_ = 0;
 };

@@ -14,7 +14,7 @@ void QuotaGuard::CountIfRefusal(const absl::Status& error) {
 }
 
 std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
-  const std::shared_ptr<const Quotas> quotas = machine_->quotas();
+  const std::shared_ptr<const Quotas> quotas = store_->quotas();
   std::vector<kvd::v1::QuotaStatus> all(quotas == nullptr ? 0 : quotas->size());
   for (size_t i = 0; i < all.size(); ++i) {
     const Quotas::Entry& quota = (*quotas)[i];

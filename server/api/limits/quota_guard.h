@@ -8,20 +8,20 @@
 
 #include "base/mutex.h"
 #include "proto/kvd/v1/quota.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 
 namespace kv::api {
 
 class QuotaGuard {
  public:
-  explicit QuotaGuard(const KvMachine* machine) : machine_(machine) {}
+  explicit QuotaGuard(const KvStore* store) : store_(store) {}
 
   // Counts a failed write if `error` was caused by a quota.
   void CountIfRefusal(const absl::Status& error);
   std::vector<kvd::v1::QuotaStatus> Describe() const;  // Sorted by prefix.
 
  private:
-  const KvMachine* const machine_;
+  const KvStore* const store_;
   mutable Mutex mutex_;
   std::map<std::string, int64_t> refusals_ ABSL_GUARDED_BY(mutex_);  // By prefix.
 };

@@ -35,7 +35,7 @@ void QuotaKeeper::Declare(std::vector<Quota> declared) {
 }
 
 QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
-  const std::shared_ptr<const Quotas> current = parts_.machine->quotas();
+  const std::shared_ptr<const Quotas> current = parts_.store->quotas();
   Quotas quotas = current != nullptr ? *current : Quotas();
   Plan plan;
   const MutexLock lock(mutex_);
@@ -69,7 +69,7 @@ std::string QuotaKeeper::warning() const {
 }
 
 void QuotaKeeper::Tick() {
-  if (!parts_.replica->leading() || parts_.machine->health() != raft::Health::kSound) return;
+  if (!parts_.replica->leading() || parts_.store->health() != raft::Health::kSound) return;
   const Plan plan = PlanDeclared();
   for (const std::string& prefix : plan.removed) {
     spdlog::warn("removing the quota of {}, because this leader's settings do not declare it",
@@ -81,7 +81,7 @@ void QuotaKeeper::Tick() {
   if (!plan.obstacle.ok() && warnings_.Allow(parts_.runtime->Uptime())) {
     spdlog::warn("a declared quota is not in force: {}", Message(plan.obstacle));
   }
-  if (!NeedsMeasurement(parts_.machine->Latest())) return;
+  if (!NeedsMeasurement(parts_.store->Latest())) return;
   const bool already_measuring = measuring_.exchange(true);
   if (already_measuring) return;
   loop_->Post([this] {
@@ -93,8 +93,8 @@ void QuotaKeeper::Tick() {
 }
 
 void QuotaKeeper::Measure() {
-  const View view = parts_.machine->Latest().WithCancel(
-      [this] { return !stopped_ && parts_.replica->leading(); });
+  const View view =
+      parts_.store->Latest().WithCancel([this] { return !stopped_ && parts_.replica->leading(); });
   if (!NeedsMeasurement(view)) return;
   const absl::StatusOr<Quotas> measured = view.MeasureQuotas();
   if (absl::IsCancelled(measured.status())) return;

@@ -15,7 +15,7 @@
 #include "base/log_limit.h"
 #include "base/mutex.h"
 #include "base/runtime/runtime.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/replica.h"
 
 namespace kv::api {
@@ -25,7 +25,7 @@ class QuotaKeeper {
   struct Parts {  // They must outlive the keeper.
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
-    KvMachine* machine = nullptr;
+    const KvStore* store = nullptr;
   };
   QuotaKeeper(const Parts& parts, std::vector<Quota> declared);
 

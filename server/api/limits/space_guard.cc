@@ -12,7 +12,8 @@
 #include "base/runtime/runtime.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/rpc/errors.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/forward.h"
 #include "server/replica/replica.h"
 
@@ -62,11 +63,11 @@ SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
       quota_bytes_(quota_bytes),
       last_index_at_start_(parts_.replica->Status().last.index),
       may_have_disk_alarms_(std::make_shared<std::atomic<bool>>(
-          parts_.machine->cluster_version_at_open() <= kDiskAlarmVersion)) {
+          parts_.store->cluster_version_at_open() <= kDiskAlarmVersion)) {
   Measure();
 }
 
-int64_t SpaceGuard::DataBytes() const { return static_cast<int64_t>(parts_.machine->data_bytes()); }
+int64_t SpaceGuard::DataBytes() const { return static_cast<int64_t>(parts_.store->data_bytes()); }
 
 int64_t SpaceGuard::QuotaBytes() const {
   const int64_t setting = quota_bytes_;
@@ -75,7 +76,7 @@ int64_t SpaceGuard::QuotaBytes() const {
 
 // The size of the data plus the writes in flight.
 uint64_t SpaceGuard::ProjectedBytes() const {
-  return parts_.machine->data_bytes() + parts_.replica->inflight_bytes();
+  return parts_.store->data_bytes() + parts_.replica->inflight_bytes();
 }
 
 bool SpaceGuard::HasRoom(int64_t bytes) const {
@@ -91,8 +92,8 @@ bool SpaceGuard::IsAtDiskLimit() const {
 
 bool SpaceGuard::IsFullStandby() const {
   return DataBytes() + kLeastCost >= QuotaBytes() &&
-         IsStandby(parts_.machine->members(), parts_.replica->id()) &&
-         !HasAlarm(*parts_.machine->maintenance(), etcdserverpb::NOSPACE);
+         IsStandby(parts_.store->members(), parts_.replica->id()) &&
+         !HasAlarm(*parts_.store->maintenance(), etcdserverpb::NOSPACE);
 }
 
 std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
@@ -107,7 +108,7 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
     disk->used -= backlog;
     disk->free += backlog;
     parts_.replica->SetDiskSpace(*disk);
-    const bool is_short = disk->IsShortFor(parts_.machine->data_bytes());
+    const bool is_short = disk->IsShortFor(parts_.store->data_bytes());
     if (is_short && !was_short_) {
       spdlog::warn(
           "the disk is short of space: kvd uses {} bytes, and {} are free; writes that add data "
@@ -117,13 +118,13 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
     was_short_ = is_short;
     if (disk->used > disk->total() / kEagerReclaimDivisor) space = Mvcc::Space::kShort;
   }
-  parts_.machine->Reclaim(space);
+  parts_.backend->Reclaim(space);
   return disk;
 }
 
 void SpaceGuard::Measure() {
   const MemberId self = parts_.replica->id();
-  const raft::Members members = parts_.machine->members();
+  const raft::Members members = parts_.store->members();
   const auto reported = parts_.replica->Status().vitals;
   VitalsByMember vitals = reported ? reported->members : VitalsByMember();
   vitals[self].disk = MeasureOwnDisk();
@@ -182,7 +183,7 @@ int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberI
 // Writes in flight do not count here, because they may fail.
 bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
   return DataBytes() + bytes >= QuotaBytes() &&
-         parts_.machine->members().IsVoter(parts_.replica->id());
+         parts_.store->members().IsVoter(parts_.replica->id());
 }
 
 bool SpaceGuard::MayLog(LogLimit& limit) {
@@ -224,7 +225,7 @@ void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused do
   };
   if (DataBytes() + bytes >= disk_limit_) rejected_bytes_ = bytes;
   const MemberId self = parts_.replica->id();
-  if (!NeedsAlarm(bytes) || HasAlarm(*parts_.machine->maintenance(), etcdserverpb::NOSPACE, self)) {
+  if (!NeedsAlarm(bytes) || HasAlarm(*parts_.store->maintenance(), etcdserverpb::NOSPACE, self)) {
     LogRejection(bytes);
     return reject({});
   }
@@ -235,10 +236,10 @@ void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused do
 }
 
 void SpaceGuard::KeepAlarm() {
-  KvMachine& machine = *parts_.machine;
+  const KvStore& store = *parts_.store;
   if (*proposing_) return;
   const MemberId self = parts_.replica->id();
-  const std::shared_ptr<const MaintenanceState> state = machine.maintenance();
+  const std::shared_ptr<const MaintenanceState> state = store.maintenance();
   const bool raised = HasAlarm(*state, etcdserverpb::NOSPACE, self);
   if (!raised && NeedsAlarm(kLeastCost)) {
     LogAlarm();
@@ -250,7 +251,7 @@ void SpaceGuard::KeepAlarm() {
   }
   ClearDiskAlarms();
   if (state->alarms().empty() || !parts_.replica->leading()) return;
-  const raft::Members members = machine.members();
+  const raft::Members members = store.members();
   for (const RaisedAlarm& alarm : state->alarms()) {
     const MemberId member = alarm.member_id();
     if (members.IsRemoved(member)) return Propose(EndAlarmCommand(alarm.type(), member));
@@ -261,24 +262,24 @@ void SpaceGuard::KeepAlarm() {
 // 0.3.0 may have been involved, a voter that is well below its quota clears the members' alarms at
 // startup and after the disks were full. A voter that is over its own quota raises its alarm again.
 void SpaceGuard::ClearDiskAlarms() {
-  KvMachine& machine = *parts_.machine;
+  const KvStore& store = *parts_.store;
   const absl::Duration now = parts_.runtime->Uptime();
   // A lower version doesn't count: a new cluster has it until its first entries are applied.
-  const bool may_have_old_members = machine.cluster_version() == kDiskAlarmVersion;
+  const bool may_have_old_members = store.cluster_version() == kDiskAlarmVersion;
   if (may_have_old_members && IsNear(DataBytes(), disk_capacity_)) {
     disks_full_at_ = now;
     return;  // A 0.3.0 member would raise its alarm again at once.
   }
-  if (parts_.replica->leader() == 0 || machine.applied().index < last_index_at_start_) return;
+  if (parts_.replica->leader() == 0 || store.applied().index < last_index_at_start_) return;
   const bool just_started =
       may_have_disk_alarms_->exchange(false) &&
-      (may_have_old_members || machine.cluster_version_at_open() == kDiskAlarmVersion);
+      (may_have_old_members || store.cluster_version_at_open() == kDiskAlarmVersion);
   // The disks may have been full until just now, and 0.3.0 members may not have noticed the change.
   if (just_started && may_have_old_members) disks_full_at_ = now;
   if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
-  const raft::Members members = machine.members();
+  const raft::Members members = store.members();
   if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
-  const std::shared_ptr<const MaintenanceState> state = machine.maintenance();
+  const std::shared_ptr<const MaintenanceState> state = store.maintenance();
   for (const RaisedAlarm& alarm : state->alarms()) {
     if (alarm.type() != etcdserverpb::NOSPACE || !members.IsMember(alarm.member_id())) continue;
     spdlog::info("clearing the NOSPACE alarm of member {:x}, because the data is within the quota",

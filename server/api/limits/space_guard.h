@@ -35,7 +35,8 @@
 #include "storage/disk/disk_space.h"
 
 namespace kv {
-class KvMachine;
+class KvBackend;
+class KvStore;
 class Replica;
 class Runtime;
 }  // namespace kv
@@ -48,7 +49,8 @@ class SpaceGuard {
   struct Parts {
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
-    KvMachine* machine = nullptr;
+    const KvStore* store = nullptr;
+    KvBackend* backend = nullptr;
     std::function<std::optional<DiskSpace>()> measure_disk;  // Empty if the disk has no limit.
   };
   SpaceGuard(Parts parts, int64_t quota_bytes);

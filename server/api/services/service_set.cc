@@ -45,8 +45,8 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
               .point_pool = point_pool_.get(),
               .long_pool = long_pool_.get(),
               .running_max = kLongReadsRunning}),
-      context_(options_, *parts.runtime, *parts.replica, *parts.machine, *point_pool_),
-      hub_(parts.runtime, parts.machine, point_pool_.get(), environment_.watch),
+      context_(options_, *parts.runtime, *parts.replica, *parts.store, *point_pool_),
+      hub_(parts.runtime, parts.store, point_pool_.get(), environment_.watch),
       compactor_(options.auto_compaction),
       loop_(parts.runtime->NewSequence("services")) {}
 
@@ -191,7 +191,7 @@ void ServiceSet::Refresh() {
 // leader. Runs on the services loop.
 void ServiceSet::FollowReplica() {
   space_.KeepAlarm();
-  if (auto users = parts_.machine->users(); users != users_) {
+  if (auto users = parts_.store->users(); users != users_) {
     users_ = std::move(users);
     hub_.CheckPermissions();
     if (users_->enabled) auth_.StartKeepingTokens();
@@ -206,7 +206,7 @@ void ServiceSet::FollowReplica() {
 // Compacts as --auto-compaction-* demands. Does not retry, because the next compaction catches up.
 void ServiceSet::Compact() {
   using Role = AutoCompactor::Role;
-  const AppliedState state = parts_.machine->applied_state();
+  const AppliedState state = parts_.store->applied_state();
   const auto revision = compactor_.Next(parts_.runtime->Uptime(),
                                         parts_.replica->leading() ? Role::kLeader : Role::kOther,
                                         state.revision, state.compacted);

@@ -65,10 +65,11 @@ class ServiceSet {
   const std::unique_ptr<Executor> point_pool_;
   const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;
-  SpaceGuard space_{{parts_.runtime, parts_.replica, parts_.machine, options_.measure_disk},
-                    options_.quota_bytes};
-  QuotaGuard quota_guard_{parts_.machine};
-  QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.machine}, options_.quotas};
+  SpaceGuard space_{
+      {parts_.runtime, parts_.replica, parts_.store, parts_.backend, options_.measure_disk},
+      options_.quota_bytes};
+  QuotaGuard quota_guard_{parts_.store};
+  QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.store}, options_.quotas};
   ActivityRecorder& activity_ = *parts_.activity;
   WaitingCalls waiting_;
   ServiceContext context_;
@@ -76,7 +77,7 @@ class ServiceSet {
   AutoCompactor compactor_;             // Only the services loop uses it.
   std::shared_ptr<const Users> users_;  // The users that FollowReplica saw last.
   auth::Tokens tokens_{options_.auth,
-                       {.machine = parts_.machine,
+                       {.store = parts_.store,
                         .cluster_id = parts_.replica->cluster_id(),
                         .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
@@ -88,22 +89,23 @@ class ServiceSet {
       {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},
       options_.slow_request};
   Authenticator authenticator_{
-      {options_, context_, *parts_.machine, parts_.sources, tokens_, audit_}};
-  AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+      {options_, context_, *parts_.store, parts_.sources, tokens_, audit_}};
+  AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
                      parts_.sources, tokens_, audit_, parts_.network}};
-  KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
-                 *parts_.metrics, reads_, space_, quota_guard_, waiting_, parts_.admin.monitor}};
-  QuotaService quotas_{{options_, context_, *parts_.machine, reads_, quota_guard_}};
+  KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
+                 *parts_.backend, *parts_.metrics, reads_, space_, quota_guard_, waiting_,
+                 parts_.admin.monitor}};
+  QuotaService quotas_{{options_, context_, *parts_.store, reads_, quota_guard_}};
   SmallKvService small_kv_{&context_, &kv_};
-  BrowseService browse_{{*parts_.runtime, *parts_.machine, *parts_.leases, reads_}};
+  BrowseService browse_{{*parts_.runtime, *parts_.store, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};
-  LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+  LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
                        *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
-  MaintenanceService maintenance_{
-      {options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine, reads_, space_}};
-  Eraser eraser_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
-                  parts_.journal_keeps}};
-  ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine}};
+  MaintenanceService maintenance_{{options_, context_, *parts_.runtime, *parts_.replica,
+                                   *parts_.store, *parts_.backend, reads_, space_}};
+  Eraser eraser_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
+                  *parts_.backend, parts_.journal_keeps}};
+  ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store}};
   WatchService watch_{
       {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
   InnerCalls inner_{&kv_, &lease_};

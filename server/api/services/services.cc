@@ -74,7 +74,7 @@ class Services::Running {
   Running(const Options& options, const Parts& parts)
       : options_(options),
         parts_(WithHandlers(parts)),
-        memory_guard_(parts.machine),
+        memory_guard_(parts.backend),
         services_(options, parts_,
                   {.each_second = [this] { EachSecond(); },
                    // In effect no limit: watchers exhaust the clients' memory budget first.
@@ -148,7 +148,7 @@ class Services::Running {
   // Returns the memory usage. Runs on a network thread, so it must not touch the disk.
   kvd::v1::Memory ReadMemory() const {
     const ReplicaStatus replica = parts_.replica->Status();
-    const DatabaseMemory state = parts_.machine->Memory();
+    const DatabaseMemory state = parts_.store->mvcc()->Memory();
     kvd::v1::Memory memory;
     memory.set_resident(ResidentBytes());
     memory.set_log(replica.log_bytes + replica.log_buffer_bytes);
@@ -179,8 +179,7 @@ class Services::Running {
     const absl::Status root = services_.auth_service().CheckRootPasswordFile();
     if (!root.ok()) status.add_warnings(std::string(Message(root)));
     for (const std::string& warning : user_keeper_.Warnings()) status.add_warnings(warning);
-    if (parts_.machine->users()->enabled)
-      status.mutable_settings()->set_authenticates_clients(true);
+    if (parts_.store->users()->enabled) status.mutable_settings()->set_authenticates_clients(true);
     const std::string declared = services_.quota_keeper().warning();
     if (!declared.empty()) status.add_warnings(declared);
     const std::string snapshot = services_.maintenance().SnapshotWarning();
@@ -190,7 +189,7 @@ class Services::Running {
   // Metrics and problems need no login, so they hide the prefixes of a store that needs one.
   bool HasPublicPrefixes() const {
     return options_.public_quota_prefixes ||
-           !(parts_.machine->users()->enabled || context_.users_required() ||
+           !(parts_.store->users()->enabled || context_.users_required() ||
              options_.certificates_name_users);
   }
   QuotaReport ReadQuotaReport() {
@@ -198,26 +197,26 @@ class Services::Running {
   }
 
   Gauges ReadGauges() {
-    const AppliedState state = parts_.machine->applied_state();
-    const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine->maintenance();
+    const AppliedState state = parts_.store->applied_state();
+    const std::shared_ptr<const MaintenanceState> maintenance = parts_.store->maintenance();
     kvd::v1::MemberStatus described;
     if (parts_.admin.describe) parts_.admin.describe(described);
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
-            .learner = parts_.machine->members().IsLearner(parts_.replica->id()),
-            .standby = IsStandby(parts_.machine->members(), parts_.replica->id()),
+            .learner = parts_.store->members().IsLearner(parts_.replica->id()),
+            .standby = IsStandby(parts_.store->members(), parts_.replica->id()),
             // Report at least 1, because etcd's dashboards and alerts divide by db_bytes.
-            .db_bytes = std::max<uint64_t>(parts_.machine->data_bytes(), 1),
-            .db_file_bytes = parts_.machine->SizeOnDisk(),
-            .db_memory = parts_.machine->Memory(),
+            .db_bytes = std::max<uint64_t>(parts_.store->data_bytes(), 1),
+            .db_file_bytes = parts_.store->mvcc()->SizeOnDisk(),
+            .db_memory = parts_.store->mvcc()->Memory(),
             .client_bytes = server_.client_bytes(),
             .db_bytes_max = services_.space().limit(),
             .revision = state.revision,
             .compact_revision = state.compacted,
             .watch = services_.hub().counts(),
             .keys = state.keys,
-            .leases = parts_.machine->lease_count(),
-            .compaction_debt_bytes = parts_.machine->CompactionDebt(),
+            .leases = parts_.store->mvcc()->lease_count(),
+            .compaction_debt_bytes = parts_.store->mvcc()->CompactionDebt(),
             .disk = services_.space().disk(),
             .disk_limit_exceeded = services_.space().IsAtDiskLimit(),
             .no_space_alarm = HasAlarm(*maintenance, etcdserverpb::NOSPACE),
@@ -259,8 +258,8 @@ class Services::Running {
     });
     const auto no_alarm = [this](etcdserverpb::AlarmType type, const char* error) {
       return [this, type, error] {
-        return HasAlarm(*parts_.machine->maintenance(), type) ? absl::UnavailableError(error)
-                                                              : absl::OkStatus();
+        return HasAlarm(*parts_.store->maintenance(), type) ? absl::UnavailableError(error)
+                                                            : absl::OkStatus();
       };
     };
     add_check(ProbeKind::kReady, "data_corruption", [this, no_alarm] {
@@ -318,7 +317,7 @@ class Services::Running {
     etcdserverpb::RangeRequest request;
     request.set_key("a");  // The key need not exist.
     request.set_keys_only(true);
-    const absl::Status read = parts_.machine->Range(request).status();
+    const absl::Status read = parts_.store->Range(request).status();
     return absl::IsDataLoss(read) ? absl::OkStatus() : read;  // Other probes report DataLoss.
   }
 

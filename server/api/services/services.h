@@ -1,6 +1,6 @@
 // The services of a member (service_set.h) on the client port, with their probes and gauges.
 //
-// A service checks the limits of a request (validate.h), calls the Replica or the KvMachine, and
+// A service checks the limits of a request (validate.h), calls the Replica or the KvStore, and
 // responds. Services have no persistent state. Call Start() when the process has become a member,
 // and Stop() before the Replica stops, because running calls still need it.
 #pragma once
@@ -35,7 +35,8 @@
 #include "storage/snapshot/snapshot_file.h"
 
 namespace kv {
-class KvMachine;
+class KvBackend;
+class KvStore;
 class LeaseManager;
 class View;
 }  // namespace kv
@@ -98,7 +99,8 @@ class Services {
   struct Parts {
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
-    KvMachine* machine = nullptr;
+    KvStore* store = nullptr;
+    KvBackend* backend = nullptr;
     Metrics* metrics = nullptr;
     Probes* probes = nullptr;  // Optional. Start registers the health checks here.
     LeaseManager* leases = nullptr;

@@ -127,23 +127,22 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
   std::atomic<size_t> bytes_ = 0;  // Memory for events that the hub has not processed yet.
 };
 
-WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Executor* work,
-                   const WatchHubOptions& options)
-    : machine_(machine),
+WatchHub::WatchHub(Runtime* runtime, KvStore* store, Executor* work, const WatchHubOptions& options)
+    : store_(store),
       work_(work),
       options_(options),
       inbox_(std::make_shared<Inbox>(this, options.inbox_bytes_max)),
       synced_(KeyedHash{runtime->Random(), runtime->Random()}),
       loop_(runtime->NewLoop("watch")) {
   inbox_->handle.Open(loop_.get());
-  machine_->SetApplyListener(inbox_);
+  store_->SetApplyListener(inbox_);
 }
 
 WatchHub::~WatchHub() { Stop(); }
 
 void WatchHub::Stop() {
-  if (!inbox_->handle.With([](Loop&) {})) return;  // Already stopped; machine_ may dangle.
-  machine_->SetApplyListener(nullptr);
+  if (!inbox_->handle.With([](Loop&) {})) return;  // Already stopped; store_ may dangle.
+  store_->SetApplyListener(nullptr);
   inbox_->handle.Close();
   loop_->Stop();
 }
@@ -249,7 +248,7 @@ void WatchHub::CheckPermissions() {
 // Cancels watchers that have lost their read permission. Call it after reading events and before
 // sending them, so that no event written after a revocation is sent.
 void WatchHub::EndForbidden() {
-  std::shared_ptr<const Users> newest = machine_->users();
+  std::shared_ptr<const Users> newest = store_->users();
   if (newest == users_) return;
   users_ = std::move(newest);
   for (const auto& [id, stream] : streams_) {
@@ -273,7 +272,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   EndForbidden();
   // Ask for events before reading the state, so that the hub is notified of every later revision.
   SetWantsEvents(true);
-  const AppliedState state = machine_->applied_state();
+  const AppliedState state = store_->applied_state();
   if (watchers_open_ == 0 && state.revision > revision_) {
     // This is the first watcher, so no other needs the skipped events. Jump to the newest revision.
     SkipTo(state.revision);
@@ -332,7 +331,7 @@ void WatchHub::Cancel(StreamId stream, int64_t id) {
     loop_->AssertCurrent();
     if (const auto at = found.watchers.find(id); at != found.watchers.end()) {
       Erase(*at->second);
-      found.sink->Canceled(id, found.HeaderRevision(machine_->applied_state().revision));
+      found.sink->Canceled(id, found.HeaderRevision(store_->applied_state().revision));
     }
     found.sink->Handled();
   });
@@ -736,10 +735,10 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
 }
 
 void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) {
-  work_->Post([machine = machine_, options = options_, inbox = inbox_, keys = std::move(keys),
-               first, last, then = std::move(then)]() mutable {
+  work_->Post([store = store_, options = options_, inbox = inbox_, keys = std::move(keys), first,
+               last, then = std::move(then)]() mutable {
     Page page{.keys = std::move(keys), .first = first, .through = last};
-    View view = machine->Latest();
+    View view = store->Latest();
     if (first < view.applied_state().compacted) {
       page.compacted = view.applied_state().compacted;
     } else {

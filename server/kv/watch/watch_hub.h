@@ -30,7 +30,7 @@
 #include "base/runtime/loop_handle.h"
 #include "base/runtime/runtime.h"
 #include "server/kv/apply_listener.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/kv/watch/shared_event.h"
 #include "server/kv/watch/watched_keys.h"
 #include "server/kv/watch/watcher.h"
@@ -118,8 +118,8 @@ class WatchHub {
  public:
   using StreamId = uint64_t;
 
-  // `machine` and `work` must outlive the hub. `work` may run tasks in any order.
-  WatchHub(Runtime* runtime, KvMachine* machine, Executor* work, const WatchHubOptions& options);
+  // `store` and `work` must outlive the hub. `work` may run tasks in any order.
+  WatchHub(Runtime* runtime, KvStore* store, Executor* work, const WatchHubOptions& options);
   ~WatchHub();
 
   // Opens a stream. Watchers with progress notifications get one every `report_every`, unless they
@@ -208,7 +208,7 @@ class WatchHub {
   void ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
 #undef KV_HUB_LOOP
 
-  KvMachine* const machine_;
+  KvStore* const store_;
   Executor* const work_;
   const WatchHubOptions options_;
   const std::shared_ptr<Inbox> inbox_;

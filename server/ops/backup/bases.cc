@@ -136,7 +136,7 @@ absl::Status Bases::TryWork() {
   const Options& options = parts_.options;
   // Do not upload a corrupt state, because it would eventually replace the good bases.
   // The alarm may name the only member that is right.
-  if (HasAlarm(*parts_.machine.maintenance(), etcdserverpb::CORRUPT))
+  if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
     return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
   const absl::Duration now = parts_.runtime.Uptime();
@@ -186,7 +186,7 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
     head.promised = std::max(head.promised, findings_.promised);
     if (findings_.chain_end) head.damaged = findings_.damaged;
   }
-  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   EntryClaim suspect;
   bool diverged = false;
   const auto visit = [&](const EntryClaim& claim) {
@@ -236,13 +236,13 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
     newest_since_ = parts_.runtime.Uptime();
   if (newest.serial != inventory.listed_bases.back().serial) return "the newest one is not usable";
   const Chain chain = FindChains({newest}, inventory.segments, {}).front();
-  const Index applied = parts_.machine.applied().index;
+  const Index applied = parts_.kv_store.applied().index;
   if (const Findings found = findings();
       !found.complete || chain.end.index < found.chain_end->index) {
     return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
   }
   if (newest.at.index > applied) return "";
-  if (newest.at.index < parts_.machine.LastMismatch())
+  if (newest.at.index < parts_.backend.LastMismatch())
     return "the newest one may be a copy of a wrong state";
   if (inventory.newest.key_id != repository.keys().id()) return "the key has changed";
   if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
@@ -268,7 +268,7 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
   if (!upload_wanted_()) return NoSpaceError();
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
-  ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
+  ASSIGN_OR_RETURN(const View view, parts_.backend.Checkpoint(path));
   Point at = parts_.PointOf(view.applied_state());
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
@@ -280,7 +280,7 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
                    BaseUpload::Begin(
                        repository,
                        {parts_.env, path, at, hash, parts_.Now(), view.applied_state().applied.term,
-                        parts_.machine.Ancestors(), lineage.LandmarkAt(at.index)},
+                        parts_.kv_store.Ancestors(), lineage.LandmarkAt(at.index)},
                        usable));
   return absl::OkStatus();
 }
@@ -288,7 +288,7 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
 absl::Status Bases::ContinueBase() {
   if (!upload_wanted_()) return Failed("cannot make a base", NoSpaceError());
   const absl::StatusOr<bool> complete = upload_->Step();
-  parts_.machine.CheckOriginals(complete.status());
+  parts_.backend.CheckOriginals(complete.status());
   if (!complete.value_or(false)) return Failed("cannot make a base", complete.status());
   spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
@@ -310,7 +310,7 @@ absl::Status Bases::ContinueBase() {
 
 absl::Status Bases::RecordHash() {
   const absl::Duration begun = parts_.runtime.Uptime();
-  const View view = parts_.machine.Latest().WithCancel([this] { return IsOurTurn(); });
+  const View view = parts_.kv_store.Latest().WithCancel([this] { return IsOurTurn(); });
   const Index index = view.applied_state().applied.index;
   if (index == findings().hash.index) return absl::OkStatus();
   ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
@@ -324,7 +324,7 @@ absl::Status Bases::Verify(const Repository& repository) {
   const absl::Duration begun = parts_.runtime.Uptime();
   const absl::Duration interval = parts_.options.verify_interval;
   next_verification_ = begun + interval / kVerificationTries;
-  if (parts_.options.spare_bytes() < parts_.machine.SizeOnDisk() * 3 / 2) {
+  if (parts_.options.spare_bytes() < parts_.kv_store.mvcc()->SizeOnDisk() * 3 / 2) {
     return absl::ResourceExhaustedError(
         "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
         "verify\" regularly on another machine");

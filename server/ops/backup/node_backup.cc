@@ -48,8 +48,8 @@ class UploadTask final : public BackgroundTask {
  public:
   // `options` must outlive the task.
   UploadTask(const Options& options, const BackgroundTask::Parts& parts)
-      : uploader_(backup::Parts{options, parts.runtime, parts.replica, parts.machine, parts.env,
-                                parts.scratch_dir}) {}
+      : uploader_(backup::Parts{options, parts.runtime, parts.replica, parts.store, parts.backend,
+                                parts.env, parts.scratch_dir}) {}
 
   void OnBecameLeader() override { uploader_.Wake(); }
 

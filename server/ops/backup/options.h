@@ -7,7 +7,8 @@
 
 #include "absl/time/time.h"
 #include "base/status.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/replica.h"
 #include "storage/backup/repository.h"
 #include "storage/snapshot/restore.h"
@@ -52,7 +53,8 @@ struct Parts {
   const Options& options;
   Runtime& runtime;
   Replica& replica;
-  KvMachine& machine;
+  KvStore& kv_store;
+  KvBackend& backend;
   rocksdb::Env* env = nullptr;
   std::string directory;  // An existing directory for temporary files, emptied at each start.
 

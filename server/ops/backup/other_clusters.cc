@@ -59,12 +59,12 @@ void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
 
 Relations OtherClusters::Update(Relations relations) const {
   const uint64_t own = parts_.replica.cluster_id();
-  const auto restore = RestoreRecord::Read(parts_.machine.Latest(), own);
+  const auto restore = RestoreRecord::Read(parts_.kv_store.Latest(), own);
   if (restore) relations.sources = restore->sources;
   // In a cluster that was never restored, the flag can only prepare a restore. One that 0.3.0
   // restored has no record, but shows the bump.
   const bool was_restored =
-      restore || parts_.machine.Latest().revision() > static_cast<Revision>(kRevisionBump);
+      restore || parts_.kv_store.Latest().revision() > static_cast<Revision>(kRevisionBump);
   if (was_restored && parts_.options.restore_setting != 0)
     relations.restore_setting = parts_.options.restore_setting;
   // If there are too many, keep the highest revisions, because a restore begins above all others.

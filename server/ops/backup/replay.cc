@@ -75,7 +75,7 @@ absl::Status Replay::Make() {
   for (const Segment& segment : plan_.segments) {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
   }
-  if (machine_->applied_state().revision != plan_.end.revision) {
+  if (machine_->store().applied_state().revision != plan_.end.revision) {
     return DataLoss(
         "a forged name under {} claims revision {}; \"kvctl backup list\" with the key finds it",
         planner_.repository().UrlOf(""), plan_.end.revision);
@@ -86,7 +86,7 @@ absl::Status Replay::Make() {
 absl::Status Replay::Continue(const std::vector<Segment>& segments, OnChanges visit) {
   changes_ = std::make_shared<Changes>();
   changes_->visit = std::move(visit);
-  machine_->SetApplyListener(changes_);
+  machine_->store().SetApplyListener(changes_);
   for (const Segment& segment : segments) {
     if (segment.to.index <= machine_->applied().index) continue;
     plan_.end = segments.back().to;
@@ -172,7 +172,7 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
       changes_->points.clear();
       RETURN_IF_ERROR(changes_->status);
     }
-    if (machine_->applied_state().digest != entry.digest) return mismatch(at.index);
+    if (machine_->store().applied_state().digest != entry.digest) return mismatch(at.index);
     if (has_hash) RETURN_IF_ERROR(CompareHash(plan_.hash.value, segment.Name()));
     for (; !work_.empty(); work_.pop_front()) std::move(work_.front())();
     RETURN_IF_ERROR(
@@ -183,7 +183,7 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
 
 absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
   if (!options_.verify) return absl::OkStatus();
-  const View view = machine_->Latest();
+  const View view = machine_->store().Latest();
   ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
   hashed_revision_ = view.revision();
   if (hash == recorded) return absl::OkStatus();
@@ -197,7 +197,7 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
 // Reads every value to verify its checksum. HashState covers only the checksums of large values.
 absl::Status Replay::ReadValues() {
   constexpr uint64_t kKeysPerReport = 1024;
-  const View view = machine_->Latest();
+  const View view = machine_->store().Latest();
   const auto keys = static_cast<uint64_t>(view.applied_state().keys);
   KeyIterator iterator = view.NewIterator(KeyRange::Everything(), Direction::kAscending);
   for (uint64_t done = 0; iterator.Next() && iterator.ReadValue(); ++done) {

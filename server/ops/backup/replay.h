@@ -43,7 +43,8 @@ class Replay {
   absl::Status Continue(const std::vector<Segment>& segments, OnChanges visit);
 
   const Plan& plan() const { return plan_; }
-  KvMachine& machine() { return *machine_; }
+  const KvStore& store() const { return machine_->store(); }
+  KvBackend& backend() { return machine_->backend(); }
   // The revision at which a recorded hash was last compared.
   Revision hashed_revision() const { return hashed_revision_; }
   // Writes a Verification object to the backup, which marks the replayed range as verified.

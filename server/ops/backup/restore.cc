@@ -51,9 +51,9 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
     }
     options.directory = target + ".replay";
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
-    RETURN_IF_ERROR(CheckMachineVersion("the backup", replay->machine().cluster_version(),
+    RETURN_IF_ERROR(CheckMachineVersion("the backup", replay->store().cluster_version(),
                                         options.machine_version));
-    ASSIGN_OR_RETURN(const KvMachine::Copied copied, replay->machine().Copy(target));
+    ASSIGN_OR_RETURN(const KvBackend::Copied copied, replay->backend().Copy(target));
     info.header.machine_version = copied.cluster_version;
     info.header.revision = copied.head.revision;
     info.header.keys = copied.head.keys;

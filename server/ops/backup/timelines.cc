@@ -52,7 +52,7 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
   } else if (!IsUnreadable(objects.status())) {
     return objects.status();
   }
-  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts.machine.Latest()));
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts.kv_store.Latest()));
   if (base.index != 0 && lineage.Compare(end.claim) == Lineage::Match::kUnknown) end.claim = base;
   if (!end.found.authentic.ok()) {
     ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(repository, end));

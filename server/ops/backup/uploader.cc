@@ -44,7 +44,7 @@ Uploader::Uploader(Parts parts)
       published_{.complete_at = parts_.Now()},
       loop_(parts_.runtime.NewSequence("uploader")),
       bases_(parts_, [this] { Wake(); }) {
-  parts_.machine.SetRecorder(std::bind_front(&Journal::Append, &journal_));
+  parts_.kv_store.SetRecorder(std::bind_front(&Journal::Append, &journal_));
   loop_->Post([this] { Tick(); });
 }
 
@@ -82,7 +82,7 @@ void Uploader::Round() {
   }
   // Run bases_ even after a failed upload: it deletes expired objects, which frees a full store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
-  const bool complete = IsRestorable(parts_.machine.applied_state(), stored_);
+  const bool complete = IsRestorable(parts_.kv_store.applied_state(), stored_);
   const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? authentic_ : status));
@@ -103,7 +103,7 @@ void Uploader::Round() {
 // If no applied command has a timestamp yet, as in an idle cluster, the leader proposes a no-op to
 // get one. The no-op is a CLUSTER_VERSION command for version 0.
 void Uploader::ProposeTimestamp() {
-  if (!parts_.replica.leading() || parts_.machine.applied_state().time_ms != 0) return;
+  if (!parts_.replica.leading() || parts_.kv_store.applied_state().time_ms != 0) return;
   parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumTimeout,
                          [this](const ProposalResult& result) {
                            if (result.error == ReplicaError::kNone) Wake();
@@ -114,7 +114,7 @@ void Uploader::ProposeTimestamp() {
 // Other damaged members keep uploading, because the backup may soon be the only copy.
 bool Uploader::StepsAside() const {
   const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
-  return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
+  return !parts_.kv_store.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
 }
 
 absl::Status Uploader::TryRound() {
@@ -158,7 +158,7 @@ absl::Status Uploader::TryRound() {
     return absl::OkStatus();
   }
   // Also check the entry that bases_ has read: a copy of the cluster may write to the same folder.
-  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
   RETURN_IF_ERROR(IsOwnHistory(repository, suspect, lineage.Compare(suspect)).status());
   LearnHead(end);
@@ -222,7 +222,7 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
     fork_ = Fork::kNone;
     // A later round may have found the proof, for example with a new key, and joined the timeline.
     if (only_lacks_proof && head_.last.index != 0) return;
-    const absl::StatusOr<Lineage> lineage = Lineage::Read(parts_.machine.Latest());
+    const absl::StatusOr<Lineage> lineage = Lineage::Read(parts_.kv_store.Latest());
     if (!lineage.ok() || timeline != timeline_) return;
     if (result.error != ReplicaError::kNone || !parts_.replica.leading()) return;
     const auto match = claim ? lineage->Compare(*claim) : Lineage::Match::kDiverged;
@@ -280,10 +280,10 @@ bool Uploader::HeartbeatIsDue() const {
 bool Uploader::IsOurTurn() {
   // The current uploader skips the lag check below: its journal may be ahead of its applied index.
   if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
-  const Index applied = parts_.machine.applied().index;
+  const Index applied = parts_.kv_store.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
   const bool can_begin =
-      parts_.replica.leader() != 0 && parts_.machine.applied_state().time_ms != 0;
+      parts_.replica.leader() != 0 && parts_.kv_store.applied_state().time_ms != 0;
   // A member that lags or has just started has nothing to add.
   if (applied < head_.last.index || (head_.last.index == 0 && !can_begin)) {
     waiting_since_ = now;
@@ -314,7 +314,7 @@ absl::Status Uploader::FillGap(const Repository& repository) {
 
 absl::Status Uploader::Upload(const Repository& repository) {
   // Upload through the applied index. The journal gets each entry before that index advances.
-  const AppliedState applied = parts_.machine.applied_state();
+  const AppliedState applied = parts_.kv_store.applied_state();
   const Point state = parts_.PointOf(applied);
   // A new backup starts at `state`. No restore needs earlier entries, which may lack timestamps.
   if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
@@ -337,7 +337,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
   parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
     if (result.error != ReplicaError::kNone) return;
     loop_->Post([this, state, now] {
-      if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
+      if (head_.last.index != state.index || parts_.kv_store.applied().index != state.index) return;
       if (!HeartbeatIsDue()) return;  // An earlier read has already updated the time.
       head_.last.time = now;
       Round();
@@ -382,7 +382,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
     head_.hash = found.hash;
   }
   head_.uploader = parts_.replica.id();
-  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   head_.landmark = lineage.LandmarkAt(head_.last.index);
   // Only a leader proves that the cluster is alive. A lone member may have outlived its cluster.
   if (parts_.replica.leading())
@@ -399,7 +399,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
 }
 
 void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
-  const AppliedState state = parts_.machine.applied_state();
+  const AppliedState state = parts_.kv_store.applied_state();
   const std::string error_of_bases = bases_.findings().error;
   const MutexLock lock(mutex_);
   const Point& restorable = published_.head.restorable;

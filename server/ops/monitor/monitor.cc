@@ -92,7 +92,7 @@ struct Monitor::Survey {
 void Monitor::Start(MonitoredServices services) {
   services_ = std::move(services);
   const uint64_t cluster_id = parts_.replica->cluster_id();
-  if (const auto restore = RestoreRecord::Read(parts_.machine->Latest(), cluster_id))
+  if (const auto restore = RestoreRecord::Read(parts_.store->Latest(), cluster_id))
     events_.RecordRestore(*restore);
   handle_->Open(loop_.get());
   loop_->Post([this] { RecordHistory(); });
@@ -205,8 +205,8 @@ void Monitor::EndSurvey(Survey& survey) {
 // Measures which share of the data is old revisions. It scans all keys, because a sample could miss
 // large live values and lead the operator to a useless compaction.
 void Monitor::MeasureShare(std::function<void()> then) {
-  const View view = parts_.machine->Latest();
-  const uint64_t data = parts_.machine->data_bytes();
+  const View view = parts_.store->Latest();
+  const uint64_t data = parts_.store->data_bytes();
   const absl::Duration began = parts_.runtime->Uptime();
   const bool current = view.revision() == share_.revision && data == share_data_bytes_;
   if (current || began < next_measurement_) return then();
@@ -228,17 +228,17 @@ void Monitor::MeasureShare(std::function<void()> then) {
       });
   reader_->Post([this, view, measured]() mutable {
     const auto running = [this] { return handle_->With([](Loop&) {}); };
-    measured(LiveBytes(view.WithCancel(running), parts_.machine->lease_count()));
+    measured(LiveBytes(view.WithCancel(running), parts_.store->mvcc()->lease_count()));
   });
 }
 
 void Monitor::DiagnoseAndAnswer(const raft::Members& members,
                                 kvd::v1::ClusterStatusResponse cluster) {
-  share_.compacted = parts_.machine->applied_state().compacted;
+  share_.compacted = parts_.store->applied_state().compacted;
   Diagnose(members, cluster, share_);
   const QuotaReport report = services_.quotas();
   DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
-  if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
+  if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }
   // Do a linearizable read first, because this member may not have applied the new version yet.
@@ -249,8 +249,7 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
 }
 
 void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed) {
-  *cluster.mutable_upgrade() =
-      DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), confirmed);
+  *cluster.mutable_upgrade() = DiagnoseUpgrade(cluster, parts_.store->cluster_version(), confirmed);
   *cluster.mutable_events() = events_.List();
   kvd::v1::ClusterStatusResponse with_clients = cluster;
   DiagnoseClients(with_clients, /*names_clients=*/true);
@@ -272,7 +271,7 @@ void Monitor::Serve(const std::string& request, absl::Duration, PeerCompletion c
   const auto parsed = ParseForward<ReportRequest>(request, IdsOf(*parts_.replica));
   if (!parsed)
     return caller.Answer(absl::UnavailableError("another member answers at its address"));
-  if (parts_.machine->members().IsRemoved(parsed->header().from_member_id())) {
+  if (parts_.store->members().IsRemoved(parsed->header().from_member_id())) {
     return caller.Answer(NotServed());
   }
   ReportTo(std::move(caller), parsed->activity());
@@ -305,14 +304,14 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
 
 MemberStatus Monitor::OwnStatus() const {
   const ReplicaStatus replica = parts_.replica->Status();
-  const AppliedState state = parts_.machine->applied_state();
+  const AppliedState state = parts_.store->applied_state();
   const MemberId id = parts_.replica->id();
   MemberStatus status;
   status.set_role(replica.core.leader == id            ? MemberStatus::LEADER
                   : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
                                                        : MemberStatus::FOLLOWER);
   status.set_version(std::string(kKvdVersion));
-  status.set_machine_version(parts_.machine->options().machine_version);
+  status.set_machine_version(parts_.replica->machine_version());
   status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
   status.set_term(replica.core.term);
   status.set_leader_id(replica.core.leader);
@@ -320,7 +319,7 @@ MemberStatus Monitor::OwnStatus() const {
   status.set_applied_index(state.applied.index);
   status.set_revision(state.revision);
   status.set_keys(state.keys);
-  status.set_leases(static_cast<int64_t>(parts_.machine->lease_count()));
+  status.set_leases(static_cast<int64_t>(parts_.store->mvcc()->lease_count()));
   status.set_connections(parts_.metrics->ForClientPort()->connections);
   for (const auto& row :
        parts_.metrics->ForClientPort()->refusals.Recent(parts_.runtime->Uptime())) {
@@ -330,8 +329,8 @@ MemberStatus Monitor::OwnStatus() const {
     refusal.set_delayed(row.kind == Refusals::Kind::kDelayed);
     *refusal.mutable_client() = ToWire({.address = row.address, .user = row.user});
   }
-  status.set_data_bytes(parts_.machine->data_bytes());
-  const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine->maintenance();
+  status.set_data_bytes(parts_.store->data_bytes());
+  const std::shared_ptr<const MaintenanceState> maintenance = parts_.store->maintenance();
   for (const RaisedAlarm& raised : maintenance->alarms()) {
     // Unknown alarms have no effect.
     if (!etcdserverpb::AlarmType_IsValid(raised.type())) continue;
@@ -346,7 +345,7 @@ MemberStatus Monitor::OwnStatus() const {
     AddVitals(replica.vitals->members.at(id), replica.core.members, parts_.slow_tolerance,
               *status.mutable_vitals());
     const EntryPtr& entry = replica.vitals->long_entry;
-    if (entry && entry->index == parts_.machine->applying()) AddLongRequest(*entry, status);
+    if (entry && entry->index == parts_.store->applying()) AddLongRequest(*entry, status);
   }
   services_.describe(status);
   return status;
@@ -373,8 +372,8 @@ bool Monitor::FindEvents() {
        .term = replica.core.term,
        .leader = replica.core.leader,
        .transfer = replica.last_transfer ? *replica.last_transfer : LeaderTransfer(),
-       .members = parts_.machine->members(),
-       .maintenance = *parts_.machine->maintenance(),
+       .members = parts_.store->members(),
+       .maintenance = *parts_.store->maintenance(),
        .disk = parts_.disk_health ? parts_.disk_health() : kvd::v1::DiskHealth()});
 }
 
@@ -398,7 +397,7 @@ void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
 
 void Monitor::ServeEvents(const std::string& request, absl::Duration, PeerCompletion caller) {
   auto known = ParseForward<KnownEvents>(request, IdsOf(*parts_.replica));
-  if (!known || parts_.machine->members().IsRemoved(known->header().from_member_id())) {
+  if (!known || parts_.store->members().IsRemoved(known->header().from_member_id())) {
     return caller.Answer(NotServed());
   }
   events_.Merge(known->events());

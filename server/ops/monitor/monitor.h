@@ -32,7 +32,7 @@ class Monitor final : public ClusterMonitor {
     Runtime* runtime = nullptr;
     Network* network = nullptr;  // May be null if the cluster has only this member.
     Replica* replica = nullptr;
-    const KvMachine* machine = nullptr;
+    const KvStore* store = nullptr;
     Metrics* metrics = nullptr;
     const Activity* activity = nullptr;
     std::function<absl::Time()> now;

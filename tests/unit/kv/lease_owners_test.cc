@@ -50,18 +50,18 @@ TEST_CASE("a lease has an owner from machine version 2 on, if authentication is 
   checkpoints.set_term(fixture.entries().back()->term);
   auto& checkpoint = *checkpoints.add_checkpoints();
   checkpoint.set_id(2);
-  checkpoint.set_granted(fixture.machine().Leases(2).at(0).granted);
+  checkpoint.set_granted(fixture.store().mvcc()->Leases(2).at(0).granted);
   checkpoint.set_remaining(30);
   fixture.Do(kvd::internal::LEASE_CHECKPOINT, checkpoints);
-  CHECK(fixture.machine().Leases(2).at(0).remaining == 30);
-  CHECK(fixture.machine().LeaseOwners() == Owners{{"", 2}, {"ann", 1}, {"bob", 1}});
+  CHECK(fixture.store().mvcc()->Leases(2).at(0).remaining == 30);
+  CHECK(fixture.store().mvcc()->LeaseOwners() == Owners{{"", 2}, {"ann", 1}, {"bob", 1}});
 
   REQUIRE(fixture.machine().Flush().ok());
   fixture.CrashAndRecover();
   etcdserverpb::LeaseRevokeRequest revoke;
   revoke.set_id(3);
   fixture.Do(kvd::internal::LEASE_REVOKE, revoke);
-  CHECK(fixture.machine().LeaseOwners() == Owners{{"", 2}, {"ann", 1}});
+  CHECK(fixture.store().mvcc()->LeaseOwners() == Owners{{"", 2}, {"ann", 1}});
 }
 
 TEST_CASE("a user's share is half of the leases that the others leave") {

@@ -28,9 +28,9 @@ std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::Mess
   return command.SerializeAsString();
 }
 
-std::vector<std::string> KeysOfLease(const KvMachine& machine, int64_t lease) {
+std::vector<std::string> KeysOfLease(const KvStore& store, int64_t lease) {
   std::vector<std::string> keys;
-  const absl::Status status = machine.Latest().VisitAttached(lease, [&keys](std::string_view key) {
+  const absl::Status status = store.Latest().VisitAttached(lease, [&keys](std::string_view key) {
     keys.emplace_back(key);
     return absl::OkStatus();
   });

@@ -35,7 +35,7 @@ class Dice {
 
 std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body);
 
-std::vector<std::string> KeysOfLease(const KvMachine& machine, int64_t lease);  // In order.
+std::vector<std::string> KeysOfLease(const KvStore& store, int64_t lease);  // In order.
 
 class MachineFixture {
  public:
@@ -47,6 +47,8 @@ class MachineFixture {
   ~MachineFixture();
 
   KvMachine& machine() { return *machine_; }
+  KvStore& store() { return machine_->store(); }
+  KvBackend& backend() { return machine_->backend(); }
   const KvMachineOptions& options() const { return options_; }
   const std::string& path() const { return directory_.path(); }
   const std::vector<EntryPtr>& entries() const { return entries_; }

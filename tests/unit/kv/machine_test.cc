@@ -42,10 +42,10 @@ etcdserverpb::CompactionRequest CompactOf(int64_t revision) {
   return request;
 }
 
-std::string Value(const KvMachine& machine, const std::string& key) {
+std::string Value(const KvStore& store, const std::string& key) {
   etcdserverpb::RangeRequest request;
   request.set_key(key);
-  const auto response = machine.Range(request);
+  const auto response = store.Range(request);
   REQUIRE(response.ok());
   return response->kvs_size() == 0 ? "" : response->kvs(0).value();
 }
@@ -145,19 +145,19 @@ TEST_CASE(
   const Snapshot snapshot = Transfer(TakeFrom(one_by_one, "taken"), by_snapshot, "incoming");
   CHECK(snapshot.manifest.position == Position{.index = 401, .term = 1});
   REQUIRE(by_snapshot.machine().Adopt(snapshot).ok());
-  CHECK(by_snapshot.machine().applied_state() == one_by_one.machine().applied_state());
+  CHECK(by_snapshot.store().applied_state() == one_by_one.store().applied_state());
   by_snapshot.Apply(Part(by_snapshot, 400, 600), 13);
   one_by_one.Apply(Part(one_by_one, 400, 600), 1);
   one_by_one.WorkOnce();
 
-  const AppliedState head = one_by_one.machine().applied_state();
-  CHECK(head == in_runs.machine().applied_state());
-  CHECK(head == by_snapshot.machine().applied_state());
-  const uint32_t hash = one_by_one.machine().Latest().Hash().value();
-  CHECK(hash == in_runs.machine().Latest().Hash().value());
-  CHECK(hash == by_snapshot.machine().Latest().Hash().value());
+  const AppliedState head = one_by_one.store().applied_state();
+  CHECK(head == in_runs.store().applied_state());
+  CHECK(head == by_snapshot.store().applied_state());
+  const uint32_t hash = one_by_one.store().Latest().Hash().value();
+  CHECK(hash == in_runs.store().Latest().Hash().value());
+  CHECK(hash == by_snapshot.store().Latest().Hash().value());
   by_snapshot.Work();
-  CHECK(hash == by_snapshot.machine().Latest().Hash().value());
+  CHECK(hash == by_snapshot.store().Latest().Hash().value());
 }
 
 TEST_CASE("a different entry gives another digest") {
@@ -165,10 +165,10 @@ TEST_CASE("a different entry gives another digest") {
   MachineFixture b;
   a.Do(PUT, PutOf("k", "v"));
   b.Do(PUT, PutOf("k", "w"));
-  CHECK(a.machine().applied_state().digest != b.machine().applied_state().digest);
+  CHECK(a.store().applied_state().digest != b.store().applied_state().digest);
   a.Do(PUT, PutOf("k", "x"));
   b.Do(PUT, PutOf("k", "x"));
-  CHECK(a.machine().applied_state().digest != b.machine().applied_state().digest);
+  CHECK(a.store().applied_state().digest != b.store().applied_state().digest);
 }
 
 TEST_CASE("a view survives the adoption of a snapshot, and the old state goes with it") {
@@ -177,9 +177,9 @@ TEST_CASE("a view survives the adoption of a snapshot, and the old state goes wi
   MachineFixture target;
   target.Do(PUT, PutOf("k", "old"));
   {
-    const View view = target.machine().Latest();
+    const View view = target.store().Latest();
     REQUIRE(target.machine().Adopt(Transfer(TakeFrom(source, "taken"), target, "in")).ok());
-    CHECK(Value(target.machine(), "k") == "new9");
+    CHECK(Value(target.store(), "k") == "new9");
     REQUIRE(view.Get("k").ok());
     CHECK((*view.Get("k"))->value == "old");
     CHECK(StateDirectories(target.path()) ==
@@ -190,7 +190,7 @@ TEST_CASE("a view survives the adoption of a snapshot, and the old state goes wi
   CHECK(target.machine().Durable()->index == 11);
   target.Close();
   target.Open();
-  CHECK(Value(target.machine(), "k") == "new9");
+  CHECK(Value(target.store(), "k") == "new9");
   CHECK(target.machine().applied().index == 11);
 }
 
@@ -202,10 +202,10 @@ TEST_CASE("a snapshot that does not match its manifest is not adopted") {
   Snapshot snapshot = Transfer(TakeFrom(source, "taken"), target, "in");
   snapshot.manifest.position.index += 1;
   CHECK(target.machine().Adopt(snapshot).code() == absl::StatusCode::kDataLoss);
-  CHECK(Value(target.machine(), "k") == "old");
+  CHECK(Value(target.store(), "k") == "old");
   // Its remains do not disturb the next adoption.
   REQUIRE(target.machine().Adopt(Transfer(TakeFrom(source, "again"), target, "in2")).ok());
-  CHECK(Value(target.machine(), "k") == "new");
+  CHECK(Value(target.store(), "k") == "new");
 }
 
 TEST_CASE("after a crash during an adoption the old or the new state is valid") {
@@ -217,14 +217,14 @@ TEST_CASE("after a crash during an adoption the old or the new state is valid") 
   std::filesystem::copy(fixture.path() + "/state-000001", fixture.path() + "/state-000002");
   fixture.Open();
   CHECK(StateDirectories(fixture.path()) == std::vector<std::string>{"state-000001"});
-  CHECK(Value(fixture.machine(), "k") == "v");
+  CHECK(Value(fixture.store(), "k") == "v");
   fixture.Close();
   // STATE names the new one, the old one is still there.
   std::filesystem::copy(fixture.path() + "/state-000001", fixture.path() + "/state-000002");
   std::ofstream(fixture.path() + "/STATE") << "state-000002\n";
   fixture.Open();
   CHECK(StateDirectories(fixture.path()) == std::vector<std::string>{"state-000002"});
-  CHECK(Value(fixture.machine(), "k") == "v");
+  CHECK(Value(fixture.store(), "k") == "v");
 }
 
 TEST_CASE("a missing or invalid state directory is refused") {
@@ -262,7 +262,7 @@ TEST_CASE("a state is not created twice, and an interrupted creation can be repe
   REQUIRE(KvMachine::Create(fixture.options(), {.index = 1, .term = 1}, members).ok());
   fixture.Open();
   CHECK(fixture.machine().members() == members);
-  CHECK(fixture.machine().applied_state() == AppliedState{.applied = {.index = 1, .term = 1}});
+  CHECK(fixture.store().applied_state() == AppliedState{.applied = {.index = 1, .term = 1}});
 }
 
 TEST_CASE("a configuration takes effect with its entry and survives a restart and a snapshot") {
@@ -274,7 +274,7 @@ TEST_CASE("a configuration takes effect with its entry and survives a restart an
                  fixture.Append(EntryKind::kEmpty, "")});
   CHECK(fixture.machine().members() == members);
   CHECK(fixture.machine().applied().index == 3);
-  CHECK(fixture.machine().applied_state().revision == 1);
+  CHECK(fixture.store().applied_state().revision == 1);
   CHECK(TakeFrom(fixture, "taken").manifest.members == raft::Encode(members));
   fixture.Close();
   fixture.Open();
@@ -384,7 +384,7 @@ TEST_CASE(
                        fixture.Append(EntryKind::kCommand, EncodeCommand(PUT, PutOf("a", "1")))});
     CHECK(Describe(replies[0].status).starts_with("INVALID_ARGUMENT: malformed command: "));
     CHECK(replies[1].status.ok());
-    CHECK(fixture.machine().applied_state().revision == 2);
+    CHECK(fixture.store().applied_state().revision == 2);
     CHECK(fixture.machine().CheckCommand(command).code() == absl::StatusCode::kInvalidArgument);
   }
   MachineFixture fixture;
@@ -451,8 +451,8 @@ TEST_CASE("a run ends early when its commands write much, and a crash there lose
   REQUIRE(fixture.machine().Flush().ok());
   fixture.CrashAndRecover();
   CHECK(fixture.machine().applied() == run.back().entry->position());
-  CHECK(fixture.machine().applied_state().revision == 102);
-  CHECK(Value(fixture.machine(), "large").size() == 100'000);
+  CHECK(fixture.store().applied_state().revision == 102);
+  CHECK(Value(fixture.store(), "large").size() == 100'000);
 }
 
 // Puts `count` keys in order, a thousand in each transaction.
@@ -478,9 +478,9 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
   MachineFixture fixture;
   PutKeys(fixture, kCount);
   const auto refusal = [&fixture](kvd::internal::Kind kind, const auto& request) {
-    const int64_t keys = fixture.machine().applied_state().keys;
+    const int64_t keys = fixture.store().applied_state().keys;
     const Reply reply = fixture.Do(kind, request);
-    if (!reply.status.ok()) CHECK(fixture.machine().applied_state().keys == keys);
+    if (!reply.status.ok()) CHECK(fixture.store().applied_state().keys == keys);
     return Describe(reply.status);
   };
   constexpr std::string_view kTooMany =
@@ -512,14 +512,14 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
     range.set_min_mod_revision(1 << 30);
   }
   *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
-  CHECK(Describe(TryWrite(fixture.machine().Latest(), reads, {}, kReplyBytesMax).status())
+  CHECK(Describe(TryWrite(fixture.store().Latest(), reads, {}, kReplyBytesMax).status())
             .starts_with("RESOURCE_EXHAUSTED: the ranges of the request pass more than 200000"));
   CHECK(
       Describe(fixture.Do(TXN, reads).status).starts_with("UNKNOWN: the request was applied, but"));
-  CHECK(Value(fixture.machine(), "put") == "beside");
+  CHECK(Value(fixture.store(), "put") == "beside");
 
   CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000)) == "OK");
-  CHECK(fixture.machine().applied_state().keys == kCount - 60'000 + 1);
+  CHECK(fixture.store().applied_state().keys == kCount - 60'000 + 1);
 }
 
 TEST_CASE("a write reads thousands of old versions, but pays for long bounds of their range") {
@@ -560,9 +560,9 @@ TEST_CASE("a command's limit of memory refuses a deletion, but older commands ha
     return fixture.Apply({fixture.Append(EntryKind::kCommand, command)}).front().status;
   };
   CHECK(absl::IsResourceExhausted(erase(kWorkLimitsVersion)));
-  CHECK(fixture.machine().applied_state().keys == 1);
+  CHECK(fixture.store().applied_state().keys == 1);
   CHECK(erase(kWorkLimitsVersion - 1).ok());
-  CHECK(fixture.machine().applied_state().keys == 0);
+  CHECK(fixture.store().applied_state().keys == 0);
 }
 
 TEST_CASE("a large deletion needs machine version 2, in the command and in the cluster") {
@@ -573,7 +573,7 @@ TEST_CASE("a large deletion needs machine version 2, in the command and in the c
     const std::string body = DeletionOf(0, kCount).SerializeAsString();
     fixture.Apply(
         {fixture.Append(EntryKind::kCommand, EncodeCommand(DELETE_RANGE, body, min_version))});
-    return fixture.machine().applied_state().keys;
+    return fixture.store().applied_state().keys;
   };
   CHECK(keys_after(2) == kCount);
   kvd::internal::ClusterVersion raise;
@@ -617,10 +617,10 @@ TEST_CASE("a transaction that writes too many old values again is refused") {
     put.set_key(key);
     put.set_ignore_value(true);
   }
-  const Revision revision = fixture.machine().applied_state().revision;
+  const Revision revision = fixture.store().applied_state().revision;
   const Reply refused = fixture.Do(TXN, txn);
   CHECK(Describe(refused.status).find("with ignore_value, the limit") != std::string::npos);
-  CHECK(fixture.machine().applied_state().revision == revision);
+  CHECK(fixture.store().applied_state().revision == revision);
   txn.mutable_success()->RemoveLast();
   CHECK(fixture.Do(TXN, txn).status.ok());
 }
@@ -629,7 +629,7 @@ TEST_CASE("Durable() advances with a flush") {
   MachineFixture fixture;
   fixture.Do(PUT, PutOf("k", "v"));
   CHECK(fixture.machine().Durable()->index == 1);
-  CHECK(fixture.machine().Memory().write_buffers > 0);
+  CHECK(fixture.store().mvcc()->Memory().write_buffers > 0);
   REQUIRE(fixture.machine().Flush().ok());
   CHECK(*fixture.machine().Durable() == Position{.index = 2, .term = 1});
 }
@@ -643,14 +643,14 @@ TEST_CASE("RangeAtOnce answers only from memory") {
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
   fixture.Open();
-  CHECK_FALSE(fixture.machine().RangeAtOnce(get, 10'000));
-  CHECK(fixture.machine().Range(get)->kvs(0).value() == large);
-  REQUIRE(fixture.machine().RangeAtOnce(get, 10'000));  // From then on, also after a put.
+  CHECK_FALSE(fixture.store().RangeAtOnce(get, 10'000));
+  CHECK(fixture.store().Range(get)->kvs(0).value() == large);
+  REQUIRE(fixture.store().RangeAtOnce(get, 10'000));  // From then on, also after a put.
   fixture.Do(PUT, PutOf("k", large + "w"));
-  REQUIRE(fixture.machine().RangeAtOnce(get, 10'000));
-  CHECK(fixture.machine().RangeAtOnce(get, 10'000)->value().kvs(0).value() == large + "w");
+  REQUIRE(fixture.store().RangeAtOnce(get, 10'000));
+  CHECK(fixture.store().RangeAtOnce(get, 10'000)->value().kvs(0).value() == large + "w");
   get.set_range_end("l");
-  CHECK_FALSE(fixture.machine().RangeAtOnce(get, 10'000));
+  CHECK_FALSE(fixture.store().RangeAtOnce(get, 10'000));
 }
 
 TEST_CASE("callers that wait for a compaction get an error when the machine is destroyed") {
@@ -658,7 +658,7 @@ TEST_CASE("callers that wait for a compaction get an error when the machine is d
   fixture.Do(PUT, PutOf("k", "v"));
   fixture.Do(COMPACT, CompactOf(2));
   std::vector<absl::StatusCode> heard;
-  fixture.machine().AwaitCompacted(
+  fixture.backend().AwaitCompacted(
       2, [&heard](const absl::Status& status) { heard.push_back(status.code()); });
   CHECK(heard.empty());
   fixture.Close();
@@ -672,9 +672,9 @@ TEST_CASE("a compaction rests only while clients write and it is ahead of them")
   };
   const auto rests_with = [&](int writes_per_step, bool awaited) {
     write(1000);
-    const Revision revision = fixture.machine().applied_state().revision;
+    const Revision revision = fixture.store().applied_state().revision;
     fixture.Do(COMPACT, CompactOf(revision));
-    if (awaited) fixture.machine().AwaitCompacted(revision, [](const absl::Status&) {});
+    if (awaited) fixture.backend().AwaitCompacted(revision, [](const absl::Status&) {});
     do {
       write(writes_per_step);
     } while (fixture.WorkOnce());
@@ -694,7 +694,7 @@ TEST_CASE("a compaction continues on the new state when a snapshot is adopted") 
   for (int i = 0; i < 5; ++i) target.Do(PUT, PutOf("k", std::to_string(i)));
   target.Do(COMPACT, CompactOf(3));
   bool heard = false;
-  target.machine().AwaitCompacted(5, [&heard](const absl::Status& status) { heard = status.ok(); });
+  target.backend().AwaitCompacted(5, [&heard](const absl::Status& status) { heard = status.ok(); });
   REQUIRE(target.machine().Adopt(Transfer(TakeFrom(source, "taken"), target, "in")).ok());
   target.Work();
   CHECK(heard);
@@ -707,15 +707,15 @@ TEST_CASE("readers on other threads see only complete revisions") {
   std::atomic<bool> done = false;
   std::atomic<int> faults = 0;
   std::vector<std::thread> readers;
-  const KvMachine& machine = fixture.machine();
+  const KvStore& store = fixture.store();
   for (uint64_t reader = 0; reader < 2; ++reader) {
-    readers.emplace_back([&machine, &done, &faults, &key, reader] {
+    readers.emplace_back([&store, &done, &faults, &key, reader] {
       Dice dice(reader);
       Revision seen = 0;
       while (!done) {
         etcdserverpb::RangeRequest one;
         one.set_key(key(static_cast<Revision>(dice.Below(kKeysInTurn))));
-        const auto answer = machine.Range(one);
+        const auto answer = store.Range(one);
         const Revision now = answer->header().revision();
         if (now < seen) ++faults;
         seen = now;
@@ -728,7 +728,7 @@ TEST_CASE("readers on other threads see only complete revisions") {
         all.set_key("k");
         all.set_range_end("l");
         all.set_count_only(dice.OneIn(2));
-        const auto whole = machine.Range(all);
+        const auto whole = store.Range(all);
         const Revision live = std::min(whole->header().revision() - 1, kKeysInTurn);
         if (whole->count() != live) ++faults;
         for (const auto& kv : whole->kvs()) {
@@ -798,27 +798,27 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     put.set_lease(id);
     REQUIRE(fixture.Do(PUT, put).status.ok());
   };
-  const auto keys = [&fixture](int64_t id) { return KeysOfLease(fixture.machine(), id).size(); };
+  const auto keys = [&fixture](int64_t id) { return KeysOfLease(fixture.store(), id).size(); };
   constexpr size_t kMiB = 1 << 20;
   constexpr size_t kFit = kLeaseEndBytesMax / kMiB;
   grant(1);
   grant(2);
   for (size_t i = 0; i < kFit + 5; ++i) attach(1, fmt::format("k{:03}", i), kMiB);
   attach(2, "other", 1);
-  const Revision before = fixture.machine().applied_state().revision;
+  const Revision before = fixture.store().applied_state().revision;
 
   SECTION("a revoke must be repeated") {
     etcdserverpb::LeaseRevokeRequest request;
     request.set_id(1);
     CHECK(fixture.Do(kvd::internal::LEASE_REVOKE, request).status == LeaseHasMoreError());
     CHECK(keys(1) == 5);
-    CHECK(Value(fixture.machine(), fmt::format("k{:03}", kFit - 1)).empty());
-    CHECK(Value(fixture.machine(), fmt::format("k{:03}", kFit)).size() == kMiB);
+    CHECK(Value(fixture.store(), fmt::format("k{:03}", kFit - 1)).empty());
+    CHECK(Value(fixture.store(), fmt::format("k{:03}", kFit)).size() == kMiB);
     // Before kEndedLeaseVersion, the lease lives on, but the next leader does not restart its TTL.
-    CHECK(fixture.machine().FindLease(1)->remaining == 1);
+    CHECK(fixture.store().mvcc()->FindLease(1)->remaining == 1);
     CHECK(fixture.Do(kvd::internal::LEASE_REVOKE, request).status.ok());
-    CHECK_FALSE(fixture.machine().FindLease(1).has_value());
-    CHECK(fixture.machine().applied_state().revision == before + 2);
+    CHECK_FALSE(fixture.store().mvcc()->FindLease(1).has_value());
+    CHECK(fixture.store().applied_state().revision == before + 2);
   }
   SECTION("an expiry leaves the rest to the next one") {
     kvd::internal::LeaseExpiry expiry;
@@ -826,14 +826,14 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     for (const int64_t id : {1, 2}) {
       auto* expired = expiry.add_leases();
       expired->set_id(id);
-      expired->set_granted(fixture.machine().FindLease(id)->granted);
+      expired->set_granted(fixture.store().mvcc()->FindLease(id)->granted);
     }
     CHECK(fixture.Do(kvd::internal::LEASE_EXPIRE, expiry).status.ok());
     CHECK(keys(1) == 5);
     CHECK(keys(2) == 1);
     CHECK(fixture.Do(kvd::internal::LEASE_EXPIRE, expiry).status.ok());
-    CHECK(fixture.machine().Leases().empty());
-    CHECK(fixture.machine().applied_state().revision == before + 3);
+    CHECK(fixture.store().mvcc()->Leases().empty());
+    CHECK(fixture.store().applied_state().revision == before + 3);
   }
   SECTION("from version 4 on, the first command is final") {
     kvd::internal::ClusterVersion raise;
@@ -846,11 +846,11 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     for (const int64_t id : {1, 2}) {
       auto* expired = expiry.add_leases();
       expired->set_id(id);
-      expired->set_granted(fixture.machine().FindLease(id)->granted);
+      expired->set_granted(fixture.store().mvcc()->FindLease(id)->granted);
     }
     if (GENERATE(true, false)) {
       CHECK(fixture.Do(kvd::internal::LEASE_EXPIRE, expiry).status.ok());
-      CHECK(fixture.machine().FindLease(2)->ended());
+      CHECK(fixture.store().mvcc()->FindLease(2)->ended());
     } else {
       CHECK(fixture.Do(kvd::internal::LEASE_REVOKE, revoke).status == LeaseHasMoreError());
     }
@@ -883,7 +883,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     CHECK(continue_revoke() == ToStatus(api::Error::kLeaseNotFound));
     CHECK(keys(1) == 1);
   }
-  CHECK(Value(fixture.machine(), "k000").empty());
+  CHECK(Value(fixture.store(), "k000").empty());
 }
 
 }  // namespace kv

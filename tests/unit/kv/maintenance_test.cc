@@ -41,11 +41,11 @@ TEST_CASE("an alarm survives a crash") {
   REQUIRE(fixture.Do(ALARM, AlarmOf(AlarmRequest::ACTIVATE, etcdserverpb::NOSPACE, 7)).status.ok());
   // The stored format: NOSPACE (1) of member 7, and then CORRUPT (2) of member 9.
   const std::string row = "\x0a\x04\x08\x01\x10\x07\x0a\x04\x08\x02\x10\x09";
-  CHECK(fixture.machine().Latest().GetMetadata("maintenance").value().value_or("") == row);
+  CHECK(fixture.store().Latest().GetMetadata("maintenance").value().value_or("") == row);
   fixture.CrashAndRecover();
-  CHECK(fixture.machine().maintenance()->SerializeAsString() == row);
+  CHECK(fixture.store().maintenance()->SerializeAsString() == row);
   CHECK(fixture.Do(PUT, PutOf("k")).status.code() == absl::StatusCode::kDataLoss);
-  CHECK(fixture.machine().applied_state().revision == 1);
+  CHECK(fixture.store().applied_state().revision == 1);
 }
 
 TEST_CASE("the number of alarms is limited") {
@@ -59,7 +59,7 @@ TEST_CASE("the number of alarms is limited") {
   };
   CHECK(raise(kAlarmsMax + 1).code() == absl::StatusCode::kResourceExhausted);
   CHECK(raise(kAlarmsMax).ok());  // It is raised already.
-  CHECK(fixture.machine().maintenance()->alarms().size() == int{kAlarmsMax});
+  CHECK(fixture.store().maintenance()->alarms().size() == int{kAlarmsMax});
 }
 
 TEST_CASE("an alarm refuses lease commands as in etcd, except for checkpoints") {
@@ -96,11 +96,11 @@ TEST_CASE("only one downgrade at a time is allowed") {
   CHECK(Message(fixture.Do(DOWNGRADE, request).status) ==
         "etcdserver: cluster has a downgrade job in progress");
   fixture.CrashAndRecover();
-  CHECK(fixture.machine().maintenance()->downgrade_target() == "3.6.0");
+  CHECK(fixture.store().maintenance()->downgrade_target() == "3.6.0");
   request.set_action(DowngradeRequest::CANCEL);
   CHECK(fixture.Do(DOWNGRADE, request).status.ok());
   CHECK(fixture.Do(DOWNGRADE, request).status.ok());
-  CHECK(fixture.machine().maintenance()->downgrade_target().empty());
+  CHECK(fixture.store().maintenance()->downgrade_target().empty());
 }
 
 TEST_CASE(
@@ -114,7 +114,7 @@ TEST_CASE(
     request.set_given_back(given_back);
     return fixture.Do(kvd::internal::STOP_PERMIT, request).status;
   };
-  const auto held = [&fixture] { return HeldPermit(*fixture.machine().maintenance()); };
+  const auto held = [&fixture] { return HeldPermit(*fixture.store().maintenance()); };
   CHECK(permit(7, 3, false).ok());
   CHECK(permit(9, 1, false).code() == absl::StatusCode::kFailedPrecondition);
   fixture.CrashAndRecover();
@@ -136,7 +136,7 @@ TEST_CASE("acknowledged indexes never decrease, and are removed with their membe
   MachineFixture fixture;
   using Noted = std::map<MemberId, Index>;
   const auto stored = [&fixture] {
-    const kvd::internal::Acknowledged message = fixture.machine().maintenance()->acknowledged();
+    const kvd::internal::Acknowledged message = fixture.store().maintenance()->acknowledged();
     Noted noted;
     for (const auto& member : message.members()) noted[member.member_id()] = member.index();
     return noted;

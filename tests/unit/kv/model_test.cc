@@ -232,11 +232,11 @@ Expected NextCommand(Workload& workload, MachineFixture& fixture, Model& model) 
                                                   [&](const auto& r) { return model.Compact(r); });
 }
 
-void CheckReads(Workload& workload, const KvMachine& machine, const Model& model) {
+void CheckReads(Workload& workload, const KvStore& store, const Model& model) {
   for (int i = 0; i < 12; ++i) {
     const RangeRequest request = workload.Range(model.revision());
     INFO("range " << request.ShortDebugString());
-    REQUIRE(TextOf(machine.Range(request)) == TextOf(model.Range(request)));
+    REQUIRE(TextOf(store.Range(request)) == TextOf(model.Range(request)));
   }
   // All pages together are the answer.
   RangeRequest request = workload.Range(model.revision());
@@ -247,7 +247,7 @@ void CheckReads(Workload& workload, const KvMachine& machine, const Model& model
   request.clear_min_create_revision();
   request.clear_max_create_revision();
   INFO("pages of " << request.ShortDebugString());
-  auto pages = machine.OpenRange(request, 1 + workload.dice().Below(300));
+  auto pages = store.OpenRange(request, 1 + workload.dice().Below(300));
   const auto whole = model.Range(request);
   REQUIRE(pages.ok() == whole.ok());
   if (!pages.ok()) return;
@@ -264,7 +264,7 @@ void CheckReads(Workload& workload, const KvMachine& machine, const Model& model
   // Encoded at once, the key-values have the bytes that the generated classes write.
   std::string encoded;
   etcdserverpb::RangeResponse rest;
-  REQUIRE(machine.OpenRange(request, kResponseBytesMax).value()->Next(rest, &encoded).value());
+  REQUIRE(store.OpenRange(request, kResponseBytesMax).value()->Next(rest, &encoded).value());
   rest.Clear();
   *rest.mutable_kvs() = whole->kvs();
   REQUIRE(encoded == rest.SerializeAsString());
@@ -273,14 +273,14 @@ void CheckReads(Workload& workload, const KvMachine& machine, const Model& model
     if (request.range_end().empty() || workload.dice().Below(3) > 0) continue;
     request.set_key(kv.key() + '\0');
     request.set_limit(1);
-    REQUIRE(machine.Range(request).value().count() == model.Range(request).value().count());
+    REQUIRE(store.Range(request).value().count() == model.Range(request).value().count());
   }
 }
 
-void CheckLeases(const KvMachine& machine, const Model& model) {
+void CheckLeases(const KvStore& store, const Model& model) {
   std::map<int64_t, std::vector<std::string>> leases;
-  for (const Lease& lease : machine.Leases()) {
-    leases[lease.id] = KeysOfLease(machine, lease.id);
+  for (const Lease& lease : store.mvcc()->Leases()) {
+    leases[lease.id] = KeysOfLease(store, lease.id);
   }
   REQUIRE(leases == model.Leases());
 }
@@ -302,8 +302,8 @@ void CheckEvents(const RevisionEvents& at, const std::vector<Model::Event>& expe
   }
 }
 
-void CheckHistory(const KvMachine& machine, const Model& model) {
-  const View view = machine.Latest();
+void CheckHistory(const KvStore& store, const Model& model) {
+  const View view = store.Latest();
   Revision next = std::max<Revision>(model.compacted(), 2);
   while (next <= model.revision()) {
     const auto revisions = view.History(next, 3);
@@ -342,19 +342,19 @@ TEST_CASE("the machine and the model answer random commands and reads alike") {
         INFO("entry " << expected[i].entry->index << " " << expected[i].request);
         REQUIRE(expected[i].told(replies[i]) == expected[i].answer);
       }
-      CheckReads(workload, fixture.machine(), model);
-      CheckLeases(fixture.machine(), model);
+      CheckReads(workload, fixture.store(), model);
+      CheckLeases(fixture.store(), model);
       if (workload.dice().OneIn(3)) fixture.WorkOnce();
       if (workload.dice().OneIn(10)) REQUIRE(fixture.machine().Flush().ok());
       if (workload.dice().OneIn(20)) fixture.CrashAndRecover();
     }
-    CheckHistory(fixture.machine(), model);
-    const auto before = fixture.machine().Latest().Hash();
+    CheckHistory(fixture.store(), model);
+    const auto before = fixture.store().Latest().Hash();
     REQUIRE(before.ok());
     fixture.Work();
-    CheckHistory(fixture.machine(), model);
-    CHECK(fixture.machine().Latest().Hash().value() == *before);
-    CheckReads(workload, fixture.machine(), model);
+    CheckHistory(fixture.store(), model);
+    CHECK(fixture.store().Latest().Hash().value() == *before);
+    CheckReads(workload, fixture.store(), model);
   }
 }
 

@@ -59,7 +59,7 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
 
     const std::string user = draw.Name();
     const Permissions permissions =
-        fixture.machine().PermissionsWithLeases({user, Principal::kByCertificate});
+        fixture.store().PermissionsWithLeases({user, Principal::kByCertificate});
     for (int i = 0; i < 250; ++i) {
       test::Needs needs;
       const etcdserverpb::TxnRequest txn = draw.DrawTxn(needs, 2);
@@ -81,7 +81,7 @@ TEST_CASE("a command whose login has ended on its way to the log is refused") {
   const auto run = [&fixture](const Principal& principal) {
     return fixture.Run(WithPrincipal(EncodeCommand(kvd::internal::TXN, std::string()), principal));
   };
-  const uint64_t revision = fixture.machine().users()->revision;
+  const uint64_t revision = fixture.store().users()->revision;
   kvd::internal::Password password;
   password.set_user("0");
   REQUIRE(fixture.Do(kvd::internal::USER_CHANGE_PASSWORD, password).status.ok());
@@ -102,7 +102,7 @@ TEST_CASE("users and roles have a limited size") {
   };
   CHECK(add('a').ok());
   CHECK(absl::IsResourceExhausted(add('b')));
-  CHECK(fixture.machine().users()->roles.size() == 5);
+  CHECK(fixture.store().users()->roles.size() == 5);
 }
 
 }  // namespace

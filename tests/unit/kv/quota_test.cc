@@ -27,16 +27,16 @@ class QuotaFixture : public MachineFixture {
   std::string Command(const std::string& text, OverRate then = OverRate::kRefuse) {
     etcdserverpb::TxnRequest txn;
     REQUIRE(google::protobuf::TextFormat::ParseFromString(text, &txn));
-    const auto quotas = machine().quotas();
+    const auto quotas = store().quotas();
     return EncodeCommand(kvd::internal::TXN, txn) +
            (quotas ? EncodeRateCharges(*quotas, DemandsOf(*quotas, WritesOf(txn)), then) : "");
   }
   bool Refuses(const std::string& text) {
-    const Revision before = machine().applied_state().revision;
+    const Revision before = store().applied_state().revision;
     const absl::Status status = Run(Command(text));
     if (status.ok()) return false;
     CHECK(absl::IsResourceExhausted(status));
-    CHECK(machine().applied_state().revision == before);
+    CHECK(store().applied_state().revision == before);
     return true;
   }
   static std::string Put(const std::string& key, const std::string& more = "") {
@@ -65,7 +65,7 @@ TEST_CASE_METHOD(QuotaFixture, "quota: bytes include history and kept values, al
   CHECK(Refuses(Put("a", "ignore_value:true")));
   CHECK(!Refuses(Put("a", "value:'1234'")));
   CHECK(!Refuses(Delete("a")));
-  CHECK(machine().Latest().MeasureQuotas()->use(0) == machine().quotas()->use(0));
+  CHECK(store().Latest().MeasureQuotas()->use(0) == store().quotas()->use(0));
 }
 
 TEST_CASE_METHOD(QuotaFixture, "quota: a correction that two leaders propose counts only once") {
@@ -73,13 +73,13 @@ TEST_CASE_METHOD(QuotaFixture, "quota: a correction that two leaders propose cou
   kvd::internal::QuotaCorrection correction;
   auto& difference = *correction.add_differences();
   difference.set_prefix("a");
-  difference.set_stamp((*machine().quotas())[0].stamp);
+  difference.set_stamp((*store().quotas())[0].stamp);
   difference.set_live_bytes(100);
   const std::string command =
       EncodeCommand(kvd::internal::QUOTA_CORRECTION, correction.SerializeAsString(), kQuotaVersion);
   for (int leader = 0; leader < 2; ++leader) {
     REQUIRE(Run(command).ok());
-    CHECK(machine().quotas()->use(0).bytes() == 100);
+    CHECK(store().quotas()->use(0).bytes() == 100);
   }
 }
 
@@ -94,7 +94,7 @@ TEST_CASE_METHOD(QuotaFixture, "quota: prefixes do not overlap, and their number
 TEST_CASE_METHOD(QuotaFixture, "quota: a rate allows a burst of one second, and all deletions") {
   REQUIRE(Set({.prefix = "a", .writes_per_second = 4}).ok());
   REQUIRE(Set({.prefix = "b", .writes_per_second = 1}).ok());
-  RateLimiter limiter(&machine());
+  RateLimiter limiter(&store());
   const auto admitted = [&](const std::string& text, double second) {
     std::string command = Command(text);
     int count = 0;

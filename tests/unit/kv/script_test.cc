@@ -247,10 +247,10 @@ class Vocabulary {
       int steps = 0;
       const int steps_max = line.args.empty() ? 1000 : std::stoi(line.args[0]);
       while (steps < steps_max && fixture_.WorkOnce()) ++steps;
-      return fixture_.machine().applied_state().compacted < 0 ? "nothing to do" : "ok";
+      return fixture_.store().applied_state().compacted < 0 ? "nothing to do" : "ok";
     }
     if (line.command == "await") {
-      fixture_.machine().AwaitCompacted(std::stoll(line.args.at(0)),
+      fixture_.backend().AwaitCompacted(std::stoll(line.args.at(0)),
                                         [this](const absl::Status& status) {
                                           awaited_ += "compacted: " + Describe(status) + "\n";
                                         });
@@ -348,22 +348,22 @@ class Vocabulary {
   }
 
   bool Reading(const ScriptBlock& block, const ScriptLine& line, std::string& out) {
-    const KvMachine& machine = fixture_.machine();
+    const KvStore& store = fixture_.store();
     if (line.command == "get") {
-      out = Told(machine.Range(
+      out = Told(store.Range(
           RangeOf(line), static_cast<uint64_t>(std::stoll(line.Get("bytes-max", "2147483647")))));
     } else if (line.command == "read") {
       size_t at = 1;
       absl::StatusOr<etcdserverpb::TxnResponse> response = etcdserverpb::TxnResponse();
       const absl::Status read =
-          AnswerTxn(machine.Latest(), TxnOf(block.input, at, 2), kResponseBytesMax, *response);
+          AnswerTxn(store.Latest(), TxnOf(block.input, at, 2), kResponseBytesMax, *response);
       out = Told(read.ok() ? response : read);
     } else if (line.command == "pages") {
       out = Pages(line);
     } else if (line.command == "leases") {
       out = Leases();
     } else if (line.command == "head") {
-      const AppliedState head = machine.applied_state();
+      const AppliedState head = store.applied_state();
       out = fmt::format("applied={} revision={} compacted={} keys={}", head.applied.index,
                         head.revision, head.compacted, head.keys);
     } else if (line.command == "hash") {
@@ -377,17 +377,17 @@ class Vocabulary {
   }
 
   uint64_t GrantedOf(const ScriptLine& line, int64_t id) {
-    const std::optional<Lease> lease = fixture_.machine().FindLease(id);
+    const std::optional<Lease> lease = fixture_.store().mvcc()->FindLease(id);
     return static_cast<uint64_t>(
         std::stoll(line.Get("granted", lease ? std::to_string(lease->granted) : "0")));
   }
 
   std::string Leases() {
     std::string out;
-    for (const Lease& lease : fixture_.machine().Leases()) {
+    for (const Lease& lease : fixture_.store().mvcc()->Leases()) {
       out += fmt::format("{} ttl={} remaining={} granted={}", lease.id, lease.ttl, lease.remaining,
                          lease.granted);
-      for (const std::string& key : KeysOfLease(fixture_.machine(), lease.id))
+      for (const std::string& key : KeysOfLease(fixture_.store(), lease.id))
         out += " " + Quoted(key);
       out += "\n";
     }
@@ -396,7 +396,7 @@ class Vocabulary {
 
   std::string Pages(const ScriptLine& line) {
     auto pages =
-        fixture_.machine().OpenRange(RangeOf(line), static_cast<uint64_t>(NumberOf(line, "bytes")));
+        fixture_.store().OpenRange(RangeOf(line), static_cast<uint64_t>(NumberOf(line, "bytes")));
     if (!pages.ok()) return Describe(pages.status());
     std::string out;
     for (bool last = false; !last;) {
@@ -411,7 +411,7 @@ class Vocabulary {
 
   // Gives each value a name when it first appears, and prints that name later.
   std::string Hash(const ScriptLine& line) {
-    const auto answer = fixture_.machine().HashKv(NumberOf(line, "rev"));
+    const auto answer = fixture_.backend().HashKv(NumberOf(line, "rev"));
     if (!answer.ok()) return Describe(answer.status());
     const auto [at, fresh] = hashes_.emplace(answer->hash(), line.args.at(0));
     return fmt::format("{}{} at={} compacted={} rev={}", fresh ? "new " : "", at->second,
@@ -420,7 +420,7 @@ class Vocabulary {
   }
 
   std::string Events(Revision first) {
-    const auto revisions = fixture_.machine().Latest().History(first, 1000);
+    const auto revisions = fixture_.store().Latest().History(first, 1000);
     if (!revisions.ok()) return Describe(revisions.status());
     std::string out;
     for (const RevisionEvents& at : *revisions) {

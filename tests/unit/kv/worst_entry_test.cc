@@ -118,7 +118,7 @@ class Experiment {
       ForEachKey([this](TxnRequest& txn, int64_t key) {
         AddPut(txn, shape_.Key(key), shape_.value_bytes);
       });
-      if (version == 0) past_ = machine_->applied_state().revision;
+      if (version == 0) past_ = machine_->store().applied_state().revision;
     }
     ForEachKey([this](TxnRequest& txn, int64_t key) {
       if ((key + 1) % shape_.live_every == 0) return;
@@ -167,7 +167,7 @@ class Experiment {
     TxnRequest later;  // A compaction keeps the rows of its own revision.
     AddPut(later, "z", 0);
     etcdserverpb::CompactionRequest compaction;
-    past_ = machine_->applied_state().revision;
+    past_ = machine_->store().applied_state().revision;
     compaction.set_revision(++past_);
     later.mutable_success(0)->mutable_request_put()->clear_lease();
     const std::string put = EncodeCommand(kvd::internal::TXN, later);

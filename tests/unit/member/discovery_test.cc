@@ -302,7 +302,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   CHECK(fresh.marker.marker().phase == Marker::Phase::kNone);
   CHECK(fresh.IdentityOf("kvd-0").state == State::kBlank);
 
-  const auto copied = slots.process("kvd-1").node->machine().Copy("/copy");
+  const auto copied = slots.process("kvd-1").node->backend().Copy("/copy");
   REQUIRE(copied.ok());
   SnapshotFileSource source(slots.disk("kvd-1").env(), copied->snapshot,
                             {.cluster_id = 7,
@@ -331,7 +331,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   fresh.runtime().RunUntil([&] { return fresh.process("kvd-0").serves(); }, absl::Seconds(60));
   INFO(fresh.Waits("kvd-0") << fresh.process("kvd-0").fatal);
   REQUIRE(fresh.process("kvd-0").serves());
-  CHECK(fresh.process("kvd-0").node->machine().applied_state().revision >=
+  CHECK(fresh.process("kvd-0").node->store().applied_state().revision >=
         copied->head.revision + static_cast<Revision>(kRevisionBump));
   REQUIRE(fresh.runtime().RunUntil(
       [&] { return fresh.IdentityOf("kvd-2").state == State::kMember; }, absl::Seconds(60)));

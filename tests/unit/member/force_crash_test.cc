@@ -85,7 +85,7 @@ class Members {
   std::string Get(const std::string& through, const std::string& key) {
     etcdserverpb::RangeRequest request;
     request.set_key(key);
-    const auto response = node(through).machine().Range(request);
+    const auto response = node(through).store().Range(request);
     return response.ok() && response->kvs_size() == 1 ? response->kvs(0).value() : "";
   }
   Node& node(const std::string& name) { return *processes_.at(name).node; }
@@ -123,7 +123,7 @@ Lost LoseTwo(FaultDisk& survivor) {
     REQUIRE(members.Put("c", fmt::format("key{}", i), fmt::format("value {}", i)));
   }
   return {.cluster_id = members.node("c").identity().cluster_id,
-          .revision = members.node("c").machine().applied_state().revision};
+          .revision = members.node("c").store().applied_state().revision};
 }
 
 // Describes what is wrong with the cluster that replaces `lost`, if anything.
@@ -133,7 +133,7 @@ std::string FaultOf(Members& members, const Lost& lost) {
     const std::string value = members.Get("c", fmt::format("key{}", i));
     if (value != fmt::format("value {}", i)) return fmt::format("key{} is \"{}\"", i, value);
   }
-  const AppliedState head = node.machine().applied_state();
+  const AppliedState head = node.store().applied_state();
   const Revision base = lost.revision + static_cast<Revision>(kRevisionBump);
   if (head.revision < base) return fmt::format("revision {} is rewound", head.revision);
   if (head.compacted != base) return fmt::format("it is compacted to {}", head.compacted);

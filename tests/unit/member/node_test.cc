@@ -133,7 +133,7 @@ class Nodes {
   std::string Damage(const std::string& name) {
     const bool started = AwaitStarted(name, absl::Seconds(3));
     if (started && !process(name).started->ok()) return Refusal(name);
-    CHECK_FALSE((started && node(name).machine().IsTrusted()));
+    CHECK_FALSE((started && node(name).store().IsTrusted()));
     return node(name).membership_status().disk.damage();
   }
 
@@ -168,7 +168,7 @@ class Nodes {
     REQUIRE(read->error == ReplicaError::kNone);
     etcdserverpb::RangeRequest request;
     request.set_key(key);
-    const auto response = node(at).machine().Range(request);
+    const auto response = node(at).store().Range(request);
     REQUIRE(response.ok());
     return response->kvs().empty() ? "" : response->kvs(0).value();
   }
@@ -188,10 +188,11 @@ class Nodes {
   }
   // Whether all running members have applied the same entries, and hold no lease and no key.
   bool AllEmpty() {
-    const AppliedState head = processes_.begin()->second.node->machine().applied_state();
+    const AppliedState head = processes_.begin()->second.node->store().applied_state();
     return std::ranges::all_of(processes_, [&head](const auto& each) {
       const KvMachine& machine = each.second.node->machine();
-      return machine.applied_state() == head && head.keys == 0 && machine.lease_count() == 0;
+      return machine.store().applied_state() == head && head.keys == 0 &&
+             machine.store().mvcc()->lease_count() == 0;
     });
   }
 
@@ -347,7 +348,7 @@ TEST_CASE("with any set of files, a refusal or halt changes no byte and a suppli
   nodes.Start("a");
   nodes.AwaitAllServe();
   nodes.Put("a", "k", "v");
-  REQUIRE(nodes.node("a").machine().Copy(BeginRestore(nodes.env, data).value()).ok());
+  REQUIRE(nodes.node("a").backend().Copy(BeginRestore(nodes.env, data).value()).ok());
   nodes.Stop("a");
   REQUIRE(FinishRestore(nodes.env, data, {.revision = 2, .sha256 = "supplied"}).ok());
   fs::rename(data, all);
@@ -907,9 +908,9 @@ TEST_CASE("the member whose keys differ from those of the others counts as damag
   nodes.Start("b");
   const auto damaged = [&] { return !nodes.node("b").membership_status().disk.damage().empty(); };
   REQUIRE(nodes.runtime().RunUntil(damaged, absl::Minutes(5)));
-  CHECK_FALSE(nodes.node("b").machine().IsTrusted());
+  CHECK_FALSE(nodes.node("b").store().IsTrusted());
   nodes.Put("a", "k", "w");
-  CHECK(nodes.node("a").machine().maintenance()->alarms().empty());
+  CHECK(nodes.node("a").store().maintenance()->alarms().empty());
 }
 
 TEST_CASE("members that hold the same raise nothing") {
@@ -920,7 +921,7 @@ TEST_CASE("members that hold the same raise nothing") {
   const absl::Duration begun = nodes.runtime().Uptime();
   nodes.runtime().RunUntil([&] { return nodes.runtime().Uptime() - begun > absl::Minutes(4); },
                            absl::Minutes(5));
-  CHECK(nodes.node("a").machine().maintenance()->alarms().empty());
+  CHECK(nodes.node("a").store().maintenance()->alarms().empty());
 }
 
 TEST_CASE("most decide who differs, the leader where there is no majority") {
@@ -978,7 +979,7 @@ TEST_CASE("a lease outlives its leader, and ends on all members at one revision"
   REQUIRE(nodes.AwaitStarted(first));
   REQUIRE(nodes.runtime().RunUntil([&] { return nodes.AllEmpty(); }, absl::Seconds(30)));
   // Two puts, and one revision for both deletions.
-  CHECK(nodes.node(first).machine().applied_state().revision == 4);
+  CHECK(nodes.node(first).store().applied_state().revision == 4);
 }
 
 TEST_CASE("a leader that is cut off renews nothing, and the next one does") {
@@ -1018,7 +1019,7 @@ TEST_CASE("a partial revocation is final, and the same or the next leader finish
   const std::string other = leader == "a" ? "b" : "a";
   if (GENERATE(false, true)) nodes.Crash(leader);
   CHECK_FALSE(nodes.Renew(other, 7, absl::Seconds(20)).seconds.at(0));
-  const auto is_finished = [&] { return nodes.node(other).machine().applied_state().keys == 0; };
+  const auto is_finished = [&] { return nodes.node(other).store().applied_state().keys == 0; };
   CHECK(nodes.runtime().RunUntil(is_finished, absl::Seconds(5)));
 }
 
@@ -1037,13 +1038,14 @@ TEST_CASE("a long lease does not start over with every leader, unless it is rene
     nodes.LeaderName();
   };
   nodes.runtime().RunFor(absl::Seconds(320));
-  REQUIRE(nodes.Leader()->machine().FindLease(7)->remaining > 0);
+  REQUIRE(nodes.Leader()->store().mvcc()->FindLease(7)->remaining > 0);
   change_leader();
   // The full TTL is restored in the log before the renewal is acknowledged.
   CHECK(nodes.Renew("a", 7, absl::Seconds(20)).seconds.at(0) == 900);
   change_leader();
   CHECK(nodes.runtime().RunUntil(
-      [&] { return nodes.Leader()->machine().FindLease(7)->remaining == 0; }, absl::Seconds(1)));
+      [&] { return nodes.Leader()->store().mvcc()->FindLease(7)->remaining == 0; },
+      absl::Seconds(1)));
   began = nodes.runtime().Uptime();
   for (int i = 0; i < 3; ++i) {
     nodes.runtime().RunFor(absl::Seconds(320));
@@ -1073,9 +1075,9 @@ TEST_CASE("leases that end together are gone together") {
   for (int id = 1; id <= kLeases; ++id) ask(PutCommand("k" + std::to_string(id), "v", id));
   REQUIRE(nodes.runtime().RunUntil([&open] { return open == 0; }));
   nodes.runtime().RunFor(began + absl::Seconds(60) - nodes.runtime().Uptime());
-  CHECK(nodes.Leader()->machine().applied_state().keys == kLeases);
+  CHECK(nodes.Leader()->store().applied_state().keys == kLeases);
   REQUIRE(nodes.runtime().RunUntil([&] { return nodes.AllEmpty(); }, absl::Seconds(30)));
-  CHECK(nodes.Leader()->machine().applied_state().revision == 1 + 2 * kLeases);
+  CHECK(nodes.Leader()->store().applied_state().revision == 1 + 2 * kLeases);
 }
 
 }  // namespace

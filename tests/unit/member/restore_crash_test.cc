@@ -79,7 +79,7 @@ class Lone {
   std::string Get(const std::string& key) {
     etcdserverpb::RangeRequest request;
     request.set_key(key);
-    const auto response = node_->machine().Range(request);
+    const auto response = node_->store().Range(request);
     return response.ok() && response->kvs_size() == 1 ? response->kvs(0).value() : "";
   }
   Node& node() { return *node_; }
@@ -117,7 +117,7 @@ Taken TakeBackup() {
                     i == 0 ? kLease : 0));
     }
   }
-  auto copied = machine.Copy("/copy");
+  auto copied = machine.backend().Copy("/copy");
   Must(copied.status());
   Taken taken{.bytes = {}, .head = copied->head, .cluster_id = lone.node().identity().cluster_id};
   SnapshotFileHeader header{.cluster_id = taken.cluster_id,
@@ -146,7 +146,7 @@ void Prepare(FaultDisk& disk, const Taken& taken) {
 std::string FaultOf(Lone& lone, const Taken& taken) {
   KvMachine& machine = lone.node().machine();
   const Revision base = taken.head.revision + static_cast<Revision>(kBump);
-  const AppliedState head = machine.applied_state();
+  const AppliedState head = machine.store().applied_state();
   if (head.keys < taken.head.keys) return fmt::format("it holds {} keys", head.keys);
   for (int i = 0; i < kKeys; ++i) {
     if (lone.Get(fmt::format("key{}", i)) != fmt::format("value 1 of {}", i)) {
@@ -155,11 +155,12 @@ std::string FaultOf(Lone& lone, const Taken& taken) {
   }
   if (head.revision < base) return fmt::format("revision {} is rewound", head.revision);
   if (head.compacted != base) return fmt::format("it is compacted to {}", head.compacted);
-  if (machine.At(base - 1).ok() || !machine.At(base).ok()) return "the past is not as marked";
-  const std::optional<Lease> lease = machine.FindLease(kLease);
+  if (machine.store().mvcc()->At(base - 1).ok() || !machine.store().mvcc()->At(base).ok())
+    return "the past is not as marked";
+  const std::optional<Lease> lease = machine.store().mvcc()->FindLease(kLease);
   if (!lease || lease->ttl != 1000) return "the lease is gone";
   int attached = 0;
-  Must(machine.Latest().VisitAttached(kLease, [&attached](std::string_view) {
+  Must(machine.store().Latest().VisitAttached(kLease, [&attached](std::string_view) {
     ++attached;
     return absl::OkStatus();
   }));
@@ -182,7 +183,7 @@ TEST_CASE("a backup becomes a cluster of one, with revisions that go on above it
   REQUIRE(lone.AwaitLead());
   CHECK(FaultOf(lone, taken).empty());
   Must(lone.Put("new", "value"));
-  CHECK(lone.node().machine().applied_state().revision ==
+  CHECK(lone.node().store().applied_state().revision ==
         taken.head.revision + static_cast<Revision>(kBump) + 1);
   CHECK(!FileExists(disk.env(), fmt::format("{}/restore", kDataDir)).value());
   // The restored log begins after the first position of a blank disk.

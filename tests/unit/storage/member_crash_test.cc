@@ -127,9 +127,10 @@ class OpenMachine {
 };
 
 std::string Describe(KvMachine& machine) {
-  const auto hash = machine.Latest().Hash();
+  const auto hash = machine.store().Latest().Hash();
   return fmt::format("applied {}@{} revision {} hash {:08x}", machine.applied().index,
-                     machine.applied().term, machine.applied_state().revision, hash.value_or(0));
+                     machine.applied().term, machine.store().applied_state().revision,
+                     hash.value_or(0));
 }
 
 // What the cluster committed, and the state after each entry.

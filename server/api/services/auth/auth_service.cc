@@ -13,7 +13,7 @@
 #include "server/api/services/middleware/audit_log.h"
 #include "server/api/services/middleware/authenticator.h"
 #include "server/api/services/middleware/rpc_service.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 
 namespace kv::api {
 namespace {
@@ -169,7 +169,7 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
                                  LoggedIn done) {
   if (absl::Status ready = parts_.context.CheckUsersReady(); !ready.ok())
     return std::move(done)(ready);
-  const std::shared_ptr<const Users> state = parts_.machine.users();
+  const std::shared_ptr<const Users> state = parts_.store.users();
   if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
   const User* user = state->Find(request.name());
   if (user != nullptr && user->no_password) {
@@ -275,7 +275,7 @@ void AuthService::Describe(const Call& call, Request request, Done<Response> don
   parts_.context.Read(
       call, OnLoop(handle_, [this, principal = call.principal, request = std::move(request),
                              done = std::move(done)](absl::Status status) mutable {
-        const std::shared_ptr<const Users> state = parts_.machine.users();
+        const std::shared_ptr<const Users> state = parts_.store.users();
         Response response;
         if (status.ok()) {
           status =
@@ -298,7 +298,7 @@ void AuthService::StartKeepingTokens() {
 }
 
 void AuthService::KeepTokens() {
-  keeping_tokens_ = parts_.machine.users()->enabled;
+  keeping_tokens_ = parts_.store.users()->enabled;
   if (!keeping_tokens_) return;
   RecordTokens();
   std::optional<std::string> command;
@@ -320,7 +320,7 @@ void AuthService::RecordTokens() {
   if (std::exchange(recording_, true)) return;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
     for (Loop::Task& respond : logins) std::move(respond)();
-    loop_->PostAfter(kRecordPausePerToken * parts_.machine.token_ends()->size(), [this] {
+    loop_->PostAfter(kRecordPausePerToken * parts_.store.token_ends()->size(), [this] {
       recording_ = false;
       if (!unrecorded_.empty()) RecordTokens();
     });
@@ -340,7 +340,7 @@ void AuthService::RecordTokens() {
 // Polls --auth-root-password-file and updates root's password. Once authentication is enabled, only
 // the leader updates it, because the members' files differ during a password change.
 void AuthService::KeepRootPassword() {
-  const std::shared_ptr<const Users> state = parts_.machine.users();
+  const std::shared_ptr<const Users> state = parts_.store.users();
   const absl::StatusOr<auth::PasswordFile> password =
       passwords_.ReadRootPassword(parts_.options.auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {

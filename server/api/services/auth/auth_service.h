@@ -32,7 +32,7 @@ class AuthService {
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
     const auth::Sources& sources;
     auth::Tokens& tokens;
     AuditLog& audit;
@@ -95,7 +95,7 @@ class AuthService {
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
   auth::Passwords passwords_;
-  UserKeeper user_keeper_{{parts_.options, parts_.runtime, parts_.replica, parts_.machine,
+  UserKeeper user_keeper_{{parts_.options, parts_.runtime, parts_.replica, parts_.store,
                            parts_.network, parts_.sources, passwords_, parts_.audit}};
 };
 

@@ -9,7 +9,7 @@
 
 #include "proto/internal/report.pb.h"
 #include "server/api/rpc/errors.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/forward.h"
 #include "server/replica/serve_on_loop.h"
 
@@ -75,7 +75,7 @@ std::shared_ptr<const UserKeeper::File> UserKeeper::file() const {
 
 absl::Status UserKeeper::CheckChange(std::string_view user, std::string_view role) const {
   const bool declared =
-      role.starts_with(kDeclaredRolePrefix) || IsDeclared(*parts_.machine.users(), user);
+      role.starts_with(kDeclaredRolePrefix) || IsDeclared(*parts_.store.users(), user);
   if (!declared || !file()->ok()) return absl::OkStatus();
   return FailedPrecondition(
       "this member runs with --auth-users-file: change declared users and the roles {}* in that "
@@ -91,7 +91,7 @@ absl::Status UserKeeper::CheckReady() const {
 }
 
 std::vector<std::string> UserKeeper::Warnings() const {
-  const std::shared_ptr<const Users> state = parts_.machine.users();
+  const std::shared_ptr<const Users> state = parts_.store.users();
   const std::shared_ptr<const File> file = this->file();
   const bool any_declared = std::ranges::any_of(
       state->users, [&state](const auto& user) { return IsDeclared(*state, user.first); });
@@ -120,7 +120,7 @@ std::vector<std::string> UserKeeper::Warnings() const {
 void UserKeeper::Poll() {
   loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
   // Read the state first, because the file is this member's vote.
-  const std::shared_ptr<const Users> state = parts_.machine.users();
+  const std::shared_ptr<const Users> state = parts_.store.users();
   const auto file =
       std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
   const absl::Status error = file->ok() ? (*file)->password_error : file->status();

@@ -27,7 +27,7 @@ class UserKeeper {
     const Options& options;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
     Network* network;  // May be null without --auth-users-file.
     const auth::Sources& sources;
     auth::Passwords& passwords;

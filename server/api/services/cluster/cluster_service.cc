@@ -65,7 +65,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
     if (parts_.context.stopping()) co_return ToStatus(Error::kStopped);
     if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
-    const raft::Members members = parts_.machine.members();
+    const raft::Members members = parts_.store.members();
     if (members.IsJoint()) {
       MARK("members.asked_while_joint");
     } else {
@@ -87,7 +87,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
 Task<etcdserverpb::MemberListResponse> ClusterService::MemberList(
     const Call& call, etcdserverpb::MemberListRequest request) {
   if (request.linearizable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
-  co_return AnswerWith<etcdserverpb::MemberListResponse>(parts_.context, parts_.machine.members());
+  co_return AnswerWith<etcdserverpb::MemberListResponse>(parts_.context, parts_.store.members());
 }
 
 Task<etcdserverpb::MemberAddResponse> ClusterService::MemberAdd(

@@ -15,7 +15,7 @@ class ClusterService {
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
   };
   explicit ClusterService(const Parts& parts) : parts_(parts) {}
 

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/replica/forward.h"
 
 namespace kv::api {
@@ -36,8 +36,8 @@ absl::Duration RequestTimeout(const Options& options) {
 }
 
 ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica& replica,
-                               KvMachine& machine, Executor& pool)
-    : options_(options), runtime_(runtime), replica_(replica), machine_(machine), pool_(pool) {
+                               const KvStore& store, Executor& pool)
+    : options_(options), runtime_(runtime), replica_(replica), store_(store), pool_(pool) {
   Refresh();
 }
 
@@ -54,15 +54,15 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool fo
 }
 
 bool ServiceContext::HasEnded(int64_t lease) const {
-  return machine_.FindLease(lease).value_or(Lease()).ended();
+  return store_.mvcc()->FindLease(lease).value_or(Lease()).ended();
 }
 
 Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
-  return {machine_.users(), principal};
+  return {store_.users(), principal};
 }
 
 absl::Status ServiceContext::CheckUsersReady() const {
-  if (!users_required() || machine_.users()->enabled) return absl::OkStatus();
+  if (!users_required() || store_.users()->enabled) return absl::OkStatus();
   return absl::UnavailableError(
       "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
       "leader for that; try again");
@@ -79,12 +79,12 @@ void ServiceContext::CatchUp(Then then) const {
 // delete root, and root must log in at a member that is stuck, to get its status and to plan a
 // recovery.
 bool ServiceContext::MustCatchUp(std::string_view user) const {
-  return user != kRoot && replica_.leader() != 0 && machine_.users()->enabled;
+  return user != kRoot && replica_.leader() != 0 && store_.users()->enabled;
 }
 
 void ServiceContext::CheckObserver(const Principal& principal, Then then) const {
   const absl::Status allowed = PermissionsOf(principal).CheckObserver();
-  if (!allowed.ok() || principal.user == kRoot || !machine_.users()->enabled) {
+  if (!allowed.ok() || principal.user == kRoot || !store_.users()->enabled) {
     return std::move(then)(allowed);
   }
   CatchUp([this, principal, then = std::move(then)](const absl::Status& caught_up) mutable {
@@ -105,7 +105,7 @@ void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
 
 void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) const {
   FillHeader(header);
-  header->set_revision(machine_.applied_state().revision);
+  header->set_revision(store_.applied_state().revision);
 }
 
 std::string ServiceContext::WithHeader(std::string response) const {
@@ -187,30 +187,29 @@ Task<> ServiceContext::ReadIndex(const Call& call, Need need) const {
 
 bool ServiceContext::learner() const {
   return was_learner_.load(std::memory_order_relaxed) &&
-         RefusesAsLearner(machine_.members(), replica_.id());
+         RefusesAsLearner(store_.members(), replica_.id());
 }
 
 bool ServiceContext::added_as_voter() const {
-  const std::optional<MemberRecord> record = RecordOf(machine_.members(), replica_.id());
+  const std::optional<MemberRecord> record = RecordOf(store_.members(), replica_.id());
   return record && (record->joins_as_voter || record->managed);
 }
 
 bool ServiceContext::LeaderLost() const {
-  if (machine_.health() == raft::Health::kStalled) return true;
+  if (store_.health() == raft::Health::kStalled) return true;
   return replica_.leaderless() > kLeaderlessElections * options_.election_timeout;
 }
 
 absl::Status ServiceContext::CheckNotSteppedAside() const {
   const bool aside =
       replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
-  return aside || !machine_.IsTrusted()
-             ? absl::UnavailableError("the disk of this member is damaged")
-             : absl::OkStatus();
+  return aside || !store_.IsTrusted() ? absl::UnavailableError("the disk of this member is damaged")
+                                      : absl::OkStatus();
 }
 
 void ServiceContext::Refresh() {
-  was_learner_ = RefusesAsLearner(machine_.members(), replica_.id());
-  had_quotas_ = machine_.quotas() != nullptr;
+  was_learner_ = RefusesAsLearner(store_.members(), replica_.id());
+  had_quotas_ = store_.quotas() != nullptr;
 }
 
 }  // namespace kv::api

@@ -32,7 +32,7 @@ namespace kv::api {
 class ServiceContext {
  public:
   // `pool` runs short tasks that may block on the disk. All arguments must outlive the context.
-  ServiceContext(const Options& options, Runtime& runtime, Replica& replica, KvMachine& machine,
+  ServiceContext(const Options& options, Runtime& runtime, Replica& replica, const KvStore& store,
                  Executor& pool);
 
   // Refuses a call, as etcd does, if this member is a learner that may not serve it, the client's
@@ -141,7 +141,7 @@ class ServiceContext {
   const Options& options_;
   Runtime& runtime_;
   Replica& replica_;
-  KvMachine& machine_;
+  const KvStore& store_;
   Executor& pool_;
   Throttle writes_;
   std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.

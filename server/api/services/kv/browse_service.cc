@@ -49,12 +49,12 @@ KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
 // Serves one request on a reading thread.
 class Browser {
  public:
-  Browser(const KvMachine& machine, const Principal& principal, const ShouldContinue& wanted)
-      : machine_(machine),
+  Browser(const KvStore& store, const Principal& principal, const ShouldContinue& wanted)
+      : store_(store),
         principal_(principal),
         wanted_(wanted),
-        view_(machine_.Latest().WithCancel(wanted)),
-        permissions_(machine_.PermissionsWithLeases(principal)) {}
+        view_(store_.Latest().WithCancel(wanted)),
+        permissions_(store_.PermissionsWithLeases(principal)) {}
 
   absl::StatusOr<ChildrenResponse> Read(const ChildrenRequest& request) const {
     RETURN_IF_ERROR(permissions_.CheckLogin());
@@ -67,7 +67,7 @@ class Browser {
                                   Intersection(range, {request.from(), ""}), response));
     }
     // Check the permissions again, because Measure has read data that is newer than the view.
-    const Permissions permissions(machine_.users(), principal_);
+    const Permissions permissions(store_.users(), principal_);
     const std::string least(1, '\0');
     for (const KeyRange& range : readable) {
       RETURN_IF_ERROR(permissions.CheckRead(range));
@@ -119,7 +119,7 @@ class Browser {
     RETURN_IF_ERROR(permissions_.CheckLogin());
     LeasesResponse response;
     for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
-      const std::vector<Lease> leases = machine_.Leases(from, kCopiedLeases);
+      const std::vector<Lease> leases = store_.mvcc()->Leases(from, kCopiedLeases);
       for (const Lease& lease : leases) {
         if (!wanted_()) return CanceledError();
         RETURN_IF_ERROR(AddIfVisible(lease, response));
@@ -136,15 +136,15 @@ class Browser {
   absl::StatusOr<LeaseOwnersResponse> Read(const LeaseOwnersRequest& request) const {
     RETURN_IF_ERROR(permissions_.CheckRoot());
     LeaseOwnersResponse response;
-    for (const auto& [name, leases] : machine_.LeaseOwners()) {
+    for (const auto& [name, leases] : store_.mvcc()->LeaseOwners()) {
       if (!request.owner().empty() && name != request.owner()) continue;
       LeaseOwnersResponse::Owner& owner = *response.add_owners();
       owner.set_name(name);
       owner.set_leases(leases);
     }
     if (request.owner().empty() || response.owners().empty()) return response;
-    std::vector<Lease> page =
-        machine_.Leases(request.has_from() ? request.from() : INT64_MIN, kScannedLeasesMax + 1);
+    std::vector<Lease> page = store_.mvcc()->Leases(request.has_from() ? request.from() : INT64_MIN,
+                                                    kScannedLeasesMax + 1);
     if (page.size() > kScannedLeasesMax) {
       response.set_next(page.back().id);
       page.pop_back();
@@ -160,7 +160,7 @@ class Browser {
   std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
     std::vector<std::pair<uint64_t, int64_t>> oldest;
     for (int64_t from = INT64_MIN;;) {
-      const std::vector<Lease> page = machine_.Leases(from, kScannedLeasesMax);
+      const std::vector<Lease> page = store_.mvcc()->Leases(from, kScannedLeasesMax);
       for (const Lease& lease : page) oldest.emplace_back(lease.granted, lease.id);
       std::ranges::sort(oldest);
       oldest.resize(std::min(oldest.size(), kScannedLeasesMax));
@@ -172,7 +172,7 @@ class Browser {
   absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
     RETURN_IF_ERROR(permissions_.CheckLogin());
     LocksResponse response;
-    response.set_incomplete(machine_.lease_count() > kScannedLeasesMax);
+    response.set_incomplete(store_.mvcc()->lease_count() > kScannedLeasesMax);
     std::set<std::string> names;
     int64_t scanned = 0;
     for (const auto& [granted, id] : OldestLeases()) {
@@ -256,7 +256,7 @@ class Browser {
       }
       Footprint size{.keys = 1, .bytes = key.size() + iterator.record().value_bytes()};
       if (directory) {
-        ASSIGN_OR_RETURN(size, machine_.Measure(Intersection(range, RangeOfPrefix(key))));
+        ASSIGN_OR_RETURN(size, store_.mvcc()->Measure(Intersection(range, RangeOfPrefix(key))));
       }
       ChildrenResponse::Child& child = *children.rbegin();
       child.set_directory(directory);
@@ -300,7 +300,7 @@ class Browser {
   // Adds the lock `name` with its candidates, oldest first. The first one holds the lock.
   absl::Status AddLock(const std::string& name, LocksResponse& response) const {
     const KeyRange range = RangeOfPrefix(PrefixOf(name));
-    if (machine_.CountAtLeast(range) > kCandidatesMax) {
+    if (store_.mvcc()->CountAtLeast(range) > kCandidatesMax) {
       response.set_incomplete(true);
       return absl::OkStatus();
     }
@@ -327,13 +327,13 @@ class Browser {
   LeaseInfo Describe(int64_t lease) const {
     LeaseInfo info;
     info.set_id(lease);
-    const Lease found = machine_.FindLease(lease).value_or(Lease());
+    const Lease found = store_.mvcc()->FindLease(lease).value_or(Lease());
     info.set_ttl_seconds(found.ttl);
     info.set_owner(found.owner);
     return info;
   }
 
-  const KvMachine& machine_;
+  const KvStore& store_;
   const Principal& principal_;
   const ShouldContinue& wanted_;
   const View view_;
@@ -357,7 +357,7 @@ std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
 template <typename Request, typename Response>
 Task<Response> BrowseService::Read(const Call& call, Request request) {
   const auto read = [&](const ShouldContinue& wanted) -> absl::StatusOr<Response> {
-    return Browser(parts_.machine, call.principal, wanted).Read(request);
+    return Browser(parts_.store, call.principal, wanted).Read(request);
   };
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), read);
 }

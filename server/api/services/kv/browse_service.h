@@ -15,7 +15,7 @@ class BrowseService {
  public:
   struct Parts {
     Runtime& runtime;
-    KvMachine& machine;
+    const KvStore& store;
     LeaseManager& leases;
     ReadScheduler& reads;
   };

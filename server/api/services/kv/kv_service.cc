@@ -21,7 +21,8 @@
 #include "server/api/services/common/validate.h"
 #include "server/api/services/kv/page_stream.h"
 #include "server/kv/errors.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
+#include "server/kv/kv_store.h"
 #include "server/kv/range.h"
 #include "server/kv/txn.h"
 #include "server/net/http/client_memory.h"
@@ -64,11 +65,11 @@ bool IsPointRead(const TxnRequest& txn) {
 }
 
 // Whether the read is long. Knowing that at its start spares the short reads its first time slice.
-bool SurelyReadsMany(const KvMachine& machine, const RangeRequest& request) {
+bool SurelyReadsMany(const KvStore& store, const RangeRequest& request) {
   constexpr int64_t kManyKeys = 2000;
   const bool is_limited = request.limit() > 0 && request.limit() < kManyKeys;
   return !request.range_end().empty() && !request.count_only() && !is_limited &&
-         machine.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end())) >=
+         store.mvcc()->CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end())) >=
              kManyKeys;
 }
 
@@ -82,7 +83,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
                                                  const ShouldContinue& wanted) {
   const size_t bytes_max = parts.options.range_bytes_max;
   ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
-                   parts.machine.OpenRange(request, kPageBytes, wanted));
+                   parts.store.OpenRange(request, kPageBytes, wanted));
   Encoded<RangeResponse> response;
   for (bool last = false; !last;) {
     RangeResponse page;
@@ -99,7 +100,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& part
                                                     const RangeRequest& request,
                                                     size_t /*response_bytes_max*/,
                                                     const ShouldContinue& wanted) {
-  if (SurelyReadsMany(parts.machine, request) && !wanted.Hold(ReadScheduler::kLongReadBytes)) {
+  if (SurelyReadsMany(parts.store, request) && !wanted.Hold(ReadScheduler::kLongReadBytes)) {
     return CanceledError();
   }
   // Only a range that is sorted by key and has no filters can be read in pages.
@@ -107,8 +108,8 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& part
                         request.sort_target() == RangeRequest::KEY &&
                         CheckRangeStream(request).ok();
   if (in_pages) return ReadPages(parts, request, wanted);
-  return EncodeAnswer(parts.context, parts.machine.Range(request, parts.context.UnpagedBytesMax(),
-                                                         wanted, MeterOf(wanted)));
+  return EncodeAnswer(parts.context, parts.store.Range(request, parts.context.UnpagedBytesMax(),
+                                                       wanted, MeterOf(wanted)));
 }
 
 // Answers a transaction that changes nothing in `view`.
@@ -125,7 +126,7 @@ absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
                                                   size_t response_bytes_max,
                                                   const ShouldContinue& wanted) {
-  return ReadTxn(parts, parts.machine.Latest().ForManyRanges().WithCancel(wanted), request,
+  return ReadTxn(parts, parts.store.Latest().ForManyRanges().WithCancel(wanted), request,
                  response_bytes_max, wanted);
 }
 
@@ -152,7 +153,7 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
     if constexpr (std::is_same_v<Request, RangeRequest>) {
       // It is a burst if earlier linearizable reads are still queued on the raft loop.
       const bool burst = !serializable && parts.replica.answers_delayed();
-      known = parts.machine.RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+      known = parts.store.RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
       if (known && known->ok() && !HasRoomFor(from.memory, **known)) known.reset();
     }
     status = parts.context.PermissionsOf(principal).Check(request);
@@ -186,7 +187,7 @@ Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
 template <typename Request>
 WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& call,
                                     const Request& request) {
-  return {.machine = parts.machine,
+  return {.store = parts.store,
           .request = request,
           .request_bytes_max = parts.options.request_bytes_max,
           .reply_bytes_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max),
@@ -202,7 +203,7 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
                                                                : kvd::internal::DELETE_RANGE;
   std::string command = EncodeCommand(kKind, std::move(request.bytes));
   command += admitted.rate_charges;
-  if (admitted.limits) command += EncodeLimits(*admitted.limits, parts.machine.cluster_version());
+  if (admitted.limits) command += EncodeLimits(*admitted.limits, parts.store.cluster_version());
   parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
                                  std::move(done));
 }
@@ -212,7 +213,7 @@ template <typename Response, typename Request>
 absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
     const KvService::Parts& parts, const Call& call, const Request& request,
     const ShouldContinue& wanted) {
-  const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
+  const View view = parts.store.Latest().ForManyRanges().WithCancel(wanted);
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   RETURN_IF_ERROR(permissions.Check(request));
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();
@@ -255,7 +256,7 @@ Task<Encoded<Response>> TryThenPropose(const KvService::Parts& parts, Throttle& 
 template <typename Request, typename Response>
 void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
                   Received<Request> request, Done<Encoded<Response>> done) {
-  const std::shared_ptr<const Quotas> quotas = parts.machine.quotas();
+  const std::shared_ptr<const Quotas> quotas = parts.store.quotas();
   if (quotas != nullptr) {
     done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
       if (!response.ok()) parts.quotas.CountIfRefusal(response.status());
@@ -412,11 +413,11 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
     done = [this, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      KvMachine& machine = parts_.machine;  // At shutdown, `this` may be freed after Add.
+      KvBackend& backend = parts_.backend;  // At shutdown, `this` may be freed after Add.
       const auto wait =
           std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
       parts_.waiting.Add(wait);
-      machine.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
+      backend.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
     };
   }
   parts_.context.Propose(call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),

@@ -23,7 +23,8 @@ class KvService {
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
+    KvBackend& backend;
     Metrics& metrics;
     ReadScheduler& reads;
     SpaceGuard& space;

@@ -11,7 +11,7 @@
 #include "server/api/rpc/errors.h"
 #include "server/api/services/common/answers.h"
 #include "server/api/services/kv/kv_service.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/net/http/client_memory.h"
 
 namespace kv::api {
@@ -33,7 +33,7 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
     if (!from.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
     if (*opened == nullptr) {
-      opened = parts_.machine.OpenRange(
+      opened = parts_.store.OpenRange(
           request, parts_.options.request_bytes_max, [&] { return (*wanted)(); },
           parts_.context.UnpagedBytesMax(), [&](uint64_t more) { return wanted->Grow(more); });
     }

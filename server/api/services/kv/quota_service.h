@@ -13,7 +13,7 @@ class QuotaService {
   struct Parts {
     const Options& options;
     ServiceContext& context;
-    KvMachine& machine;
+    const KvStore& store;
     ReadScheduler& reads;
     QuotaGuard& guard;
   };

@@ -16,7 +16,7 @@
 #include "server/api/rpc/errors.h"
 #include "server/api/services/common/answers.h"
 #include "server/api/services/middleware/authenticator.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 #include "server/kv/lease_manager.h"
 #include "server/net/http/client_memory.h"
 
@@ -120,9 +120,9 @@ class KeepAliveStream final : public WaitingCall,
                           /*key=*/{},
                           /*count=*/1, /*bytes=*/0);
     if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));
-    const uint64_t users_revision = RevisionEnforcedBy(*parts_.machine.users());
+    const uint64_t users_revision = RevisionEnforcedBy(*parts_.store.users());
     const bool unlimited = parts_.context.PermissionsOf(principal_).unlimited();
-    const Revision revision = parts_.machine.applied_state().revision;
+    const Revision revision = parts_.store.applied_state().revision;
     {
       const MutexLock lock(mutex_);
       reading_ = false;
@@ -144,7 +144,7 @@ class KeepAliveStream final : public WaitingCall,
 
   // Checks that the user may write the keys of each lease. Runs on the pool, as it reads the disk.
   void Authorize(const std::vector<int64_t>& ids) {
-    const Permissions permissions = parts_.machine.PermissionsWithLeases(principal_);
+    const Permissions permissions = parts_.store.PermissionsWithLeases(principal_);
     const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
     size_t allowed = 0;
     absl::Status status = permissions.CheckUser();
@@ -244,7 +244,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
                                const ShouldContinue& wanted, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = parts.options.range_bytes_max;
-  const View view = parts.machine.Latest();
+  const View view = parts.store.Latest();
   // Get the permissions after the view, so that keys written after a revocation stay hidden.
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   size_t counted = 0;
@@ -273,14 +273,14 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
   const Permissions permissions = parts.context.PermissionsOf(principal);
   if (permissions.unlimited()) return absl::OkStatus();
   RETURN_IF_ERROR(permissions.CheckUser());  // Locks and elections grant leases too.
-  const int64_t owned = parts.machine.CountLeasesOf(principal.user);
+  const int64_t owned = parts.store.mvcc()->CountLeasesOf(principal.user);
   // Leases without an owner count too, because this user may have got them before auth was enabled.
   if (!permissions.MayWriteAnyKey() &&
-      owned + parts.machine.CountLeasesOf("") >= kLeasesForReadersMax) {
+      owned + parts.store.mvcc()->CountLeasesOf("") >= kLeasesForReadersMax) {
     return ToStatus(Error::kTooManyRequests);
   }
   // The machine checks the share too. This check keeps a flood out of the log.
-  return CheckLeaseShare(principal.user, owned, parts.machine.lease_count());
+  return CheckLeaseShare(principal.user, owned, parts.store.mvcc()->lease_count());
 }
 
 // Lists the leases of a user without the role root, ordered by id. A lease without an owner is
@@ -288,14 +288,14 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
 absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
     const LeaseService::Parts& parts, const Principal& principal, const ShouldContinue& wanted) {
   constexpr size_t kPageLeases = 1000;  // Writes wait while the store copies a page.
-  const View view = parts.machine.Latest();
-  const Permissions permissions(parts.machine.users(), principal,
+  const View view = parts.store.Latest();
+  const Permissions permissions(parts.store.users(), principal,
                                 std::bind_front(&View::FindAttached, &view));
   RETURN_IF_ERROR(permissions.CheckLogin());
   etcdserverpb::LeaseLeasesResponse response;
   response.mutable_header()->set_revision(view.revision());
   for (int64_t from = INT64_MIN;;) {
-    const std::vector<Lease> page = parts.machine.Leases(from, kPageLeases);
+    const std::vector<Lease> page = parts.store.mvcc()->Leases(from, kPageLeases);
     for (const Lease& lease : page) {
       if (!wanted()) return CanceledError();
       if (lease.ended()) continue;
@@ -328,7 +328,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     // A user who may write no key gets only requests into the log that will probably succeed.
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckUser());
-    if (parts_.machine.FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
+    if (parts_.store.mvcc()->FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
   }
   request.set_ttl(std::max(request.ttl(), LeaseTtlMin(parts_.options.election_timeout)));
   const bool any_id = request.id() == 0;
@@ -350,16 +350,16 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
   if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
-      const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
+      const Permissions permissions = parts_.store.PermissionsWithLeases(call.principal);
       RETURN_IF_ERROR(permissions.CheckUser());
       RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kWrite, request.id()));
-      return parts_.machine.FindLease(request.id()).has_value();
+      return parts_.store.mvcc()->FindLease(request.id()).has_value();
     };
     CO_ASSIGN_OR_RETURN(const bool exists,
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
     if (!exists) co_return ToStatus(Error::kLeaseNotFound);
   }
-  const bool is_final = parts_.machine.cluster_version() >= kEndedLeaseVersion;
+  const bool is_final = parts_.store.cluster_version() >= kEndedLeaseVersion;
   for (bool first = true;; first = false) {
     // The leader deletes the remaining keys too, so the ID may be reused before the next iteration.
     const std::string command = RevokeCommand(request, /*continues=*/!first && is_final);
@@ -369,7 +369,7 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
     if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
     if (response.status() == ToStatus(Error::kLeaseNotFound)) {  // The leader has deleted the rest.
       const Reply revoked =
-          RepliedAt(parts_.machine.applied_state().revision, etcdserverpb::LeaseRevokeResponse());
+          RepliedAt(parts_.store.applied_state().revision, etcdserverpb::LeaseRevokeResponse());
       co_return Encoded<etcdserverpb::LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
     }
     // Return Unknown, because an earlier iteration has already deleted some keys.
@@ -403,9 +403,9 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   const auto describe = [&](const ShouldContinue& wanted)
       -> absl::StatusOr<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> {
     etcdserverpb::LeaseTimeToLiveResponse response;
-    response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
+    response.mutable_header()->set_revision(parts_.store.applied_state().revision);
     response.set_id(id);
-    const std::optional<Lease> lease = seconds ? parts_.machine.FindLease(id) : std::nullopt;
+    const std::optional<Lease> lease = seconds ? parts_.store.mvcc()->FindLease(id) : std::nullopt;
     response.set_ttl(lease ? *seconds : -1);
     if (lease) response.set_grantedttl(lease->ttl);
     auto encoded =
@@ -439,7 +439,7 @@ Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
     // The user may have lost the role root while the call waited.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
     etcdserverpb::LeaseLeasesResponse response;
-    response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
+    response.mutable_header()->set_revision(parts_.store.applied_state().revision);
     for (const int64_t id : ids) response.add_leases()->set_id(id);
     return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts_.context, std::move(response));
   };

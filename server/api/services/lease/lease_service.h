@@ -26,7 +26,7 @@ class LeaseService {
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
     LeaseManager& leases;
     ReadScheduler& reads;
     SpaceGuard& space;

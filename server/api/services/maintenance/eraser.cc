@@ -3,7 +3,8 @@
 #include <spdlog/spdlog.h>
 
 #include "base/runtime/completion.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
+#include "server/kv/kv_store.h"
 #include "storage/disk/files.h"
 
 namespace kv::api {
@@ -20,7 +21,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_, Need::kRoot));
     CO_RETURN_IF_ERROR(co_await Repeat(&Erasure::Begin));
     const auto compacted = [&](auto done) {
-      parts_.machine.AwaitCompacted(state_.compacted, std::move(done));
+      parts_.backend.AwaitCompacted(state_.compacted, std::move(done));
     };
     CO_RETURN_IF_ERROR(co_await Await<absl::Status>(compacted));
     while (pass_ == nullptr) {
@@ -73,15 +74,15 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
   absl::Status CheckState() const {
     if (parts_.replica.Status().core.repair)
       return FailedPrecondition("this member's disk is damaged; try again after its repair");
-    if (database_ == nullptr || database_ == parts_.machine.database()) return absl::OkStatus();
+    if (database_ == nullptr || database_ == parts_.backend.database()) return absl::OkStatus();
     return absl::AbortedError("a snapshot has replaced this member's state; try again");
   }
 
   Step Begin() {
     if (!eraser_.running_.expired()) return PurgeStep{.awaited = "another erasure"};
     eraser_.running_ = weak_from_this();
-    database_ = parts_.machine.database();
-    state_ = parts_.machine.applied_state();
+    database_ = parts_.backend.database();
+    state_ = parts_.store.applied_state();
     result_.set_member_id(parts_.replica.id());
     return PurgeStep{.done = true};
   }
@@ -101,7 +102,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
   }
 
   Step OpenState() {
-    ASSIGN_OR_RETURN(pass_, parts_.machine.Purge());
+    ASSIGN_OR_RETURN(pass_, parts_.backend.Purge());
     return PurgeStep{.done = true};
   }
 
@@ -112,14 +113,14 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
 
   // Later copies come from the purged state. node/data_directory.h describes the directories.
   Step ListFiles() {
-    const std::string& member = parts_.machine.options().data_dir;
+    const std::string& member = parts_.backend.data_dir();
     const std::vector<std::string> temporary = {member + "/outgoing", member + "/incoming"};
     std::vector<std::string> folders = {temporary[0], temporary[1], member,
                                         ParentDirectory(member)};
     // After a conversion, the directory of etcd is beside that of kvd.
     if (folders.back().ends_with("member/kvd")) folders.push_back(ParentDirectory(folders.back()));
     for (const std::string& folder : folders) {
-      ASSIGN_OR_RETURN(const auto names, ListDirectory(parts_.machine.options().env, folder));
+      ASSIGN_OR_RETURN(const auto names, ListDirectory(parts_.backend.env(), folder));
       for (const std::string& name : names) {
         const std::string path = fmt::format("{}/{}", folder, name);
         if (std::ranges::count(temporary, folder) > 0) copies_.push_back(path);
@@ -133,7 +134,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
   }
 
   Step AwaitCopies() {
-    std::erase_if(copies_, [env = parts_.machine.options().env](const std::string& path) {
+    std::erase_if(copies_, [env = parts_.backend.env()](const std::string& path) {
       return !FileExists(env, path).value_or(true);
     });
     if (copies_.size() <= 1) return PurgeStep{.done = true};  // The current state remains.

@@ -21,7 +21,8 @@ class Eraser {
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
+    KvBackend& backend;
     std::function<bool(Index)> journal_keeps;  // Optional. See backup::Journal::Keeps.
   };
   explicit Eraser(Parts parts);

@@ -15,7 +15,8 @@
 #include "server/api/rpc/errors.h"
 #include "server/api/services/common/answers.h"
 #include "server/api/services/common/validate.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_backend.h"
+#include "server/kv/kv_store.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
 #include "storage/snapshot/snapshot_file.h"
@@ -58,39 +59,38 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
   const OnProgress may_continue = [&, measure = parts.options.measure_disk](
                                       std::string_view step, auto...) -> absl::Status {
     RETURN_IF_ERROR(check());
-    if (parts.machine.health() != raft::Health::kSound) {
+    if (parts.store.health() != raft::Health::kSound) {
       return absl::DataLossError("this member's state is damaged; save a backup of another member");
     }
     if (step != kSortingStep || !measure) return absl::OkStatus();
     return CheckRoomToExport(measure().value_or(DiskSpace()), parts.replica.backlog_bytes(), 0);
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
-  if (parts.machine.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);
-  return parts.options.export_to_etcd(parts.machine.options().env, parts.machine.Latest(), path,
+  if (parts.store.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);
+  return parts.options.export_to_etcd(parts.backend.env(), parts.store.Latest(), path,
                                       may_continue);
 }
 
 OpenedFile OpenInKvdFormat(const MaintenanceService::Parts& parts, const std::string& path) {
-  ASSIGN_OR_RETURN(KvMachine::Copied copied, parts.machine.Copy(path));
+  ASSIGN_OR_RETURN(KvBackend::Copied copied, parts.backend.Copy(path));
   SnapshotFileHeader header{.cluster_id = parts.replica.cluster_id(),
                             .machine_version = copied.cluster_version,
                             .revision = copied.head.revision,
                             .compacted = copied.head.compacted,
                             .keys = copied.head.keys,
                             .manifest = copied.snapshot.manifest};
-  return std::make_unique<SnapshotFileSource>(parts.machine.options().env,
-                                              std::move(copied.snapshot), std::move(header));
+  return std::make_unique<SnapshotFileSource>(parts.backend.env(), std::move(copied.snapshot),
+                                              std::move(header));
 }
 
 OpenedFile OpenSnapshotFile(const MaintenanceService::Parts& parts, uint64_t number,
                             const SnapshotStreams::Check& check) {
-  const KvMachineOptions& machine = parts.machine.options();
   // The directory `outgoing` is emptied at every start, so a crash leaves no copy behind.
-  const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
+  const std::string path = fmt::format("{}/outgoing/backup-{}", parts.backend.data_dir(), number);
   OpenedFile file = parts.options.snapshot_format == SnapshotFormat::kEtcd
                         ? OpenInEtcdFormat(parts, path, check)
                         : OpenInKvdFormat(parts, path);
-  if (!file.ok()) RemoveDirectory(machine.env, path).IgnoreError();
+  if (!file.ok()) RemoveDirectory(parts.backend.env(), path).IgnoreError();
   return file;
 }
 
@@ -105,9 +105,9 @@ MaintenanceService::MaintenanceService(const Parts& parts)
 std::string MaintenanceService::SnapshotWarning() const {
   constexpr uint64_t kSortedInMemory = uint64_t{2} << 20;
   // The sorted copy has no large value. A quarter more gives the operator time to act.
-  const auto keys = static_cast<uint64_t>(parts_.machine.applied_state().keys);
+  const auto keys = static_cast<uint64_t>(parts_.store.applied_state().keys);
   const DiskSpace disk = parts_.space.disk();
-  const uint64_t bytes = std::min({parts_.machine.data_bytes(), disk.used, keys * kApartBytesMin});
+  const uint64_t bytes = std::min({parts_.store.data_bytes(), disk.used, keys * kApartBytesMin});
   if (parts_.options.snapshot_format != SnapshotFormat::kEtcd || bytes < kSortedInMemory) return {};
   const absl::Status room = CheckRoomToExport(disk, parts_.replica.backlog_bytes(), bytes / 4 * 5);
   return room.ok() ? "" : fmt::format("`snapshot save` may fail: {}", Message(room));
@@ -116,9 +116,9 @@ std::string MaintenanceService::SnapshotWarning() const {
 void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
                                 Done<etcdserverpb::StatusResponse> done) {
   const ReplicaStatus replica = parts_.replica.Status();
-  const AppliedState state = parts_.machine.applied_state();
+  const AppliedState state = parts_.store.applied_state();
   // The size is never 0, because etcdctl divides by it.
-  const auto bytes = std::max<int64_t>(static_cast<int64_t>(parts_.machine.data_bytes()), 1);
+  const auto bytes = std::max<int64_t>(static_cast<int64_t>(parts_.store.data_bytes()), 1);
   etcdserverpb::StatusResponse response;
   response.mutable_header()->set_revision(state.revision);
   parts_.context.FillHeader(response.mutable_header());
@@ -132,12 +132,12 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
-  const bool is_stalled = parts_.machine.health() == raft::Health::kStalled;
+  const bool is_stalled = parts_.store.health() == raft::Health::kStalled;
   if (replica.core.repair) response.add_errors(is_stalled ? kStalledText : "damaged disk");
-  const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine.maintenance();
+  const std::shared_ptr<const MaintenanceState> maintenance = parts_.store.maintenance();
   for (const RaisedAlarm& alarm : maintenance->alarms()) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
-  response.set_islearner(parts_.machine.members().IsLearner(parts_.replica.id()));
+  response.set_islearner(parts_.store.members().IsLearner(parts_.replica.id()));
   response.set_storageversion(std::string(kClusterVersion));
   response.set_dbsizequota(parts_.space.limit());
   response.mutable_downgradeinfo()->set_enabled(!maintenance->downgrade_target().empty());
@@ -158,7 +158,7 @@ Task<Encoded<etcdserverpb::AlarmResponse>> MaintenanceService::Alarm(
   const int32_t type = request.message.alarm();
   etcdserverpb::AlarmResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
-  const std::shared_ptr<const MaintenanceState> maintenance = parts_.machine.maintenance();
+  const std::shared_ptr<const MaintenanceState> maintenance = parts_.store.maintenance();
   for (const RaisedAlarm& alarm : maintenance->alarms()) {
     if (type != etcdserverpb::NONE && type != alarm.type()) continue;
     etcdserverpb::AlarmMember* member = response.add_alarms();
@@ -172,7 +172,7 @@ Task<etcdserverpb::HashKVResponse> MaintenanceService::HashKv(const Call& call,
                                                               etcdserverpb::HashKVRequest request) {
   const auto hash =
       [&](const ShouldContinue& wanted) -> absl::StatusOr<etcdserverpb::HashKVResponse> {
-    auto response = parts_.machine.HashKv(request.revision(),
+    auto response = parts_.backend.HashKv(request.revision(),
                                           [&] { return !parts_.context.stopping() && wanted(); });
     if (!response.ok() && parts_.context.stopping()) return ToStatus(Error::kStopped);
     RETURN_IF_ERROR(response.status());
@@ -212,7 +212,7 @@ Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
   // The leader doesn't learn who asked, so the caller must be checked against current users here.
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
   const MemberId target = request.targetid();
-  if (!parts_.machine.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);
+  if (!parts_.store.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);
   const ReplicaError error = co_await Await<ReplicaError>([&](auto done) {
     parts_.replica.TransferLeadership(target, parts_.context.TimeFor(call), std::move(done));
   });
@@ -232,7 +232,7 @@ Task<etcdserverpb::DowngradeResponse> MaintenanceService::Downgrade(
   }
   if (request.action() == etcdserverpb::DowngradeRequest::VALIDATE) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
-    const bool begun = !parts_.machine.maintenance()->downgrade_target().empty();
+    const bool begun = !parts_.store.maintenance()->downgrade_target().empty();
     if (begun) co_return ToStatus(Error::kDowngradeInProcess);
   } else {
     request.set_version(target);

@@ -17,7 +17,8 @@ class MaintenanceService {
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
-    KvMachine& machine;
+    const KvStore& store;
+    KvBackend& backend;
     ReadScheduler& reads;
     SpaceGuard& space;
   };

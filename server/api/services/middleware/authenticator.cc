@@ -7,7 +7,7 @@
 #include "base/status.h"
 #include "base/status_tag.h"
 #include "server/api/services/middleware/rpc_service.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_store.h"
 
 namespace kv::api {
 namespace {
@@ -52,7 +52,7 @@ void OnLoggedIn(const Call& call, const std::string& user) {
 }
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
-  std::shared_ptr<const Users> users = parts_.machine.users();
+  std::shared_ptr<const Users> users = parts_.store.users();
   bool behind = false;
   absl::Time time;
   if (!call.token.empty()) {
@@ -123,7 +123,7 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   return [this, token = call.token] {
     // The token was verified before, so if its key is unknown now, Kubernetes has withdrawn it.
     const absl::StatusOr<Principal> principal = parts_.tokens.Use(token, parts_.tokens.Now());
-    return (!principal.ok() || principal->user.empty()) && parts_.machine.users()->enabled;
+    return (!principal.ok() || principal->user.empty()) && parts_.store.users()->enabled;
   };
 }
 
@@ -153,7 +153,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
     const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
                            need == Need::kPermissionsForEachMessage;
-    if (uses_keys && !parts_.machine.IsTrusted()) status.Update(DamagedMemberError());
+    if (uses_keys && !parts_.store.IsTrusted()) status.Update(DamagedMemberError());
     if (need == Need::kNothing) std::exchange(call->call().token, {});  // Saves copies of it.
     if (status.ok()) return start(std::move(call), std::move(message));
     parts_.audit.Refused(call->call(), rule, status);

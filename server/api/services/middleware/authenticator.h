@@ -26,7 +26,7 @@ class Authenticator {
   struct Parts {
     const Options& options;
     ServiceContext& context;
-    KvMachine& machine;
+    const KvStore& store;
     const auth::Sources& sources;
     auth::Tokens& tokens;
     AuditLog& audit;

@@ -23,7 +23,7 @@ struct TokenCluster : MachineFixture {
   }
   Tokens Member(uint64_t cluster_id = 1, uint64_t member_id = 1) {
     return Tokens({.token_ttl = absl::Seconds(100)},
-                  {.machine = &machine(), .cluster_id = cluster_id, .member_id = member_id});
+                  {.store = &store(), .cluster_id = cluster_id, .member_id = member_id});
   }
   void Commit(const std::optional<std::string>& command) {
     REQUIRE(Apply({Append(EntryKind::kCommand, command.value())}).front().status.ok());
@@ -34,7 +34,7 @@ struct TokenCluster : MachineFixture {
     body.set_hash(hash);
     REQUIRE(Do(kind, body).status.ok());
   }
-  uint64_t revision() { return machine().users()->revision; }
+  uint64_t revision() { return store().users()->revision; }
   std::string LogIn(const std::string& user, absl::Time now) {
     Tokens member = Member();
     std::string token = member.Issue({user, revision()}, now).value();
@@ -47,7 +47,7 @@ struct TokenCluster : MachineFixture {
     return Member().Issue({user, revision() + ahead}, now).value();
   }
   bool Accepts(const std::string& token, absl::Time now) {
-    return Permissions(machine().users(), Member().Use(token, now).value()).CheckLogin().ok();
+    return Permissions(store().users(), Member().Use(token, now).value()).CheckLogin().ok();
   }
 };
 
@@ -69,7 +69,7 @@ TEST_CASE("a token lives for its TTL after its last use on any member, whatever 
   }
   CHECK_FALSE(cluster.Accepts(token, At(297 + 110)));
   cluster.Commit(ExtendTokensCommand({}, absl::ToUnixMillis(At(297 + 110))));
-  CHECK(cluster.machine().token_ends()->empty());
+  CHECK(cluster.store().token_ends()->empty());
 }
 
 TEST_CASE("a token that was changed, or comes from before a restore, proves nothing") {
@@ -121,7 +121,7 @@ TEST_CASE("a copy of the state makes no token that outlives the password or the 
     const std::optional<std::string> late_key = member.KeyCommand(At(3600));
     cluster.Do(Kind::AUTH_DISABLE, etcdserverpb::AuthDisableRequest());
     cluster.Commit(late_key);
-    CHECK(cluster.machine().users()->signing_key.secret.empty());
+    CHECK(cluster.store().users()->signing_key.secret.empty());
     CHECK_FALSE(member.KeyCommand(At(0)));
     cluster.Do(Kind::AUTH_ENABLE, etcdserverpb::AuthEnableRequest());
     CHECK_FALSE(cluster.Accepts(cluster.Sign("ann", At(0)), At(0)));
@@ -147,7 +147,7 @@ TEST_CASE("a JWT from before a restore proves nothing") {
   const JwtKeys keys = JwtKeys::Load(settings).value();
   const auto member_of = [&](uint64_t cluster_id) {
     return Tokens({.jwt = settings},
-                  {.machine = &cluster.machine(), .cluster_id = cluster_id, .jwt = &keys});
+                  {.store = &cluster.store(), .cluster_id = cluster_id, .jwt = &keys});
   };
   const std::string token = member_of(1).Issue({"ann", 7}, At(0)).value();
   CHECK(member_of(1).Use(token, At(1)).value().user == "ann");

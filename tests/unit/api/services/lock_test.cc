@@ -129,7 +129,7 @@ class Locks {
     request.set_sort_target(etcdserverpb::RangeRequest::CREATE);
     request.set_sort_order(etcdserverpb::RangeRequest::ASCEND);
     std::vector<std::string> keys;
-    const auto found = member.machine().Range(request);
+    const auto found = member.store().Range(request);
     for (const auto& kv : found->kvs()) keys.push_back(kv.key());
     return keys;
   }
@@ -141,7 +141,7 @@ class Locks {
     etcdserverpb::RangeRequest request;
     request.set_key(key);
     const auto until = std::chrono::steady_clock::now() + kPatience;
-    while (member.machine().Range(request)->kvs(0).value() != wanted) {
+    while (member.store().Range(request)->kvs(0).value() != wanted) {
       REQUIRE(std::chrono::steady_clock::now() < until);
     }
   }
@@ -307,13 +307,13 @@ TEST_CASE("a lock without a lease grants a new one") {
   Locks locks;
   const auto call = locks.Take("n", 0);
   REQUIRE(call->Await() == "OK");
-  const std::vector<Lease> leases = locks.member.machine().Leases();
+  const std::vector<Lease> leases = locks.member.store().mvcc()->Leases();
   REQUIRE(leases.size() == 1);
   CHECK(leases[0].ttl == 60);
   CHECK(call->response().key() == fmt::format("n/{:x}", leases[0].id));
   const auto campaign = locks.Campaign("e", 0);
   REQUIRE(campaign->Await() == "OK");
-  CHECK(locks.member.machine().lease_count() == 2);
+  CHECK(locks.member.store().mvcc()->lease_count() == 2);
   const LeaderKey& leader = campaign->response().leader();
   CHECK(leader.key() == fmt::format("e/{:x}", leader.lease()));
   REQUIRE(locks.Revoke(leader.lease()) == "OK");
@@ -398,7 +398,7 @@ TEST_CASE("an observer continues after a compaction") {
   Observing observing(locks, "e");
   CHECK(observing.Value() == "0");
   etcdserverpb::CompactionRequest compaction;
-  compaction.set_revision(locks.member.machine().applied_state().revision);
+  compaction.set_revision(locks.member.store().applied_state().revision);
   compaction.set_physical(true);
   etcdserverpb::CompactionResponse compacted;
   grpc::ClientContext context;

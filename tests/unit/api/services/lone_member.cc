@@ -118,8 +118,8 @@ LoneMember::LoneMember(Options options, Cluster cluster)
                                                      .boot_epoch = 1,
                                                      .machine_version = kMachineVersion},
                                        replica, std::move(parts), std::move(found));
-  leases_ = std::make_unique<LeaseManager>(runtime_, *machine_, *replica_,
-                                           options_.election_timeout, metrics_.ForLeases());
+  leases_ = std::make_unique<LeaseManager>(runtime_, store(), *replica_, options_.election_timeout,
+                                           metrics_.ForLeases());
   replica_->Start();
   if (cluster == Cluster::kAlone) {
     std::promise<ReplicaError> leads;
@@ -144,7 +144,8 @@ void LoneMember::StartServices() {
   activity_ = std::move(activity);
   services_ = std::make_unique<Services>(options_, Services::Parts{.runtime = &runtime_,
                                                                    .replica = replica_.get(),
-                                                                   .machine = machine_.get(),
+                                                                   .store = &store(),
+                                                                   .backend = &backend(),
                                                                    .metrics = &metrics_,
                                                                    .leases = leases_.get(),
                                                                    .activity = activity_.get(),

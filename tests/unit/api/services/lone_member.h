@@ -41,6 +41,8 @@ class LoneMember {
   Services& services() { return *services_; }
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
+  KvStore& store() { return machine_->store(); }
+  KvBackend& backend() { return machine_->backend(); }
   Metrics& metrics() { return metrics_; }
   ThreadRuntime& runtime() { return runtime_; }
   const Options& options() const { return options_; }

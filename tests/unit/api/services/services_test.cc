@@ -374,7 +374,7 @@ TEST_CASE("a revoke succeeds if another one deletes the rest of its keys") {
   client.Send(Unary(1, path, revoke.SerializeAsString()) +
               Unary(3, path, revoke.SerializeAsString()));
   CHECK(client.Await(1).Status() == "0");
-  CHECK(member.machine().applied_state().keys == 0);
+  CHECK(member.store().applied_state().keys == 0);
 }
 
 TEST_CASE("a lease with more keys than one command may delete is revoked") {
@@ -413,10 +413,10 @@ TEST_CASE("a lease with more keys than one command may delete is revoked") {
   } else {
     do {
       REQUIRE(Get(member, count, &found).ok());
-    } while (found.count() > 0 || member.machine().FindLease(7));
+    } while (found.count() > 0 || member.store().mvcc()->FindLease(7));
   }
   // Two commands, unless the disk was so slow that the lease expired before it had all keys.
-  if (there.ok()) CHECK(member.machine().applied_state().revision == 4);
+  if (there.ok()) CHECK(member.store().applied_state().revision == 4);
 }
 
 TEST_CASE("without a leader, or on a learner, lease calls fail") {
@@ -494,7 +494,8 @@ TEST_CASE("a server can stop at any time") {
     Services services({.http = {.listen_urls = {"http://127.0.0.1:0"}}},
                       {.runtime = &member.runtime(),
                        .replica = &member.replica(),
-                       .machine = &member.machine(),
+                       .store = &member.store(),
+                       .backend = &member.backend(),
                        .metrics = &member.metrics()});
     REQUIRE(services.Start().ok());
     for (int turns = 0; turns < i; ++turns)
@@ -509,7 +510,8 @@ TEST_CASE("a port in use is an error at start") {
   const std::string url = "http://" + first.address();
   Services second({.http = {.listen_urls = {url}}}, {.runtime = &first.runtime(),
                                                      .replica = &first.replica(),
-                                                     .machine = &first.machine(),
+                                                     .store = &first.store(),
+                                                     .backend = &first.backend(),
                                                      .metrics = &first.metrics()});
   const absl::Status status = second.Start();
   CHECK(Describe(status) == "UNAVAILABLE: cannot listen on " + url +
@@ -526,7 +528,8 @@ TEST_CASE("invalid listen URLs are an error at start") {
     CAPTURE(url);
     Services services({.http = {.listen_urls = {url}}}, {.runtime = &member.runtime(),
                                                          .replica = &member.replica(),
-                                                         .machine = &member.machine(),
+                                                         .store = &member.store(),
+                                                         .backend = &member.backend(),
                                                          .metrics = &member.metrics()});
     const absl::Status status = services.Start();
     CHECK(status.code() == absl::StatusCode::kInvalidArgument);
@@ -615,7 +618,7 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
     return status.ok() ? fmt::format("{}", response.deleted()) : Show(status);
   };
   CHECK(erase("l").find("delete them in parts") != std::string::npos);
-  CHECK(member.machine().applied_state().keys == 8000);
+  CHECK(member.store().applied_state().keys == 8000);
   CHECK(erase("k1") == "1000");
 }
 
@@ -634,7 +637,7 @@ TEST_CASE("the memory for a deletion follows from its own keys, not from the res
   };
   CHECK(erase("long-key").error_code() == grpc::StatusCode::RESOURCE_EXHAUSTED);
   CHECK(erase("large-value").ok());
-  CHECK(member.machine().applied_state().keys == 5);
+  CHECK(member.store().applied_state().keys == 5);
 }
 
 TEST_CASE("a write whose response would be too large is refused before it is applied") {
@@ -644,9 +647,9 @@ TEST_CASE("a write whose response would be too large is refused before it is app
   }
   const auto ask = [&member](const std::string& method, auto request, std::string_view text) {
     REQUIRE(google::protobuf::TextFormat::ParseFromString(ExpandRow(text), &request));
-    const Revision before = member.machine().applied_state().revision;
+    const Revision before = member.store().applied_state().revision;
     const grpc::Status status = CallRaw(member.channel(), method, request.SerializeAsString());
-    const bool applied = member.machine().applied_state().revision > before;
+    const bool applied = member.store().applied_state().revision > before;
     return std::pair(status.error_code(), applied);
   };
   const auto txn = [&ask](std::string_view text) {
@@ -699,7 +702,7 @@ TEST_CASE("a write over JSON is refused if its response would exceed the limit f
         std::string::npos);
   CHECK(post("/v3/kv/txn", R"({"success": [{"request_range": {)" + all + "}}]}")
             .find(R"("code":8)") != std::string::npos);
-  CHECK(member.machine().applied_state().keys == 5);
+  CHECK(member.store().applied_state().keys == 5);
 
   // The check cannot see what the transaction itself writes.
   std::string txn = R"({"success": [{"request_put": {"key": "Yg==", "value": ")" +
@@ -707,7 +710,7 @@ TEST_CASE("a write over JSON is refused if its response would exceed the limit f
   for (int i = 0; i < 126; ++i) txn += R"(, {"request_range": {"key": "Yg=="}})";
   txn += R"(, {"request_range": {"key": "azA="}}]})";
   CHECK(post("/v3/kv/txn", txn).find(R"("code":2)") != std::string::npos);
-  CHECK(member.machine().applied_state().keys == 6);
+  CHECK(member.store().applied_state().keys == 6);
 }
 
 TEST_CASE("a response above the size limit fails, but can be streamed") {
@@ -815,8 +818,8 @@ TEST_CASE("an exhausted quota raises an alarm, which stays until it is disarmed"
   int puts = 0;
   while (answer == "OK" && ++puts < 20) answer = Show(member.Put(fmt::format("{}", puts), large));
   CHECK(answer == Show(Error::kNoSpace));
-  CHECK(member.machine().maintenance()->alarms().size() == 1);
-  CHECK(HasAlarm(*member.machine().maintenance(), NOSPACE, LoneMember::kId));
+  CHECK(member.store().maintenance()->alarms().size() == 1);
+  CHECK(HasAlarm(*member.store().maintenance(), NOSPACE, LoneMember::kId));
   // This put would fit into the quota.
   CHECK(Show(member.Put("small", "v")) == Show(Error::kNoSpace));
   AlarmRequest disarm;
@@ -857,8 +860,8 @@ TEST_CASE("a shutdown under load keeps each acknowledged write, and ends all cal
   for (std::thread& client : clients) client.join();
   for (const std::string& status : odd) CHECK(status == "");
   // Every acknowledged put exists, and each has its own revision.
-  CHECK(member.machine().applied_state().keys >= good);
-  CHECK(member.machine().applied_state().revision == 1 + member.machine().applied_state().keys);
+  CHECK(member.store().applied_state().keys >= good);
+  CHECK(member.store().applied_state().revision == 1 + member.store().applied_state().keys);
 }
 
 TEST_CASE("a shutdown ends LeaseKeepAlive streams") {

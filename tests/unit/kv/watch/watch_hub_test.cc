@@ -179,13 +179,13 @@ class Member {
  public:
   explicit Member(const WatchHubOptions& options = {})
       : work_(runtime_.NewWorkQueue("work", 1)),
-        hub_(std::make_unique<WatchHub>(&runtime_, &second_.machine(), work_.get(), options)) {}
+        hub_(std::make_unique<WatchHub>(&runtime_, &second_.store(), work_.get(), options)) {}
 
   WatchHub& hub() { return *hub_; }
   test::FakeRuntime& runtime() { return runtime_; }
   const std::vector<Change>& history() const { return history_; }
-  Revision revision() { return first_.machine().applied_state().revision; }
-  Revision compacted() { return first_.machine().applied_state().compacted; }
+  Revision revision() { return first_.store().applied_state().revision; }
+  Revision compacted() { return first_.store().applied_state().compacted; }
   KvMachine& machine() { return second_.machine(); }
 
   void Put(const std::string& key, const std::string& value) {

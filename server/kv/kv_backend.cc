@@ -1,0 +1,301 @@
+#include "server/kv/kv_backend.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <atomic>
+#include <future>
+#include <map>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "base/check.h"
+#include "base/runtime/completion.h"
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/kv/errors.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+// History rows per compaction step. A step blocks commits for a few milliseconds.
+constexpr size_t kCompactionRows = 256;
+// While clients write, a compaction pauses for kCompactionRest between steps to leave them CPU
+// time. To keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
+constexpr size_t kCompactionRowsPerChange = 4;
+constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
+
+// The first call of the result's `hash` computes it, and releases the view.
+KvBackend::CheckedState CheckedStateOf(const View& latest) {
+  auto compute = [kept = latest]() mutable -> absl::StatusOr<uint32_t> {
+    const View view = std::move(kept);
+    const AppliedState& state = view.applied_state();
+    const std::string head = fmt::format("{} {} {}", state.revision, state.compacted, state.keys);
+    const std::string quotas = view.quotas() ? view.quotas()->Encode(0) : "";
+    ASSIGN_OR_RETURN(const uint32_t of_rows, view.HashAttached(Crc32c(head + quotas)));
+    return view.HashLeasesAndUsers(of_rows);
+  };
+  const auto hash = std::async(std::launch::deferred, std::move(compute)).share();
+  return {latest.applied_state().applied.index, latest.revision(), latest.applied_state().compacted,
+          [hash] { return hash.get(); }};
+}
+
+}  // namespace
+
+// Runs the compactor step by step on other threads, and notifies the callers that wait for it.
+//
+// All members compact at the same time, so a compaction at full speed delays all writes. Therefore
+// it pauses between steps while clients write, unless a caller waits for it. It still deletes
+// history several times as fast as the clients create it.
+class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> {
+ public:
+  explicit Compactions(const KvMachineOptions& options)
+      : work_(options.work),
+        work_after_(options.work_after),
+        failed_(options.on_background_error),
+        damage_(options.damage) {}
+
+  void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
+
+  // Switches to `store` and starts compacting it.
+  void Use(std::shared_ptr<Mvcc> store) {
+    {
+      const MutexLock lock(mutex_);
+      store_.swap(store);
+    }
+    Start();
+  }
+
+  // Starts a compaction, unless one is running.
+  void Start() {
+    {
+      const MutexLock lock(mutex_);
+      wanted_ = true;
+      if (running_ || store_ == nullptr) return;
+      running_ = true;
+      changes_ = 0;
+      earned_rows_ = 0;
+    }
+    PostStep(/*rests=*/false);
+  }
+
+  // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running. Also
+  // continues a compaction that an error has interrupted.
+  void Reclaim(Mvcc::Space space) {
+    if (interrupted_.exchange(false)) Start();
+    if (reclaiming_.exchange(true)) return;
+    work_([weak = weak_from_this(), space] {
+      const std::shared_ptr<Compactions> self = weak.lock();
+      if (self == nullptr) return;
+      if (const std::shared_ptr<Mvcc> store = self->store())
+        self->Check(store, store->Reclaim(space));
+      self->reclaiming_ = false;
+    });
+  }
+
+  void Await(Revision revision, CompactionDone done) {
+    Waiter waiter(std::move(done), ToStatus(api::Error::kStopped));
+    {
+      const MutexLock lock(mutex_);
+      if (store_ == nullptr) return;
+      waiters_.emplace(revision, std::move(waiter));
+    }
+    AnswerWaiters();
+  }
+
+  void Close() {
+    std::multimap<Revision, Waiter> waiters;  // Both variables are destroyed after the unlock.
+    std::shared_ptr<Mvcc> store;
+    const MutexLock lock(mutex_);
+    store_.swap(store);
+    waiters_.swap(waiters);
+  }
+
+ private:
+  using Waiter = Completion<absl::Status>;  // Answers kStopped if destroyed unanswered.
+
+  void PostStep(bool rests) {
+    auto step = [weak = weak_from_this()] {
+      if (const std::shared_ptr<Compactions> self = weak.lock()) self->Step();
+    };
+    if (rests && work_after_) return work_after_(kCompactionRest, std::move(step));
+    work_(std::move(step));
+  }
+
+  void Step() {
+    std::shared_ptr<Mvcc> store;
+    {
+      const MutexLock lock(mutex_);
+      store = store_;
+      wanted_ = false;
+      if (store == nullptr) {
+        running_ = false;
+        return;
+      }
+    }
+    const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
+    Check(store, more.status());
+    interrupted_ = !more.ok();
+    AnswerWaiters();
+    bool rests = false;
+    {
+      const MutexLock lock(mutex_);
+      running_ = more.value_or(false) || wanted_;
+      if (!running_) return;
+      const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
+      earned_rows_ += kCompactionRowsPerChange * changes;
+      rests = changes > 0 && earned_rows_ < kCompactionRows && waiters_.empty();
+      earned_rows_ -= std::min(earned_rows_, kCompactionRows);
+    }
+    PostStep(rests);
+  }
+
+  std::shared_ptr<Mvcc> store() {
+    const MutexLock lock(mutex_);
+    return store_;
+  }
+
+  // Reports a failed `status` as damage or as fatal. Ignores it if a snapshot has replaced `used`.
+  void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
+    if (status.ok() || used != store()) return;
+    if (ReportDamage(damage_.get(), StateDamage::Kind::kFiles, status)) return;
+    KV_CHECK(failed_, Describe(status));
+    failed_(status);
+  }
+
+  void AnswerWaiters() {
+    const std::shared_ptr<Mvcc> store = this->store();
+    if (store == nullptr) return;
+    const Revision finished = store->compaction_finished();
+    std::vector<Waiter> ready;
+    {
+      const MutexLock lock(mutex_);
+      while (!waiters_.empty() && waiters_.begin()->first <= finished) {
+        ready.push_back(std::move(waiters_.extract(waiters_.begin()).mapped()));
+      }
+    }
+    for (Waiter& waiter : ready) waiter.Answer(absl::OkStatus());
+  }
+
+  const std::function<void(absl::AnyInvocable<void() &&>)> work_;
+  const decltype(KvMachineOptions::work_after) work_after_;
+  const std::function<void(const absl::Status&)> failed_;
+  const std::shared_ptr<StateDamage> damage_;
+  std::atomic<bool> reclaiming_ = false;
+  std::atomic<bool> interrupted_ = false;
+  std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
+
+  Mutex mutex_;
+  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // It is null after Close.
+  bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
+  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
+  // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
+  size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
+};
+
+KvBackend::KvBackend(const KvMachineOptions& options, const KvStore& store)
+    : options_(options), store_(store), compactions_(std::make_shared<Compactions>(options)) {
+  if (!options_.read_only) compactions_->Use(mvcc());
+}
+
+KvBackend::~KvBackend() { compactions_->Close(); }
+
+std::shared_ptr<const Database> KvBackend::database() const {
+  const std::shared_ptr<Mvcc> owner = mvcc();
+  return {owner, &owner->database()};
+}
+
+void KvBackend::AwaitCompacted(Revision revision, CompactionDone done) {
+  compactions_->Await(revision, std::move(done));
+}
+
+void KvBackend::Reclaim(Mvcc::Space space) {
+  if (store_.health() == raft::Health::kSound) compactions_->Reclaim(space);
+}
+
+absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
+  // Only a member checks its values, because one bad value must not prevent a restore.
+  if (options_.damage && store_.health() == raft::Health::kSound)
+    RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
+  if (store_.health() == raft::Health::kSound) return mvcc()->Checkpoint(path);
+  const StateDamage::Finding finding = options_.damage->finding();
+  return DiskError(DataLoss("a damaged state is not copied: {}", finding.text), finding.type);
+}
+
+absl::StatusOr<KvBackend::Copied> KvBackend::Copy(const std::string& path) {
+  ASSIGN_OR_RETURN(const View view, Checkpoint(path));
+  return AddManifest(view, path);
+}
+
+absl::StatusOr<KvBackend::Copied> KvBackend::AddManifest(const View& view,
+                                                         const std::string& path) {
+  ASSIGN_OR_RETURN(const StateMetadata metadata,
+                   StateMetadata::Read(view, options_.machine_version));
+  absl::StatusOr<Snapshot> snapshot = WriteManifest(
+      options_.env, path, view.applied_state().applied, raft::Encode(metadata.members));
+  CheckOriginals(snapshot.status());
+  RETURN_IF_ERROR(snapshot.status());
+  snapshot->on_read_error = [weak = std::weak_ptr(mvcc())](const absl::Status& error) {
+    if (const auto original = weak.lock()) original->CheckOriginals(error);
+  };
+  return Copied{.snapshot = *std::move(snapshot),
+                .head = view.applied_state(),
+                .cluster_version = metadata.cluster_version};
+}
+
+absl::StatusOr<etcdserverpb::HashKVResponse> KvBackend::HashKv(
+    Revision revision, KvStore::ShouldContinue should_continue) const {
+  ASSIGN_OR_RETURN(const View view, mvcc()->At(revision));
+  etcdserverpb::HashKVResponse response;
+  const View read = view.WithCancel(std::move(should_continue));
+  ASSIGN_OR_RETURN(const uint32_t hash,
+                   store_.cluster_version() < kWholeHashVersion ? read.HashKeys() : read.Hash());
+  response.set_hash(hash);
+  response.set_compact_revision(view.applied_state().compacted);
+  response.set_hash_revision(view.revision());
+  response.mutable_header()->set_revision(view.applied_state().revision);
+  return response;
+}
+
+absl::StatusOr<KvBackend::CheckedState> KvBackend::StateAt(Index index) const {
+  const View latest = store_.Latest();
+  if (latest.applied_state().applied.index == index) return CheckedStateOf(latest);
+  const MutexLock lock(mutex_);
+  if (checked_.index == index) return checked_;
+  return absl::AbortedError("the state is at another log index");
+}
+
+void KvBackend::ForgetSources(const Database* confirmed) {
+  const std::shared_ptr<Mvcc> used = mvcc();
+  // After an error, the state still counts as a copy, which is safe.
+  if (&used->database() == confirmed) used->SetLocalMetadata(kSourcesRow, "").IgnoreError();
+}
+
+Index KvBackend::LastMismatch() const {
+  return ByteReader(store_.Latest().GetMetadata(kMismatchRow).value_or(std::nullopt).value_or(""))
+      .U64();
+}
+
+void KvBackend::CountChanges(size_t changes) { compactions_->CountChanges(changes); }
+
+void KvBackend::StartCompaction() { compactions_->Start(); }
+
+void KvBackend::KeepCheckedState() {
+  if (!options_.damage) return;  // A restore compares nothing.
+  const CheckedState checked = CheckedStateOf(store_.Latest());
+  options_.work([checked] { checked.hash().IgnoreError(); });
+  const MutexLock lock(mutex_);
+  checked_ = checked;
+}
+
+void KvBackend::SwitchTo(std::shared_ptr<Mvcc> next) {
+  compactions_->Use(std::move(next));
+  const MutexLock lock(mutex_);
+  checked_.index = 0;
+}
+
+}  // namespace kv

@@ -1,0 +1,149 @@
+#include "server/kv/kv_store.h"
+
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+
+namespace kv {
+namespace {
+
+absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& current,
+                                                          const etcdserverpb::RangeRequest& request,
+                                                          uint64_t bytes_max) {
+  etcdserverpb::RangeResponse response;
+  response.mutable_header()->set_revision(current.revision);
+  RETURN_IF_ERROR(AnswerOneKey(current.record.get(), request, bytes_max, response));
+  return response;
+}
+
+}  // namespace
+
+KvStore::KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
+                 std::shared_ptr<StateDamage> findings)
+    : damage_(std::move(findings)),
+      cluster_version_at_open_(metadata.cluster_version),
+      mvcc_(std::move(map)),
+      metadata_(std::move(metadata)) {}
+
+std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvStore::RangeAtOnce(
+    const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const {
+  if (!ReadsOneCurrentKey(request)) return std::nullopt;
+  const std::optional<Mvcc::Current> current = mvcc()->FindCurrent(request.key());
+  if (!current) return std::nullopt;
+  return AnswerCurrent(*current, request, bytes_max);
+}
+
+absl::StatusOr<etcdserverpb::RangeResponse> KvStore::Range(
+    const etcdserverpb::RangeRequest& request, uint64_t bytes_max, ShouldContinue should_continue,
+    View::Meter meter) const {
+  const std::shared_ptr<const Mvcc> map = mvcc();
+  if (ReadsOneCurrentKey(request)) {
+    ASSIGN_OR_RETURN(const Mvcc::Current current, map->GetCurrent(request.key()));
+    return AnswerCurrent(current, request, bytes_max);
+  }
+  etcdserverpb::RangeResponse response;
+  const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
+  ASSIGN_OR_RETURN(const View view, map->At(request.revision(), &range));
+  response.mutable_header()->set_revision(view.applied_state().revision);
+  const View read = view.WithCancel(std::move(should_continue)).WithMeter(std::move(meter));
+  RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, response));
+  return response;
+}
+
+absl::StatusOr<std::unique_ptr<RangePages>> KvStore::OpenRange(etcdserverpb::RangeRequest request,
+                                                               uint64_t page_bytes,
+                                                               ShouldContinue should_continue,
+                                                               uint64_t sort_bytes_max,
+                                                               View::Meter sort_meter) const {
+  const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
+  ASSIGN_OR_RETURN(const View view, mvcc()->At(request.revision(), &range));
+  return std::make_unique<RangePages>(
+      view.WithCancel(std::move(should_continue)).WithMeter(std::move(sort_meter)),
+      std::move(request), page_bytes, sort_bytes_max);
+}
+
+std::shared_ptr<const Mvcc> KvStore::mvcc() const {
+  const MutexLock lock(mutex_);
+  return mvcc_;
+}
+
+std::shared_ptr<const Users> KvStore::users() const {
+  const MutexLock lock(mutex_);
+  return metadata_.users;
+}
+
+std::shared_ptr<const TokenEnds> KvStore::token_ends() const {
+  const MutexLock lock(mutex_);
+  return metadata_.token_ends;
+}
+
+Permissions KvStore::PermissionsWithLeases(const Principal& principal) const {
+  return {users(), principal, std::bind_front(&View::FindAttached, Latest())};
+}
+
+raft::Members KvStore::members() const {
+  const MutexLock lock(mutex_);
+  return metadata_.members;
+}
+
+uint32_t KvStore::cluster_version() const {
+  const MutexLock lock(mutex_);
+  return metadata_.cluster_version;
+}
+
+std::shared_ptr<const MaintenanceState> KvStore::maintenance() const {
+  const MutexLock lock(mutex_);
+  return metadata_.maintenance;
+}
+
+std::string KvStore::Ancestors() const {
+  return Latest().GetMetadata(kAncestorsRow).value_or(std::nullopt).value_or("");
+}
+
+raft::Health KvStore::health() const {
+  const StateDamage::Kind kind = damage();
+  if (kind == StateDamage::Kind::kNone) return raft::Health::kSound;
+  return kind < StateDamage::Kind::kStalled ? raft::Health::kDamaged : raft::Health::kStalled;
+}
+
+void KvStore::SetApplyListener(std::shared_ptr<ApplyListener> listener) {
+  const MutexLock lock(mutex_);
+  apply_listener_.swap(listener);
+}
+
+std::shared_ptr<Mvcc> KvStore::mutable_mvcc() const {
+  const MutexLock lock(mutex_);
+  return mvcc_;
+}
+
+std::shared_ptr<ApplyListener> KvStore::apply_listener() const {
+  const MutexLock lock(mutex_);
+  return apply_listener_;
+}
+
+StateMetadata KvStore::metadata() const {
+  const MutexLock lock(mutex_);
+  return metadata_;
+}
+
+void KvStore::PublishUsers(std::shared_ptr<const Users> next) {
+  const MutexLock lock(mutex_);
+  metadata_.users = std::move(next);
+}
+
+void KvStore::PublishTokenEnds(std::shared_ptr<const TokenEnds> next) {
+  const MutexLock lock(mutex_);
+  metadata_.token_ends = std::move(next);
+}
+
+void KvStore::PublishMetadata(const StateMetadata& next) {
+  const MutexLock lock(mutex_);
+  metadata_ = next;
+}
+
+std::shared_ptr<Mvcc> KvStore::Replace(std::shared_ptr<Mvcc> map, StateMetadata next) {
+  const MutexLock lock(mutex_);
+  metadata_ = std::move(next);
+  return std::exchange(mvcc_, std::move(map));
+}
+
+}  // namespace kv

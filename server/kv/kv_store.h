@@ -1,0 +1,141 @@
+// KvStore is the read side of the state machine: the keys, leases, users and cluster metadata as of
+// the last applied log entry. Services, watches, limits and the monitor read through it. Nothing in
+// its public interface changes the data, so they must propose a command to the Replica for that.
+//
+// Each read is consistent at one revision and never waits for a disk write, but two calls may see
+// different revisions. A read is linearizable if the caller has first waited for a read index
+// (Replica::Read). Responses are etcdserverpb messages whose header contains only the revision;
+// server/api/services adds the rest.
+//
+// A KvMachine owns the store and publishes each applied batch or installed snapshot to it. The
+// store itself stays the same object. All functions are thread-safe unless stated otherwise.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <utility>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/status/statusor.h"
+#include "base/mutex.h"
+#include "server/kv/apply_listener.h"
+#include "server/kv/permissions.h"
+#include "server/kv/range.h"
+#include "server/kv/state_damage.h"
+#include "server/kv/state_metadata.h"
+#include "server/raft/members.h"
+#include "server/raft/message.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv {
+
+// A log entry, and the state after it.
+struct AppliedEntry {
+  const Entry* entry = nullptr;
+  Revision revision = 0;
+  uint64_t digest = 0;
+  int64_t time_ms = 0;
+};
+
+class KvStore {
+ public:
+  // Keys and leases.
+
+  // Fails if the key-values take more than `bytes_max`. Long reads stop when `should_continue`
+  // returns false. `meter` counts the result's memory (View::WithMeter).
+  using ShouldContinue = std::function<bool()>;
+  absl::StatusOr<etcdserverpb::RangeResponse> Range(const etcdserverpb::RangeRequest& request,
+                                                    uint64_t bytes_max = kResponseBytesMax,
+                                                    ShouldContinue should_continue = {},
+                                                    View::Meter meter = {}) const;
+  // Answers a request for one key from memory, or returns nothing. Never waits for the disk.
+  std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
+      const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
+  // Returns the response of Range in pages with about `page_bytes` of key-values each.
+  absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(etcdserverpb::RangeRequest request,
+                                                        uint64_t page_bytes,
+                                                        ShouldContinue should_continue = {},
+                                                        uint64_t sort_bytes_max = kResponseBytesMax,
+                                                        View::Meter sort_meter = {}) const;
+  // Returns a consistent view for other reads. It may outlive the store for a short time.
+  View Latest() const { return mvcc()->Latest(); }
+  // Returns the underlying multi-version map, which also has the leases, past revisions and size
+  // estimates. Don't keep the pointer, because installing a snapshot replaces the map.
+  std::shared_ptr<const Mvcc> mvcc() const;
+
+  // Authentication and quotas.
+
+  // Returns the users and roles. Their changes are visible before any later change of a key. So a
+  // reader that checks permissions after reading never returns data written after a revocation.
+  std::shared_ptr<const Users> users() const;
+  std::shared_ptr<const TokenEnds> token_ends() const;
+  // Returns permissions that also check the keys of leases. These checks read from the disk.
+  Permissions PermissionsWithLeases(const Principal& principal) const;
+  std::shared_ptr<const Quotas> quotas() const { return mvcc()->quotas(); }  // Null if none is set.
+
+  // Cluster metadata, as of applied().
+
+  raft::Members members() const;
+  uint32_t cluster_version() const;
+  uint32_t cluster_version_at_open() const { return cluster_version_at_open_; }
+  std::shared_ptr<const MaintenanceState> maintenance() const;  // Never null.
+  // Returns the clusters that this cluster has replaced, encoded by server/member/cluster. Reads
+  // the disk, and returns an empty string if that fails.
+  std::string Ancestors() const;
+
+  // Progress and health.
+
+  AppliedState applied_state() const { return mvcc()->applied_state(); }
+  Position applied() const { return applied_state().applied; }
+  // The index of the entry that is being applied right now, or 0.
+  Index applying() const { return applying_.load(std::memory_order_relaxed); }
+  // The size of the data that counts for the quota.
+  uint64_t data_bytes() const { return mvcc()->data_bytes(); }
+  raft::Health health() const;
+  // Returns false if the state is a placeholder or has diverged, and so must not answer clients.
+  bool IsTrusted() const { return damage() < StateDamage::Kind::kLost; }
+
+  // Notifications.
+
+  // Sets the listener for applied revisions; null removes it. A batch in progress may still
+  // notify the previous listener.
+  void SetApplyListener(std::shared_ptr<ApplyListener> listener);
+  // `record` gets the entries of each batch on the apply loop, before their result is readable.
+  // Not thread-safe: call this before the first entry is applied.
+  using Recorder = std::function<void(const AppliedState& before, std::span<const AppliedEntry>)>;
+  void SetRecorder(Recorder record) { record_ = std::move(record); }
+
+ private:
+  friend class KvMachine;  // The only writer.
+  friend class KvBackend;  // Needs mutable_mvcc() to maintain the files.
+
+  KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata, std::shared_ptr<StateDamage> findings);
+
+  std::shared_ptr<Mvcc> mutable_mvcc() const;
+  StateDamage::Kind damage() const { return damage_ ? damage_->kind() : StateDamage::Kind::kNone; }
+  std::shared_ptr<ApplyListener> apply_listener() const;
+  StateMetadata metadata() const;
+  // Users and tokens are published as soon as a command changes them, the rest after Mvcc::Commit.
+  void PublishUsers(std::shared_ptr<const Users> next);
+  void PublishTokenEnds(std::shared_ptr<const TokenEnds> next);
+  void PublishMetadata(const StateMetadata& next);
+  // Switches readers to a snapshot's map and metadata in one step, and returns the previous map.
+  std::shared_ptr<Mvcc> Replace(std::shared_ptr<Mvcc> map, StateMetadata next);
+
+  const std::shared_ptr<StateDamage> damage_;  // May be null.
+  const uint32_t cluster_version_at_open_;
+  Recorder record_;
+  std::atomic<Index> applying_ = 0;
+
+  mutable Mutex mutex_;
+  std::shared_ptr<Mvcc> mvcc_ ABSL_GUARDED_BY(mutex_);
+  StateMetadata metadata_ ABSL_GUARDED_BY(mutex_);
+  std::shared_ptr<ApplyListener> apply_listener_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

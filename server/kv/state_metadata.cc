@@ -1,0 +1,37 @@
+#include "server/kv/state_metadata.h"
+
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "base/status.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+
+absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t machine_version) {
+  StateMetadata metadata;
+  ASSIGN_OR_RETURN(const std::optional<std::string> members, view.GetMetadata(kMembersRow));
+  std::optional<raft::Members> decoded;
+  if (members) decoded = raft::DecodeMembers(*members);
+  ASSIGN_OR_RETURN(const std::optional<std::string> state, view.GetMetadata(kMaintenanceRow));
+  auto maintenance = std::make_shared<MaintenanceState>();
+  if (!decoded || !maintenance->ParseFromString(state.value_or(""))) {
+    return DamagedStateError("has no valid list of members");
+  }
+  metadata.members = *std::move(decoded);
+  metadata.maintenance = std::move(maintenance);
+  ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
+  if (version) metadata.cluster_version = ByteReader(*version).U32();
+  RETURN_IF_ERROR(CheckCanApply("the state", metadata.cluster_version, machine_version));
+  ASSIGN_OR_RETURN(metadata.lineage, Lineage::Read(view));
+  ASSIGN_OR_RETURN(Users users, UsersOf(view));
+  ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
+  std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
+  if (!token_ends) return DamagedStateError("has no valid list of ended tokens");
+  metadata.users = std::make_shared<Users>(std::move(users));
+  metadata.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
+  return metadata;
+}
+
+}  // namespace kv

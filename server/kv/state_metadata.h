@@ -1,0 +1,40 @@
+// The replicated state besides keys, leases and quotas, and the metadata rows that store it.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string_view>
+
+#include "absl/status/statusor.h"
+#include "server/kv/machine_version.h"
+#include "server/kv/maintenance.h"
+#include "server/kv/users.h"
+#include "server/raft/members.h"
+#include "storage/mvcc/lineage.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv {
+
+inline constexpr std::string_view kMembersRow = "members";
+inline constexpr std::string_view kClusterVersionRow = "cluster_version";
+inline constexpr std::string_view kMaintenanceRow = "maintenance";
+inline constexpr std::string_view kAncestorsRow = "ancestors";
+inline constexpr std::string_view kMismatchRow = "mismatch";
+inline constexpr std::string_view kTokensRow = "token-ends";
+// The metadata row with StateHash::sources (server/member/state_check.h). It is not replicated.
+inline constexpr std::string_view kSourcesRow = "sources";
+
+// Copies share the objects behind the pointers, so a change must replace such an object.
+struct StateMetadata {
+  // Fails if a row is damaged, or if the cluster version is above `machine_version`.
+  static absl::StatusOr<StateMetadata> Read(const View& view, uint32_t machine_version);
+
+  raft::Members members;
+  uint32_t cluster_version = kInitialMachineVersion;
+  std::shared_ptr<const MaintenanceState> maintenance;
+  std::shared_ptr<const Users> users;
+  std::shared_ptr<const TokenEnds> token_ends;
+  Lineage lineage;
+};
+
+}  // namespace kv

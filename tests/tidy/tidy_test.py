@@ -149,3 +149,51 @@ def test_modules_use_only_their_allowed_dependencies():
     assert files
     faults = check(files)
     assert not faults, "\n".join(faults)
+
+
+# Code that serves clients reads through KvStore and changes the state only by proposing a command. It must not get
+# hold of the state machine, which can apply entries and install snapshots.
+READ_ONLY_FOLDERS = ("server/api/", "server/kv/watch/", "server/ops/monitor/")
+MACHINE_HEADER = "server/kv/kv_machine.h"
+MACHINE_CLASS = re.compile(r"\b(KvMachine|StateMachine)\b")
+
+
+def reaching_the_machine(files):
+    """Returns the read-only files that name the state machine, or include its header directly or indirectly."""
+    includes = {
+        path: {match.group(1) for line in text.splitlines() if (match := INCLUDE.match(line))}
+        for path, text in files.items()
+    }
+    reaching = {MACHINE_HEADER}
+    while more := {path for path in files if includes[path] & reaching} - reaching:
+        reaching |= more
+    return [
+        path
+        for path, text in files.items()
+        if path.startswith(READ_ONLY_FOLDERS) and (path in reaching or MACHINE_CLASS.search(re.sub("//.*", "", text)))
+    ]
+
+
+def test_the_read_only_rule_finds_each_way_to_the_state_machine():
+    bad = {
+        "server/api/direct.cc": '#include "server/kv/kv_machine.h"',
+        "server/kv/watch/indirect.cc": '#include "server/kv/helper.h"',
+        "server/ops/monitor/declared.h": "class KvMachine;",
+        "server/api/by_interface.h": "StateMachine* machine = nullptr;",
+    }
+    good = {
+        "server/kv/helper.h": '#include "server/kv/kv_machine.h"',
+        "server/api/reader.cc": '#include "server/kv/kv_store.h"  // KvMachine writes to it.',
+    }
+    assert reaching_the_machine(bad | good) == list(bad)
+
+
+def test_services_cannot_reach_the_state_machine():
+    files = {
+        str(path.relative_to(ROOT)): path.read_text()
+        for path in sorted((ROOT / "server").rglob("*"))
+        if path.suffix in (".h", ".cc")
+    }
+    assert MACHINE_HEADER in files
+    assert all((ROOT / folder).is_dir() for folder in READ_ONLY_FOLDERS)
+    assert not reaching_the_machine(files), "use KvStore or KvBackend instead of KvMachine"

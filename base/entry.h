@@ -26,6 +26,11 @@ struct Position {
   friend auto operator<=>(const Position&, const Position&) = default;
 };
 
+// Whether a log that ends at `last` is more up-to-date, as Raft defines it, than one at `other`.
+inline bool IsNewer(Position last, Position other) {
+  return last.term != other.term ? last.term > other.term : last.index > other.index;
+}
+
 // Raft's persistent state (Ongaro §3.4): a member makes it durable before it responds. Term and
 // vote are always written together.
 struct HardState {

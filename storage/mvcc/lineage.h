@@ -15,20 +15,13 @@
 
 #include "absl/status/statusor.h"
 #include "base/entry.h"
+#include "base/timeline_id.h"
 
 namespace kv {
 
 class View;
 
 inline constexpr std::string_view kLineageRow = "lineage";
-
-// Each fork of a cluster is backed up as a separate timeline. Timeline 0 uses the cluster ID, and
-// the IDs of later timelines differ from it in the top 16 bits.
-inline uint64_t TimelineId(uint64_t cluster_id, uint64_t number) {
-  return cluster_id ^ (number << 48);
-}
-inline uint64_t TimelineNumber(uint64_t cluster_id, uint64_t id) { return (cluster_id ^ id) >> 48; }
-inline bool IsSameCluster(uint64_t id, uint64_t other_id) { return (id ^ other_id) << 16 == 0; }
 
 // What a backup recorded about one log entry. 0 means that a field is unknown.
 struct EntryClaim {

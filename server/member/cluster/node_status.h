@@ -11,11 +11,6 @@
 
 namespace kv::cluster {
 
-// Whether a log that ends at `last` is more up-to-date, as Raft defines it, than one at `other`.
-inline bool IsNewer(Position last, Position other) {
-  return last.term != other.term ? last.term > other.term : last.index > other.index;
-}
-
 using NodeStatus = kvd::internal::NodeStatus;
 using Holding = kvd::internal::Holding;      // A summary of a member's log and state.
 using Ancestors = kvd::internal::Ancestors;  // The clusters that were given up (fork.h).

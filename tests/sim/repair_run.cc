@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "server/member/cluster/recovery_plan.h"
+#include "client/kvctl/recovery/recovery_plan.h"
 
 namespace kv::sim {
 namespace {

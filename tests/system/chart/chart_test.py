@@ -239,7 +239,7 @@ def test_each_restore_command_works_after_each_earlier_restore():
 
     headings = "From the continuous backup", "From a file on your machine", "From a claim"
     commands = [options(blocks("docs/kubernetes-repair.md", heading)[0]) for heading in headings]
-    plans = (ROOT / "tests/unit/member/cluster/recovery/backup.txt").read_text()
+    plans = (ROOT / "tests/unit/client/recovery/backup.txt").read_text()
     commands.append(options(re.search(r"helm upgrade .* restore.enabled=true .*", plans)[0]))
     backup = {"backup": {"url": "s3://bucket/kvd", "secretName": "backup"}}
     for source in (

@@ -2,7 +2,7 @@ kv_test_library(founding_cluster LONG SRCS founding_cluster.cc DEPS kv_cluster)
 
 kv_test(cluster_test LABEL unit
   SRCS added_member_test.cc discovery_test.cc founding_script_test.cc founding_test.cc hello_test.cc
-       identity_test.cc join_test.cc lone_voter_test.cc recovery_script_test.cc shutdown_policy_test.cc
+       identity_test.cc join_test.cc lone_voter_test.cc shutdown_policy_test.cc
   DEPS kv_founding_cluster kv_script)
 kv_test(founding_explore_test LABEL explore LONG SRCS founding_explore_test.cc DEPS kv_founding_cluster)
 

@@ -1,4 +1,4 @@
-// The commands of the scripts in tests/unit/member/cluster/recovery. A script describes the
+// The commands of the scripts in tests/unit/client/recovery. A script describes the
 // processes of a lost cluster, and prints the recovery plan or the decision of --force-new-cluster.
 //
 //   member NAME last=INDEX/TERM [of=a,b,c] [cluster=C] [leader=NAME] [commit=INDEX] [revision=R]
@@ -22,7 +22,7 @@
 
 #include "base/status.h"
 #include "server/member/cluster/force.h"
-#include "server/member/cluster/recovery_plan.h"
+#include "client/kvctl/recovery/recovery_plan.h"
 #include "server/replica/forward.h"
 #include "storage/mvcc/lineage.h"
 #include "tests/support/script.h"
@@ -180,7 +180,7 @@ class RecoveryVocabulary {
 };
 
 TEST_CASE("recovery plans and decisions match the scripts") {
-  CHECK(RunScripts<RecoveryVocabulary>("tests/unit/member/cluster/recovery") == "");
+  CHECK(RunScripts<RecoveryVocabulary>("tests/unit/client/recovery") == "");
 }
 
 }  // namespace

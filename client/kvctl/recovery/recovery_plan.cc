@@ -1,4 +1,4 @@
-#include "server/member/cluster/recovery_plan.h"
+#include "client/kvctl/recovery/recovery_plan.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>

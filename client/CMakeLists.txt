@@ -15,6 +15,9 @@ kv_module(client COLD
        absl::strings absl::time)
 target_include_directories(kv_client PUBLIC include)
 
+# A separate library, so that the simulation can follow plans without linking gRPC.
+kv_module(recovery_plan COLD SRCS kvctl/recovery/recovery_plan.cc DEPS kv_base kv_recovery_rules)
+
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl COLD
   SRCS kvctl/cli/arguments.cc kvctl/cli/completion.cc kvctl/cli/completion_names.cc kvctl/cli/contexts.cc
@@ -41,7 +44,7 @@ kv_module(kvctl COLD
        kvctl/offline/host_secrets.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json Threads::Threads
        kv_password_hash kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
-       ZLIB::ZLIB CLI11::CLI11)
+       ZLIB::ZLIB CLI11::CLI11 kv_recovery_plan)
 # CLI11 is slow to compile, so a change of another file should not compile it again.
 set_source_files_properties(kvctl/cli/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 

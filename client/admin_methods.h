@@ -8,6 +8,8 @@ namespace kv::client {
 
 inline constexpr Method<kvd::v1::NodeStatusRequest, kvd::v1::NodeStatusResponse> kNodeStatus{
     "/kvd.v1.Admin/NodeStatus", Kind::kRead};
+inline constexpr Method<kvd::v1::RecoveryFactsRequest, kvd::v1::RecoveryFactsResponse>
+    kRecoveryFacts{"/kvd.v1.Admin/RecoveryFacts", Kind::kRead};
 inline constexpr Method<kvd::v1::RecoverPlanRequest, kvd::v1::RecoverPlanResponse> kRecoverPlan{
     "/kvd.v1.Admin/RecoverPlan", Kind::kRead};
 inline constexpr Method<kvd::v1::ForgetClusterRequest, kvd::v1::ForgetClusterResponse>

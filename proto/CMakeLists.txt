@@ -43,6 +43,7 @@ kv_protos(admin_messages COLD
   DEPS kv_request_messages)
 kv_protos(trace_messages COLD PROTOS otlp/trace DEPS protobuf::libprotobuf)
 kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)
+kv_module(recovery_rules COLD SRCS recovery_rules.cc DEPS kv_proto absl::time fmt::fmt)
 
 # Each line of the table becomes a string literal.
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS kubernetes/fields.txt)

@@ -9,140 +9,33 @@
 #include "base/runtime/completion.h"
 #include "base/status.h"
 #include "server/member/cluster/hello.h"
+#include "server/member/cluster/recovery_facts.h"
 #include "storage/disk/disk_watch.h"
 
 namespace kv {
 namespace {
 
-using cluster::PeerStatus;
-using cluster::State;
-
-kvd::v1::State ToApi(State state) {
-  switch (state) {
-    case State::kBlank:
-      return kvd::v1::STATE_BLANK;
-    case State::kPromised:
-      return kvd::v1::STATE_PROMISED;
-    case State::kMember:
-      return kvd::v1::STATE_MEMBER;
-    case State::kRemoved:
-      return kvd::v1::STATE_REMOVED;
-    case State::kHalted:
-      return kvd::v1::STATE_HALTED;
-    case State::kStale:
-      return kvd::v1::STATE_STALE;
-  }
-  return kvd::v1::STATE_UNSPECIFIED;
-}
-
-kvd::v1::Log ToWire(const cluster::Holding& holds) {
-  kvd::v1::Log log;
-  log.set_term(holds.term());
-  log.set_last_index(holds.last().index());
-  log.set_last_term(holds.last().term());
-  log.set_commit_index(holds.commit());
-  log.set_revision(holds.revision());
-  log.set_time_ms(holds.time_ms());
-  return log;
-}
-
-kvd::v1::NodeStatusResponse ToWire(const cluster::NodeStatus& node_status) {
-  kvd::v1::NodeStatusResponse response;
-  response.set_name(node_status.name());
-  response.set_state(ToApi(cluster::StateOf(node_status)));
-  response.set_cluster_id(node_status.cluster_id());
-  response.set_member_id(node_status.member_id());
-  response.set_leader_id(node_status.leader_id());
-  response.set_node_uuid(node_status.node_uuid());
-  response.set_version(node_status.version());
-  *response.mutable_peer_urls() = node_status.peer_urls();
-  *response.mutable_client_urls() = node_status.client_urls();
-  if (node_status.has_holds()) *response.mutable_log() = ToWire(node_status.holds());
-  return response;
-}
-
 // The status of this process, with details that other processes do not receive.
 kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& node_status) {
-  kvd::v1::NodeStatusResponse response = ToWire(node_status);
+  kvd::v1::NodeStatusResponse response = cluster::ToApi(node_status);
+  response.clear_recovery();
   const MembershipStatus now = node.membership_status();
-  response.set_state(ToApi(now.state));
+  response.set_state(cluster::ToApi(now.state));
   for (const std::string& wait : WaitsOf(node)) response.add_waits(wait);
   response.mutable_warnings()->Assign(now.warnings.begin(), now.warnings.end());
   return response;
 }
 
-kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
-  kvd::v1::RecoverPlanResponse::Backup backup;
-  backup.set_url(end.url);
-  backup.set_key_file(end.key_file);
-  backup.set_cluster_id(end.cluster_id);
-  backup.set_error(end.error);
-  backup.set_complete(end.complete);
-  backup.set_foreign(end.foreign);
-  backup.set_ancestors(end.ancestors.SerializeAsString());
-  backup.set_continued_by(end.continued_by);
-  backup.set_restored_from(end.restored_from.cluster_id);
-  backup.set_restored_revision(end.restored_from.revision);
-  if (!end.error.empty()) return backup;
-  *backup.mutable_log() = ToWire(cluster::MakeHolding(0, end.last, end.last.index, {}));
-  backup.mutable_log()->set_revision(end.revision);
-  backup.mutable_log()->set_time_ms(end.time_ms);
-  return backup;
-}
-
-cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
-  cluster::RecoveryFacts facts;
-  for (const auto& process : request.processes()) {
-    const absl::Status unknown = absl::UnknownError(process.error());
-    facts.processes.push_back({.who = {process.name(), cluster::ToVector(process.peer_urls())},
-                               .node_status = process.report().empty()
-                                                  ? unknown
-                                                  : cluster::DecodeHelloAnswer(process.report())});
-  }
-  for (const auto& backup : request.backups()) {
-    const kvd::v1::Log& log = backup.log();
-    facts.backups.push_back(
-        {.url = backup.url(),
-         .key_file = backup.key_file(),
-         .cluster_id = backup.cluster_id(),
-         .error = backup.error(),
-         .last = {.index = log.last_index(), .term = log.last_term()},
-         .revision = log.revision(),
-         .time_ms = log.time_ms(),
-         .complete = backup.complete(),
-         .ancestors = cluster::DecodeAncestors(backup.ancestors()),
-         .foreign = backup.foreign(),
-         .continued_by = backup.continued_by(),
-         .restored_from = {backup.restored_from(), backup.restored_revision()}});
-  }
-  return cluster::WithoutDuplicates(facts);
-}
-
-kvd::v1::RecoverPlanResponse MakePlan(const Node& node, const cluster::RecoveryFacts& facts,
-                                      const cluster::Deployment& deployment) {
-  kvd::v1::RecoverPlanResponse response;
-  for (const PeerStatus& peer : facts.processes) {
-    kvd::v1::RecoverPlanResponse::Process* process = response.add_processes();
-    process->set_name(peer.who.name);
-    process->mutable_peer_urls()->Assign(peer.who.peer_urls.begin(), peer.who.peer_urls.end());
-    if (!peer.node_status.ok()) {
-      process->set_error(std::string(Message(peer.node_status.status())));
-    } else {
-      const bool own = &peer == &facts.processes.front() && peer.who.name == deployment.name;
-      *process->mutable_node_status() =
-          own ? Own(node, *peer.node_status) : ToWire(*peer.node_status);
-      process->set_report(cluster::EncodeHello(*peer.node_status));
-    }
-  }
-  for (const cluster::BackupEnd& end : facts.backups) *response.add_backups() = ToWire(end);
-  cluster::RecoveryPlan plan = cluster::PlanRecovery(facts, deployment);
-  response.set_verdict(std::move(plan.verdict));
-  response.set_loss(std::move(plan.loss));
-  response.mutable_not_asked()->Assign(plan.not_asked.begin(), plan.not_asked.end());
-  response.mutable_steps()->Assign(plan.steps.begin(), plan.steps.end());
-  response.set_survivor(std::move(plan.survivor));
-  response.set_cluster_id(plan.cluster_id);
-  return response;
+kvd::v1::RecoveryFactsResponse::Deployment DeploymentOf(const Config& config) {
+  std::error_code ignored;
+  kvd::v1::RecoveryFactsResponse::Deployment deployment;
+  deployment.set_data_dir(std::filesystem::absolute(config.data_dir, ignored).string());
+  deployment.set_discovers(config.discovery.on());
+  deployment.set_restores(!config.node.restore.from.empty());
+  deployment.set_kubernetes_statefulset(config.discovery.statefulset);
+  deployment.set_kubernetes_namespace(config.discovery.kubernetes_namespace);
+  deployment.set_helm_chart(config.discovery.helm_chart);
+  return deployment;
 }
 
 // Whether a port has TLS, and all ports without TLS are closed to other machines.
@@ -215,17 +108,6 @@ std::vector<std::string> WaitsOf(const Node& node) {
 
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                                      const Config& config) {
-  std::error_code ignored;
-  const cluster::Deployment deployment{
-      .name = config.name,
-      .data_dir = std::filesystem::absolute(config.data_dir, ignored),
-      .discovers = config.discovery.on(),
-      .restores = !config.node.restore.from.empty(),
-      .statefulset = config.discovery.statefulset,
-      .kubernetes_namespace = config.discovery.kubernetes_namespace,
-      .helm_chart = config.discovery.helm_chart.empty()
-                        ? fmt::format("kvd-{}.tgz", config.node.member.version)
-                        : config.discovery.helm_chart};
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
     node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](
@@ -236,14 +118,16 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       caller.Answer(std::move(response));
     });
   };
-  handlers.plan = [node, deployment](const api::Call& call,
-                                     const kvd::v1::RecoverPlanRequest& request,
-                                     api::Done<kvd::v1::RecoverPlanResponse> done) {
+  handlers.recovery_facts = [node, deployment = DeploymentOf(config)](
+                                const api::Call& call,
+                                api::Done<kvd::v1::RecoveryFactsResponse> done) {
     auto answer = [node, deployment, caller = Answered(std::move(done))](
                       const cluster::RecoveryFacts& facts) mutable {
-      caller.Answer(MakePlan(*node, facts, deployment));
+      kvd::v1::RecoveryFactsResponse response = cluster::ToApi(facts);
+      *response.mutable_self() = Own(*node, *facts.processes.front().node_status);
+      *response.mutable_deployment() = deployment;
+      caller.Answer(std::move(response));
     };
-    if (request.processes_size() > 0) return answer(FromWire(request));
     node->GatherFacts(std::min(BackupSurvey::kTimeout, call.timeout / 2), std::move(answer));
   };
   handlers.forget = [node](uint64_t cluster_id, api::Done<kvd::v1::ForgetClusterResponse> done) {

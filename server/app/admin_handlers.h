@@ -3,7 +3,6 @@
 
 #include "server/api/services/cluster/admin_service.h"
 #include "server/app/port_security.h"
-#include "client/kvctl/recovery/recovery_plan.h"
 #include "server/member/node.h"
 
 namespace kv {

@@ -364,7 +364,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
               self.cluster_id(), backup_timeout,
               machine_ ? Lineage::Read(machine_->store().Latest()).value_or(Lineage()) : Lineage(),
               [seen = std::move(seen), done = std::move(done)](BackupSurvey::Found found) mutable {
-                std::move(done)(cluster::WithoutDuplicates({seen, std::move(found.ends)}));
+                std::move(done)(cluster::RecoveryFacts{seen, std::move(found.ends)});
               });
         });
   });

@@ -370,7 +370,7 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
         fmt::format(
             "--restore-from may be left over from an earlier restore: {} has a backup of {}",
             end.url,
-            end.error.empty() ? DescribeBackup(end)
+            end.error.empty() ? recovery::DescribeBackup(ToApi(end))
                               : fmt::format("cluster {:x} ({})", end.cluster_id, end.error)),
         "remove the --restore-* flags (Helm: restore.enabled=false), and follow \"kvctl recover "
         "plan\"",
@@ -498,20 +498,21 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
             : "correct that error, or move the folder of that cluster out of the backup");
   }
   if (config.restore.fetches_backup()) return DecideForRestoreFrom(ends, config);
-  const std::vector<cluster::BackupEnd> candidates = RestoreCandidates(seen);
-  if (candidates.size() != 1 || !candidates.front().complete) {
+  const std::vector<recovery::Backup> candidates = recovery::RestoreCandidates(ToApi(seen));
+  if (candidates.size() != 1 || !candidates.front().complete()) {
     std::vector<std::string> described;
-    for (const cluster::BackupEnd& end : candidates)
-      described.push_back(DescribeBackup(end) + (end.complete ? "" : " with missing objects"));
+    for (const recovery::Backup& end : candidates)
+      described.push_back(recovery::DescribeBackup(end) +
+                          (end.complete() ? "" : " with missing objects"));
     return WaitBesideBackup(
         fmt::format("{} has no single unbroken history, so it is unclear which state there is the "
                     "newest: {}",
                     ends.front().url, fmt::join(described, ", or ")),
         "run \"kvctl recover plan\", which prints the commands that restore each");
   }
-  const cluster::BackupEnd& newest = candidates.front();
+  const recovery::Backup& newest = candidates.front();
   const std::string found =
-      fmt::format("{} has a backup of cluster {:x}", newest.url, newest.cluster_id);
+      fmt::format("{} has a backup of cluster {:x}", newest.url(), newest.cluster_id());
   if (config.restore.on_total_loss != OnTotalLoss::kRestore) {
     return WaitBesideBackup(found,
                             "restore it: start all members with --bootstrap-on-total-loss=restore");
@@ -522,9 +523,9 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
         fmt::format("an operator, because {} may still have the data of cluster {:x}. Next: move "
                     "{} away, and add this member to that cluster again. If that cluster is lost, "
                     "restart this member",
-                    who.name, newest.cluster_id, config.storage.data_dir)};
+                    who.name, newest.cluster_id(), config.storage.data_dir)};
   }
-  if (facts.automatic_restore && facts.restore->revision != newest.revision) {
+  if (facts.automatic_restore && facts.restore->revision != newest.log().revision()) {
     return {
         "an operator, because the backup has changed since kvd restored it. Next: check the "
         "mounts; to restore it again, move the files of all members away"};
@@ -535,7 +536,7 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
       .wait = fmt::format("{}; kvd restores it when it has not grown for {} s, and all founders "
                           "answer without data",
                           found, absl::ToInt64Seconds(quiet)),
-      .restore = unchanged_for >= quiet ? newest.cluster_id : 0};
+      .restore = unchanged_for >= quiet ? newest.cluster_id() : 0};
 }
 
 }  // namespace kv

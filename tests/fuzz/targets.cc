@@ -68,7 +68,7 @@ class FuzzedMember final : private ProcessHooks {
                                               .slow_tolerance = options.slow_tolerance});
     const auto refuse = [](auto done) { std::move(done)(absl::UnavailableError("not a process")); };
     parts.admin = {.node_status = refuse,
-                   .plan = [refuse](const auto&, auto, auto done) { refuse(std::move(done)); },
+                   .recovery_facts = [refuse](const auto&, auto done) { refuse(std::move(done)); },
                    .forget = [refuse](uint64_t, auto done) { refuse(std::move(done)); }};
     services_.emplace(options, parts);
     KV_CHECK(services_->Start().ok(), "the client port does not open");

@@ -52,7 +52,7 @@ std::string WordAfter(const std::vector<std::string>& texts, std::string_view pr
 
 // If the plan offers several backups, keeps only the steps for the one with the highest revision.
 // The simulation runs no drills, so that is the cluster that the operator created last.
-cluster::RecoveryPlan ChooseLatestBackup(cluster::RecoveryPlan plan) {
+kvctl::RecoveryPlan ChooseLatestBackup(kvctl::RecoveryPlan plan) {
   const auto offered = [](const std::string& step) {
     if (!step.starts_with("to keep cluster ")) return Revision{0};
     return ParseNumber<Revision>(WordAfter({step}, "(revision ")).value_or(0);
@@ -88,6 +88,14 @@ void CheckIncludes(const std::set<std::string>& held, const std::set<std::string
 }
 
 }  // namespace
+
+recovery::Facts AsKvctlSees(const cluster::RecoveryFacts& gathered, const ClusterOptions& options) {
+  recovery::Facts facts = kvctl::WithoutDuplicates(cluster::ToApi(gathered));
+  facts.mutable_self()->set_name("any");
+  facts.mutable_deployment()->set_data_dir("/data");
+  facts.mutable_deployment()->set_discovers(options.join);
+  return facts;
+}
 
 RecoveryRun::RecoveryRun(uint64_t seed, bool trace, bool trace_wire)
     : cluster_(DrawRecoveryCluster(seed, trace, trace_wire)),
@@ -250,7 +258,7 @@ bool RecoveryRun::Recover() {
   for (int attempt = 0; attempt < 10; ++attempt) {
     scheduler_.RunFor(5 * kSecond);
     const Keys wanted = Reachable(current_);
-    const cluster::RecoveryPlan plan = ChooseLatestBackup(AskForPlan());
+    const kvctl::RecoveryPlan plan = ChooseLatestBackup(AskForPlan());
     if (plan.verdict.ends_with("needs no recovery")) {
       CheckHas(wanted);
       return true;
@@ -277,7 +285,7 @@ bool RecoveryRun::Recover() {
 }
 
 // As kvctl does, with a random set of endpoints.
-cluster::RecoveryPlan RecoveryRun::AskForPlan() {
+kvctl::RecoveryPlan RecoveryRun::AskForPlan() {
   cluster::RecoveryFacts all;
   while (all.processes.empty() || scheduler_.Below(3) == 0) {
     Host& host = DrawHost();
@@ -291,15 +299,13 @@ cluster::RecoveryPlan RecoveryRun::AskForPlan() {
         });
     cluster_.Await("a plan", [&] { return answered || !host.up(); }, kOperatorTimeout);
   }
-  cluster::RecoveryPlan plan =
-      PlanRecovery(WithoutDuplicates(all),
-                   {.name = "any", .data_dir = "/data", .discovers = cluster_.options().join});
+  kvctl::RecoveryPlan plan = kvctl::PlanRecovery(AsKvctlSees(all, cluster_.options()));
   cluster_.Note(nullptr, fmt::format("plan: {}: {}", plan.verdict, fmt::join(plan.steps, " | ")));
   return plan;
 }
 
 // Returns false if kvd refuses the command, because the backup has advanced since the plan.
-bool RecoveryRun::FollowCommands(const cluster::RecoveryPlan& plan, const Keys& wanted) {
+bool RecoveryRun::FollowCommands(const kvctl::RecoveryPlan& plan, const Keys& wanted) {
   const Revision seen = highest_revision_;
   const std::string flag = WordAfter(plan.steps, "--force-new-cluster=");
   if (flag.empty()) {
@@ -390,7 +396,7 @@ void RecoveryRun::ResolveFork() {
     if (halted == cluster_.hosts().end()) return;
     if (Leader()->process->node->membership_status().warnings.empty())
       FailRun("the new cluster does not report the fork");
-    const cluster::RecoveryPlan plan = AskForPlan();
+    const kvctl::RecoveryPlan plan = AskForPlan();
     const uint64_t old = ParseId(WordAfter({plan.verdict}, "has replaced cluster "));
     if (old == 0) FailRun("the plan does not report the fork");
     if (attempt == 0 && scheduler_.Below(4) == 0) {
@@ -411,8 +417,8 @@ void RecoveryRun::LoseSuccessor(uint64_t old) {
   for (Host& host : cluster_.hosts()) {
     if (!HasHalted(host)) Wipe(host);
   }
-  const cluster::RecoveryPlan plan = AskForPlan();
-  cluster::RecoveryPlan first = plan;
+  const kvctl::RecoveryPlan plan = AskForPlan();
+  kvctl::RecoveryPlan first = plan;
   const auto is_second = [](const std::string& step) { return step.starts_with("or keep"); };
   first.steps.erase(std::ranges::find_if(first.steps, is_second), first.steps.end());
   if (!WordAfter(first.steps, "kvctl backup restore ").empty()) {

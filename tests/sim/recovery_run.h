@@ -17,10 +17,14 @@
 #include <string_view>
 
 #include "client/kvctl/recovery/recovery_plan.h"
+#include "server/member/cluster/recovery_facts.h"
 #include "tests/sim/run.h"
 #include "tests/support/memory_store.h"
 
 namespace kv::sim {
+
+// Converts what the members have gathered to the input of kvctl::PlanRecovery.
+recovery::Facts AsKvctlSees(const cluster::RecoveryFacts& gathered, const ClusterOptions& options);
 
 class RecoveryRun {
  public:
@@ -58,8 +62,8 @@ class RecoveryRun {
 
   // The operator.
   bool Recover();  // False: no data is left.
-  cluster::RecoveryPlan AskForPlan();
-  bool FollowCommands(const cluster::RecoveryPlan& plan, const Keys& wanted);
+  kvctl::RecoveryPlan AskForPlan();
+  bool FollowCommands(const kvctl::RecoveryPlan& plan, const Keys& wanted);
   bool Force(Host& host, uint64_t given_up);
   void Restore(uint64_t cluster_id, const backup::Target& target);
   void ResolveFork();

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "client/kvctl/recovery/recovery_plan.h"
+#include "tests/sim/recovery_run.h"
 
 namespace kv::sim {
 namespace {
@@ -178,12 +179,13 @@ void RepairRun::RunPassingErrors() {
 // data away only on the condition that the errors stay.
 void RepairRun::CheckPlan(Host& host) {
   if (!host.up() || scheduler_.Below(4) != 0) return;
-  host.process->node->GatherFacts(absl::Seconds(1), [this](const cluster::RecoveryFacts& facts) {
-    for (const auto& [who, status] : facts.processes) {
-      if (!status.ok() || (!status->has_holds() && !status->unreadable())) return;
+  host.process->node->GatherFacts(absl::Seconds(1), [this](const cluster::RecoveryFacts& found) {
+    const recovery::Facts facts = AsKvctlSees(found, cluster_.options());
+    for (const recovery::Process& process : facts.processes()) {
+      const kvd::v1::NodeStatusResponse& status = process.node_status();
+      if (!status.has_log() && !status.recovery().unreadable()) return;
     }
-    const auto plan = PlanRecovery(
-        facts, {.name = "any", .data_dir = "/data", .discovers = cluster_.options().join});
+    const kvctl::RecoveryPlan plan = kvctl::PlanRecovery(facts);
     const std::string steps = fmt::format("{}", fmt::join(plan.steps, " | "));
     const auto says = [&steps](const char* words) { return steps.find(words) != steps.npos; };
     if (says("--force") || says("empty") || says("delete ") ||

@@ -1,5 +1,6 @@
 // Commands for a cluster that lost its quorum or its disks: recover plan, cluster forget.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <tuple>
@@ -9,13 +10,13 @@
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/table.h"
+#include "client/kvctl/recovery/recovery_plan.h"
 #include "client/kvctl/remote/survey.h"
 
 namespace kv::kvctl {
 namespace {
 
 using kvd::v1::RecoverPlanResponse;
-using Planned = client::Answer<RecoverPlanResponse>;
 
 const Row kPlanHead = {"name",      "state",    "cluster", "member", "last entry",
                        "committed", "revision", "time",    ""};
@@ -63,48 +64,152 @@ std::string PlanText(const RecoverPlanResponse& plan) {
   return text;
 }
 
-// Asks all endpoints for a plan, because each may reach different processes. Then it sends all
-// their findings to one endpoint, and returns the merged plan.
-Planned AskForPlan(const Session& session, absl::Duration timeout) {
-  const auto ask = [&](const std::string& endpoint,
-                       const kvd::v1::RecoverPlanRequest& request = {}) {
-    return session.CallAt(endpoint, client::kRecoverPlan, request, timeout);
-  };
-  const std::vector<std::string>& endpoints = session.options().endpoints;
-  const std::vector<Planned> plans = AskAll(endpoints, ask);
-  // Prefer an endpoint that can read the backup, because its plan restores on its own machine.
-  const auto best = std::ranges::max_element(plans, {}, [&](const Planned& planned) {
+// The answer of one endpoint. Unless `status` is an error, exactly one response has processes.
+struct EndpointFindings {
+  std::string endpoint;
+  absl::Status status;
+  recovery::Facts facts = {};
+  RecoverPlanResponse old_plan = {};  // 0.3.0 reports no facts, but builds the plan itself.
+};
+
+// Tries the old method first, which a newer server refuses immediately. The other order would wait
+// for the timeout, because a 0.3.0 process that is not a member answers unknown methods with
+// UNAVAILABLE.
+EndpointFindings AskForFindings(const Session& session, const std::string& endpoint,
+                                absl::Duration timeout) {
+  const auto old = session.CallAt(endpoint, client::kRecoverPlan, {}, timeout);
+  if (!absl::IsFailedPrecondition(old.status))
+    return {.endpoint = endpoint, .status = old.status, .old_plan = old.response};
+  const auto answer = session.CallAt(endpoint, client::kRecoveryFacts, {}, timeout);
+  return {.endpoint = endpoint, .status = answer.status, .facts = answer.response};
+}
+
+// Chooses the endpoint that the plan's commands refer to, among those that have filled in
+// `response`. One that can read the backup is preferred, because the restore runs on its machine.
+template <typename Response>
+const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
+                                     Response EndpointFindings::* response) {
+  return *std::ranges::max_element(all, {}, [response](const EndpointFindings& findings) {
+    const Response& own = findings.*response;
     std::pair<uint64_t, uint64_t> newest;
-    for (const auto& process : planned.response.processes()) {
+    for (const auto& process : own.processes()) {
       const kvd::v1::Log& log = process.node_status().log();
       newest = std::max(newest, {log.last_term(), log.last_index()});
     }
-    const auto backups =
-        std::ranges::count_if(planned.response.backups(), &RecoverPlanResponse::Backup::has_log);
-    return std::tuple(planned.ok(), backups, newest);
+    const auto backups = std::ranges::count_if(own.backups(), &Response::Backup::has_log);
+    return std::tuple(!own.processes().empty(), backups, newest);
   });
-  if (plans.size() == 1 || best->response.processes().empty()) return *best;
-  kvd::v1::RecoverPlanRequest all;
-  *all.add_processes() = best->response.processes(0);
-  *all.mutable_backups() = best->response.backups();
-  for (size_t i = 0; i < plans.size(); ++i) {
-    all.mutable_processes()->MergeFrom(plans[i].response.processes());
-    all.mutable_backups()->MergeFrom(plans[i].response.backups());
-    if (plans[i].ok()) continue;
-    RecoverPlanResponse::Process& silent = *all.add_processes();
-    silent.set_name(endpoints[i]);
-    silent.set_error(client::WhyUnreachable(plans[i].status).value_or(Text(plans[i].status)));
+}
+
+// Returns the best endpoint's response with the processes and backups of all endpoints. Its own
+// process stays first, and an endpoint that has failed becomes a process that did not answer.
+template <typename Response>
+Response MergeFindings(const std::vector<EndpointFindings>& all,
+                       Response EndpointFindings::* response) {
+  Response merged = BestEndpoint(all, response).*response;
+  merged.mutable_processes()->DeleteSubrange(1, merged.processes_size() - 1);
+  for (const EndpointFindings& findings : all) {
+    merged.mutable_processes()->MergeFrom((findings.*response).processes());
+    merged.mutable_backups()->MergeFrom((findings.*response).backups());
+    if (findings.status.ok()) continue;
+    auto& silent = *merged.add_processes();
+    silent.set_name(findings.endpoint);
+    silent.set_error(client::WhyUnreachable(findings.status).value_or(Text(findings.status)));
   }
-  return ask(endpoints[static_cast<size_t>(best - plans.begin())], all);
+  return merged;
+}
+
+absl::Status PlanError(const absl::Status& status, const std::string& endpoint) {
+  return {status.code(), ErrorText(status, client::WriteOutcome::kNotDone, endpoint)};
+}
+
+// If no endpoint has reported facts, lets a 0.3.0 server build one plan from all findings.
+absl::StatusOr<RecoverPlanResponse> PlanOnOldServer(const Session& session,
+                                                    const std::vector<EndpointFindings>& all,
+                                                    absl::Duration timeout) {
+  const EndpointFindings& best = BestEndpoint(all, &EndpointFindings::old_plan);
+  if (!best.status.ok()) return PlanError(best.status, best.endpoint);
+  if (all.size() == 1 || best.old_plan.processes().empty()) return best.old_plan;
+  const RecoverPlanResponse merged = MergeFindings(all, &EndpointFindings::old_plan);
+  kvd::v1::RecoverPlanRequest request;
+  *request.mutable_processes() = merged.processes();
+  *request.mutable_backups() = merged.backups();
+  const auto answer = session.CallAt(best.endpoint, client::kRecoverPlan, request, timeout);
+  if (!answer.ok()) return PlanError(answer.status, best.endpoint);
+  return answer.response;
+}
+
+// Converts a plan and its facts to the message that kvctl prints.
+RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan& plan) {
+  RecoverPlanResponse output;
+  for (const recovery::Process& process : facts.processes()) {
+    RecoverPlanResponse::Process& row = *output.add_processes();
+    row.set_name(process.name());
+    *row.mutable_peer_urls() = process.peer_urls();
+    row.set_error(process.error());
+    if (!process.has_node_status()) continue;
+    *row.mutable_node_status() = process.node_status();
+    row.mutable_node_status()->clear_recovery();
+  }
+  *output.mutable_processes(0)->mutable_node_status() = facts.self();  // It says what it waits for.
+  for (const recovery::Backup& backup : facts.backups()) {
+    RecoverPlanResponse::Backup& row = *output.add_backups();
+    row.set_url(backup.url());
+    row.set_key_file(backup.key_file());
+    row.set_cluster_id(backup.cluster_id());
+    if (backup.has_log()) *row.mutable_log() = backup.log();
+    row.set_error(backup.error());
+    row.set_complete(backup.complete());
+    row.set_foreign(backup.foreign());
+    row.set_continued_by(backup.continued_by());
+    row.set_restored_from(backup.restored_from());
+    row.set_restored_revision(backup.restored_revision());
+  }
+  output.set_verdict(plan.verdict);
+  output.set_loss(plan.loss);
+  output.mutable_not_asked()->Assign(plan.not_asked.begin(), plan.not_asked.end());
+  output.mutable_steps()->Assign(plan.steps.begin(), plan.steps.end());
+  output.set_survivor(plan.survivor);
+  output.set_cluster_id(plan.cluster_id);
+  return output;
+}
+
+// Asks all endpoints, because each may reach different processes and backups.
+absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
+                                                      absl::Duration timeout) {
+  const std::vector<EndpointFindings> all = AskAll(
+      session.options().endpoints,
+      [&](const std::string& endpoint) { return AskForFindings(session, endpoint, timeout); });
+  if (BestEndpoint(all, &EndpointFindings::facts).facts.processes().empty())
+    return PlanOnOldServer(session, all, timeout);
+  const recovery::Facts facts = WithoutDuplicates(MergeFindings(all, &EndpointFindings::facts));
+  RecoveryPlan plan = PlanRecovery(facts);
+
+  // Upgraded members also report the 0.3.0 processes that they reach. But an old endpoint may reach
+  // further disks or backups, and its findings are in a format that only 0.3.0 reads.
+  std::vector<std::string> old_endpoints;
+  for (const EndpointFindings& findings : all) {
+    if (!findings.old_plan.processes().empty()) old_endpoints.push_back(findings.endpoint);
+  }
+  if (!old_endpoints.empty()) {
+    plan.steps.insert(
+        plan.steps.begin(),
+        fmt::format(
+            "first run \"kvctl --endpoints {} recover plan\", because this plan lacks the "
+            "findings of endpoints that still run kvd 0.3.0. If that plan shows a disk or a "
+            "backup with newer data than the table above, follow that plan instead",
+            fmt::join(old_endpoints, ",")));
+  }
+  return PlanOutput(facts, plan);
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
-  Planned planned = AskForPlan(session, session.TimeoutOr(kPlanTimeout));
-  if (!planned.ok()) return absl::Status(planned.status.code(), ErrorText(planned));
-  for (auto& process : *planned.response.mutable_processes()) process.clear_report();
-  for (auto& backup : *planned.response.mutable_backups()) backup.clear_ancestors();
-  Print(WantsJson(arguments) ? JsonLineOf(planned.response) : PlanText(planned.response));
+  ASSIGN_OR_RETURN(RecoverPlanResponse plan,
+                   BuildRecoveryPlan(session, session.TimeoutOr(kPlanTimeout)));
+  for (auto& process : *plan.mutable_processes()) process.clear_report();
+  for (auto& backup : *plan.mutable_backups()) backup.clear_ancestors();
+  Print(WantsJson(arguments) ? JsonLineOf(plan) : PlanText(plan));
   return kOk;
 }
 

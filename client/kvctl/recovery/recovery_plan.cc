@@ -5,77 +5,142 @@
 
 #include <algorithm>
 #include <set>
+#include <string_view>
 #include <utility>
 
 #include "absl/strings/str_replace.h"
 #include "base/quoting.h"
-#include "base/status.h"
-#include "server/member/cluster/force.h"
-#include "server/member/cluster/fork.h"
-#include "server/replica/leader_policy.h"
-#include "storage/mvcc/lineage.h"
+#include "base/timeline_id.h"
 
-namespace kv::cluster {
+namespace kv::kvctl {
 namespace {
 
+using recovery::Backup;
+using recovery::BackupOfSuccessor;
+using recovery::Disk;
+using recovery::Facts;
+using recovery::FindAncestor;
+using recovery::HasForked;
+using recovery::IsNewerTimeline;
+using recovery::kDiscardNewer;
+using recovery::LastOf;
+using recovery::NewerBackup;
+using recovery::NewestDisk;
+using recovery::NewOrder;
+using recovery::Process;
+
+Position KeptOf(const kvd::v1::Ancestor& ancestor) {
+  return {.index = ancestor.kept_index(), .term = ancestor.kept_term()};
+}
+
+// Whether the members for which `counts` is true form a quorum of the disk's configuration.
+template <typename Predicate>
+bool IsQuorum(const Disk& disk, const Predicate& counts) {
+  const auto is_majority = [&counts](const auto& ids) {
+    return std::count_if(ids.begin(), ids.end(), counts) > ids.size() / 2;
+  };
+  const auto& outgoing = disk.recovery().outgoing_voter_ids();
+  return is_majority(disk.recovery().voter_ids()) && (outgoing.empty() || is_majority(outgoing));
+}
+
+bool IsSoleVoter(const Disk& disk, MemberId id) {
+  return IsQuorum(disk, [id](MemberId voter) { return voter == id; });
+}
+
+// The member's name in the disk's configuration, or its ID if it has none.
+std::string MemberName(const Disk& disk, MemberId id) {
+  const auto& names = disk.recovery().member_names();
+  const auto found = names.find(id);
+  return found == names.end() || found->second.empty() ? fmt::format("{:x}", id) : found->second;
+}
+
+// Whether `status` comes from the process `silent`, which may have been asked at an old address.
+bool AnswersFor(const kvd::v1::NodeStatusResponse& status, const Process& silent) {
+  if (!status.has_log()) {
+    const auto& urls = status.peer_urls();
+    return status.name() == silent.name() &&
+           std::ranges::find_first_of(urls, silent.peer_urls()) != urls.end();
+  }
+  const auto& names = status.recovery().member_names();
+  const auto recorded = names.find(status.member_id());
+  return status.name() == silent.name() ||
+         (recorded != names.end() && recorded->second == silent.name());
+}
+
+// Whether `other` describes the same process as `one`, and says at least as much about it.
+bool IsCoveredBy(const Process& one, const Process& other) {
+  if (one.has_node_status()) {
+    return other.has_node_status() &&
+           one.node_status().node_uuid() == other.node_status().node_uuid() &&
+           std::ranges::equal(one.node_status().peer_urls(), other.node_status().peer_urls());
+  }
+  if (other.has_node_status()) return AnswersFor(other.node_status(), one);
+  return one.name() == other.name() && std::ranges::equal(one.peer_urls(), other.peer_urls());
+}
+
 // Why a process does not count as a running member: `kvd-1 (its disk is blank)`.
-std::string DescribeAbsent(const PeerStatus& peer) {
-  const std::string& name = peer.who.name;
-  if (!peer.node_status.ok())
-    return fmt::format("{} ({})", name, Message(peer.node_status.status()));
-  const State state = StateOf(*peer.node_status);
-  if (peer.node_status->unreadable()) return name + " (its disk cannot be read now)";
-  if (!peer.node_status->backup().empty()) return name + " (its disk holds a restored backup)";
-  if (peer.node_status->holds().log_damaged()) return name + " (its disk is damaged)";
-  if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
-  if (state != State::kMember) return fmt::format("{} ({}; see its log)", name, ToString(state));
-  return name + (peer.node_status->has_holds() ? " (runs with another disk)" : " (is starting)");
+std::string DescribeAbsent(const Process& process) {
+  const std::string& name = process.name();
+  if (!process.has_node_status()) return fmt::format("{} ({})", name, process.error());
+  const kvd::v1::NodeStatusResponse& status = process.node_status();
+  if (status.recovery().unreadable()) return name + " (its disk cannot be read now)";
+  if (status.recovery().has_restored_backup()) return name + " (its disk holds a restored backup)";
+  if (status.recovery().log_damaged()) return name + " (its disk is damaged)";
+  if (status.state() == kvd::v1::STATE_BLANK || status.state() == kvd::v1::STATE_PROMISED)
+    return name + " (its disk is blank)";
+  if (status.state() != kvd::v1::STATE_MEMBER) {
+    const std::string state =
+        absl::StrReplaceAll(kvd::v1::State_Name(status.state()), {{"STATE_", ""}});
+    return fmt::format("{} ({}; see its log)", name, state);
+  }
+  return name + (status.has_log() ? " (runs with another disk)" : " (is starting)");
 }
 
 // Returns the arguments of `kvctl backup restore` or `verify` for the newest state of `backup`.
-std::string RestoreArguments(const BackupEnd& backup) {
-  return fmt::format("{}{} --cluster-id {:x}{}", ShellQuoted(backup.url),
-                     backup.key_file.empty() ? "" : " --key-file " + ShellQuoted(backup.key_file),
-                     backup.cluster_id,
-                     backup.complete ? "" : fmt::format(" --to-revision {}", backup.revision));
+std::string RestoreArguments(const Backup& backup) {
+  return fmt::format(
+      "{}{} --cluster-id {:x}{}", ShellQuoted(backup.url()),
+      backup.key_file().empty() ? "" : " --key-file " + ShellQuoted(backup.key_file()),
+      backup.cluster_id(),
+      backup.complete() ? "" : fmt::format(" --to-revision {}", backup.log().revision()));
 }
 
 class RecoveryPlanner {
  public:
-  RecoveryPlanner(const RecoveryFacts& facts, const Deployment& deployment)
-      : facts_(facts), deployment_(deployment) {}
+  explicit RecoveryPlanner(const Facts& facts) : facts_(facts) {}
 
   RecoveryPlan Plan() && {
-    for (const BackupEnd& backup : facts_.backups) {
+    for (const Backup& backup : facts_.backups()) {
       if (!HasForked(facts_, backup)) continue;
       Step(
           "the backup has forked: timeline {0:x} (revision {1}) {2}. Check it with \"kvctl backup "
           "history\" and --cluster-id {0:x}",
-          backup.cluster_id, backup.revision,
-          backup.foreign ? "has another history than these disks"
-                         : "may have your newest data, or that of a copy");
+          backup.cluster_id(), backup.log().revision(),
+          backup.foreign() ? "has another history than these disks"
+                           : "may have your newest data, or that of a copy");
     }
     std::set<uint64_t> clusters;
-    for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id());
-    const auto superseded = std::ranges::find_if(disks_, &NodeStatus::superseded_by);
+    for (const Disk* disk : disks_) clusters.insert(disk->cluster_id());
+    const auto superseded = std::ranges::find_if(
+        disks_, [](const Disk* disk) { return disk->recovery().superseded_by() != 0; });
     if (AwaitsUnreadableDisks()) {
       plan_.verdict = "some disks cannot be read now, so it is unknown where the newest data is";
     } else if (disks_.empty()) {
       PlanWithoutDisks();
     } else if (superseded != disks_.end()) {
-      PlanFork((*superseded)->cluster_id(), (*superseded)->superseded_by());
+      PlanFork((*superseded)->cluster_id(), (*superseded)->recovery().superseded_by());
     } else if (clusters.size() > 1) {
       PlanSeveralClusters(clusters);
-    } else if (const BackupEnd* backup = BackupOfSuccessor(facts_, *clusters.begin())) {
+    } else if (const Backup* backup = BackupOfSuccessor(facts_, *clusters.begin())) {
       PlanOldDisks(*NewestDisk(facts_, *clusters.begin()), *backup);
     } else {
       PlanOneCluster(*NewestDisk(facts_, *clusters.begin()));
     }
     plan_.not_asked = UnknownDisks();
-    for (const BackupEnd& backup : facts_.backups) {
-      if (!backup.error.empty()) plan_.not_asked.push_back("the backup (" + backup.error + ")");
+    for (const Backup& backup : facts_.backups()) {
+      if (!backup.error().empty()) plan_.not_asked.push_back("the backup (" + backup.error() + ")");
     }
-    if (facts_.backups.empty() && !plan_.loss.empty()) {
+    if (facts_.backups().empty() && !plan_.loss.empty()) {
       plan_.not_asked.emplace_back(
           "a continuous backup, if there is one (no endpoint has --backup-url)");
     }
@@ -92,48 +157,48 @@ class RecoveryPlanner {
     plan_.steps.push_back(std::move(title));
     indent_ = "  ";
   }
-  bool on_kubernetes() const { return !deployment_.statefulset.empty(); }
+  bool on_kubernetes() const { return !deployment_.kubernetes_statefulset().empty(); }
 
   // The processes that may have data, but have not reported any.
   std::vector<std::string> UnknownDisks() const {
     std::vector<std::string> unknown;
-    for (const PeerStatus& peer : facts_.processes) {
-      if (!peer.node_status.ok() ||
-          (!peer.node_status->has_holds() &&
-           (peer.node_status->cluster_id() != 0 || peer.node_status->unreadable()))) {
-        unknown.push_back(DescribeAbsent(peer));
+    for (const Process& process : facts_.processes()) {
+      const kvd::v1::NodeStatusResponse& status = process.node_status();
+      if (!process.has_node_status() ||
+          (!status.has_log() && (status.cluster_id() != 0 || status.recovery().unreadable()))) {
+        unknown.push_back(DescribeAbsent(process));
       }
     }
     return unknown;
   }
 
   bool HasSoundDisk(MemberId id) const {
-    return std::ranges::any_of(disks_, [id](const NodeStatus* disk) {
-      return disk->member_id() == id && !disk->holds().stale();
+    return std::ranges::any_of(disks_, [id](const Disk* disk) {
+      return disk->member_id() == id && !disk->recovery().stale();
     });
   }
 
   std::set<std::string> NamesIn(uint64_t cluster_id) const {
     std::set<std::string> names;
-    for (const NodeStatus* disk : disks_) {
+    for (const Disk* disk : disks_) {
       if (disk->cluster_id() == cluster_id) names.insert(disk->name());
     }
     return names;
   }
 
   std::string DescribeCluster(uint64_t id) const {
-    const NodeStatus* newest = NewestDisk(facts_, id);
+    const Disk* newest = NewestDisk(facts_, id);
     if (newest == nullptr) return fmt::format("cluster {:x} (no member answers)", id);
     return fmt::format("cluster {:x} ({}; revision {})", id, fmt::join(NamesIn(id), ", "),
-                       newest->holds().revision());
+                       newest->log().revision());
   }
 
   // The leader that the members know, unless it reports that it cannot commit or apply. Otherwise
   // 0.
   MemberId WorkingLeader() const {
     MemberId leader = 0;
-    for (const NodeStatus* disk : disks_) {
-      if (disk->leader_id() == disk->member_id() && disk->stuck()) return 0;
+    for (const Disk* disk : disks_) {
+      if (disk->leader_id() == disk->member_id() && disk->recovery().stuck()) return 0;
       if (leader == 0) leader = disk->leader_id();
     }
     return leader;
@@ -144,10 +209,10 @@ class RecoveryPlanner {
   bool AwaitsUnreadableDisks() {
     std::set<std::string> names;
     bool unknown = false;
-    for (const auto& [who, status] : facts_.processes) {
-      if (!status.ok() || !status->unreadable()) continue;
-      names.insert(who.name);
-      unknown |= !status->has_holds();
+    for (const Process& process : facts_.processes()) {
+      if (!process.node_status().recovery().unreadable()) continue;
+      names.insert(process.name());
+      unknown |= !process.node_status().has_log();
     }
     if (names.empty()) return false;
     Step(
@@ -164,8 +229,8 @@ class RecoveryPlanner {
 
   void PlanWithoutDisks() {
     const std::vector<std::string> unknown = UnknownDisks();
-    const bool restores = std::ranges::any_of(facts_.processes, [](const PeerStatus& peer) {
-      return peer.node_status.ok() && !peer.node_status->backup().empty();
+    const bool restores = std::ranges::any_of(facts_.processes(), [](const Process& process) {
+      return process.node_status().recovery().has_restored_backup();
     });
     if (unknown.empty()) {
       plan_.verdict = "all processes answer, but none is a member of a cluster";
@@ -178,17 +243,17 @@ class RecoveryPlanner {
         Step("do not start them with empty data directories, unless you want a new, empty cluster");
       }
     }
-    const std::vector<BackupEnd> candidates = RestoreCandidates(facts_);
+    const std::vector<Backup> candidates = recovery::RestoreCandidates(facts_);
     if (restores || candidates.empty()) return;
     if (!unknown.empty()) AddSwitchOff();
     if (candidates.size() > 1) return AddChoiceOfBackups(candidates);
-    const BackupEnd& newest = candidates.front();
-    plan_.loss = fmt::format("writes after revision {}", newest.revision);
+    const Backup& newest = candidates.front();
+    plan_.loss = fmt::format("writes after revision {}", newest.log().revision());
     Step("if all disks are lost, restore the backup");
-    AddRestore(newest, newest.cluster_id);
+    AddRestore(newest, newest.cluster_id());
   }
 
-  void AddChoiceOfBackups(const std::vector<BackupEnd>& candidates) {
+  void AddChoiceOfBackups(const std::vector<Backup>& candidates) {
     plan_.loss = "writes after the end of the chosen backup, and those that only the others have";
     Step(
         "if all disks are lost, choose one of these backups, which don't form one history. A "
@@ -196,9 +261,9 @@ class RecoveryPlanner {
         "\"kvctl backup history\" with --cluster-id shows what each cluster wrote");
     if (on_kubernetes())
       Step("\"kvctl status\" names the cluster that these pods ran; \"forget\" takes only that ID");
-    for (const BackupEnd& backup : candidates) {
-      Choice(fmt::format("to keep {}:", DescribeBackup(backup)));
-      AddRestore(backup, backup.cluster_id);
+    for (const Backup& backup : candidates) {
+      Choice(fmt::format("to keep {}:", recovery::DescribeBackup(backup)));
+      AddRestore(backup, backup.cluster_id());
     }
     indent_.clear();
     Step(
@@ -207,7 +272,7 @@ class RecoveryPlanner {
   }
 
   void PlanFork(uint64_t old, uint64_t successor) {
-    const NodeStatus& best = *NewestDisk(facts_, old);
+    const Disk& best = *NewestDisk(facts_, old);
     plan_.verdict = fmt::format(
         "the history has forked: {} has replaced {}, which may have further writes and has stopped "
         "serving",
@@ -215,7 +280,7 @@ class RecoveryPlanner {
     plan_.loss = "the writes that only the other history has; its data directories keep them";
     Step("choose one history, because kvd cannot merge them");
     Choice(fmt::format("either keep cluster {:x}:", successor));
-    if (const NodeStatus* kept = NewestDisk(facts_, successor)) {
+    if (const Disk* kept = NewestDisk(facts_, successor)) {
       AddGiveUp(old);
       if (kept->leader_id() == 0)
         Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
@@ -234,7 +299,7 @@ class RecoveryPlanner {
     } else {
       Step("make sure that the members of cluster {:x} are switched off", successor);
     }
-    if (const BackupEnd* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
+    if (const Backup* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
     AddForce(best, successor);
     if (answers) {
       Step("wait until {} serves, and cluster {:x} has stopped serving", best.name(), successor);
@@ -244,44 +309,44 @@ class RecoveryPlanner {
   }
 
   // Plans for disks whose cluster has a successor that only the backup knows.
-  void PlanOldDisks(const NodeStatus& best, const BackupEnd& successor) {
+  void PlanOldDisks(const Disk& best, const Backup& successor) {
     plan_.verdict = fmt::format(
         "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
-        DescribeCluster(best.cluster_id()), successor.cluster_id, successor.revision);
-    const Position kept = ToPosition(FindAncestor(successor.ancestors, best.cluster_id())->kept());
-    const BackupEnd* own = NewerBackup(facts_, best);
+        DescribeCluster(best.cluster_id()), successor.cluster_id(), successor.log().revision());
+    const Position kept = KeptOf(*FindAncestor(successor.ancestors(), best.cluster_id()));
+    const Backup* own = NewerBackup(facts_, best);
     const bool disk_has_more = IsNewer(LastOf(best), kept);
-    if (!disk_has_more && (own == nullptr || !IsNewer(own->last, kept))) {
-      plan_.loss = fmt::format("writes after revision {}", successor.revision);
-      return AddFindSuccessor(successor.cluster_id, &successor);
+    if (!disk_has_more && (own == nullptr || !IsNewer(LastOf(*own), kept))) {
+      plan_.loss = fmt::format("writes after revision {}", successor.log().revision());
+      return AddFindSuccessor(successor.cluster_id(), &successor);
     }
     plan_.loss = "the writes that only the other history has";
     Step(
         "choose one history, because {} may have writes that the successor lacks",
         disk_has_more ? best.name() : fmt::format("the backup of cluster {:x}", best.cluster_id()));
-    Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id));
-    AddFindSuccessor(successor.cluster_id, &successor);
+    Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id()));
+    AddFindSuccessor(successor.cluster_id(), &successor);
     Choice(fmt::format("or keep cluster {:x}:", best.cluster_id()));
     Step("make sure that the members that do not answer are switched off");
-    if (raft::IsQuorum(MembersOf(best), [this](MemberId id) { return HasSoundDisk(id); })) {
+    if (IsQuorum(best, [this](MemberId id) { return HasSoundDisk(id); })) {
       return Step(
           "move the folder {:016x} out of the backup, and start the other members with empty data "
           "directories",
-          successor.cluster_id);
+          successor.cluster_id());
     }
-    if (own != nullptr) return AddRestore(*own, successor.cluster_id);
+    if (own != nullptr) return AddRestore(*own, successor.cluster_id());
     AddForce(best, best.cluster_id(), kDiscardNewer);
     AddRejoin();
   }
 
-  void AddFindSuccessor(uint64_t successor, const BackupEnd* backup) {
+  void AddFindSuccessor(uint64_t successor, const Backup* backup) {
     Step("if a disk of cluster {:x} still exists, start its member, and ask for a new plan",
          successor);
     if (backup == nullptr)
       return Step("otherwise it cannot be kept, because no backup of it was found");
     AddSwitchOff();
-    AddHigherBackups(backup->cluster_id, backup->revision, backup->ancestors);
-    AddRestore(*backup, backup->cluster_id);
+    AddHigherBackups(backup->cluster_id(), backup->log().revision(), backup->ancestors());
+    AddRestore(*backup, backup->cluster_id());
   }
 
   void PlanSeveralClusters(const std::set<uint64_t>& clusters) {
@@ -297,11 +362,11 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  void PlanOneCluster(const NodeStatus& best) {
-    const raft::Members members = MembersOf(best);
-    const auto is_damaged = [](const NodeStatus* disk) { return disk->holds().state_damaged(); };
+  void PlanOneCluster(const Disk& best) {
+    const auto& voters = best.recovery().voter_ids();
+    const auto is_damaged = [](const Disk* disk) { return disk->recovery().state_damaged(); };
     const bool all_damaged = std::ranges::all_of(disks_, is_damaged);
-    if (all_damaged && best.holds().only_bad_values()) {
+    if (all_damaged && best.recovery().only_bad_values()) {
       Step(
           "some values are damaged. As soon as the cluster has a leader, delete the keys that "
           "\"kvctl export --skip-unreadable\" skips, and compact the history");
@@ -315,28 +380,28 @@ class RecoveryPlanner {
       return PlanAroundDamage(best);
     }
     std::set<MemberId> running;
-    for (const NodeStatus* disk : disks_) {
-      if (StateOf(*disk) == State::kMember) running.insert(disk->member_id());
+    for (const Disk* disk : disks_) {
+      if (disk->state() == kvd::v1::STATE_MEMBER) running.insert(disk->member_id());
     }
     if (const MemberId leader = WorkingLeader(); leader != 0) {
       plan_.verdict = fmt::format("cluster {:x} has a leader ({}) and needs no recovery",
-                                  best.cluster_id(), NameInCluster(members, leader));
+                                  best.cluster_id(), MemberName(best, leader));
       return AddLaterBackups(best);
     }
-    if (std::ranges::any_of(disks_, &NodeStatus::leader_id)) {
+    if (std::ranges::any_of(disks_, &Disk::leader_id)) {
       plan_.verdict =
           fmt::format("cluster {:x} has a leader, but completes no writes", best.cluster_id());
       return Step(
           "start the members that are down, and check the disks that \"kvctl status\" names");
     }
     const auto runs = [&running](MemberId id) { return running.contains(id); };
-    const auto count = std::ranges::count_if(members.voters, runs);
-    if (raft::IsQuorum(members, runs)) {
+    const auto count = std::count_if(voters.begin(), voters.end(), runs);
+    if (IsQuorum(best, runs)) {
       plan_.verdict =
           fmt::format("{} of the {} voters of cluster {:x} are running and can elect a leader",
-                      count, members.voters.size(), best.cluster_id());
+                      count, voters.size(), best.cluster_id());
       AddLaterBackups(best);
-      if (members.voters.size() == 1) {
+      if (voters.size() == 1) {
         return Step(
             "wait: a single voter first asks the other listed processes whether its disk is an old "
             "copy. {}",
@@ -351,29 +416,29 @@ class RecoveryPlanner {
       return;
     }
     std::set<std::string> absent;
-    for (const MemberId id : members.voters) {
+    for (const MemberId id : voters) {
       if (runs(id)) continue;
-      const std::string name = NameInCluster(members, id);
-      const auto peer = std::ranges::find(facts_.processes, name,
-                                          [](const PeerStatus& each) { return each.who.name; });
-      absent.insert(peer == facts_.processes.end() ? name + " (address unknown)"
-                                                   : DescribeAbsent(*peer));
+      const std::string name = MemberName(best, id);
+      const auto peer = std::ranges::find(facts_.processes(), name, &Process::name);
+      absent.insert(peer == facts_.processes().end() ? name + " (address unknown)"
+                                                     : DescribeAbsent(*peer));
     }
     plan_.verdict = fmt::format(
         "cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
-        best.cluster_id(), count, members.voters.size(), fmt::join(absent, ", "));
-    if (!raft::IsQuorum(members, [this](MemberId id) { return HasSoundDisk(id); }))
+        best.cluster_id(), count, voters.size(), fmt::join(absent, ", "));
+    if (!IsQuorum(best, [this](MemberId id) { return HasSoundDisk(id); }))
       return PlanLostQuorum(best);
     Step(
         "enough disks exist for a quorum: correct what the halted members report, and restart "
         "them");
   }
 
-  void PlanLostQuorum(const NodeStatus& best) {
-    const Holding& holds = best.holds();
+  void PlanLostQuorum(const Disk& best) {
+    const kvd::v1::RecoveryDetails& details = best.recovery();
+    const int64_t revision = best.log().revision();
     const Position last = LastOf(best);
-    const BackupEnd* backup = NewerBackup(facts_, best);
-    if (backup == nullptr && last == kFoundingPosition && holds.log_damaged()) {
+    const Backup* backup = NewerBackup(facts_, best);
+    if (backup == nullptr && details.log_empty() && details.log_damaged()) {
       plan_.loss = "all writes that no snapshot has";
       Step("keep the data directory of {}: its writes are in a log that kvd cannot read",
            best.name());
@@ -381,7 +446,7 @@ class RecoveryPlanner {
           "start the missing members if their disks still exist; otherwise restore a snapshot into "
           "a new directory");
     }
-    if (backup == nullptr && last == kFoundingPosition) {
+    if (backup == nullptr && details.log_empty()) {
       Step(
           "start the missing members if their disks still exist: no running member has received "
           "any data yet");
@@ -396,70 +461,75 @@ class RecoveryPlanner {
     }
     AddSwitchOff();
     AddLaterBackups(best);
-    for (const BackupEnd& timeline : facts_.backups) {
-      if (timeline.foreign || !IsNewerTimeline(facts_, timeline, best)) continue;
-      Choice(fmt::format("if timeline {:x} has your writes, restore it, and stop there:",
-                         timeline.cluster_id));
-      AddRestore(timeline, best.cluster_id());
-    }
-    if (!indent_.empty()) Choice("otherwise:");
-    if (holds.state_damaged() && !holds.only_bad_values()) return PlanAroundDamage(best);
+    AddChoiceOfTimelines(best);
+    if (details.state_damaged() && !details.only_bad_values()) return PlanAroundDamage(best);
     if (backup != nullptr) {
       plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
-                               backup->last.index, backup->revision);
+                               LastOf(*backup).index, backup->log().revision());
       Step("restore the backup, which is newer than the disk of {} (revision {})", best.name(),
-           holds.revision());
+           revision);
       AddRestore(*backup, best.cluster_id());
       Step(
           "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
           "instead; docs/repair.md says how",
-          holds.revision(), best.name());
+          revision, best.name());
       return;
     }
     if (copy != nullptr) return PlanOldCopy(*copy, *witness, best);
     plan_.survivor = best.name();
     plan_.cluster_id = best.cluster_id();
     const auto is_missing = [this](MemberId id) { return !HasSoundDisk(id); };
-    plan_.loss = raft::IsQuorum(MembersOf(best), is_missing)
+    plan_.loss = IsQuorum(best, is_missing)
                      ? fmt::format(
                            "writes that the others acknowledged without {}, after entry {} "
                            "of term {} (revision {})",
-                           best.name(), last.index, last.term, holds.revision())
+                           best.name(), last.index, last.term, revision)
                      : fmt::format("nothing: every majority includes {}",
                                    disks_.size() == 1 ? best.name() : "a running member");
-    if (holds.log_damaged()) {
+    if (details.log_damaged()) {
       plan_.loss = fmt::format("writes after entry {}, which the damaged disk of {} may have had",
                                last.index, best.name());
       Step("copy the data directory of {}, because the next step replaces its files", best.name());
     }
     Step("create a new cluster from {}, which has the newest data that could be reached:",
          best.name());
-    AddForce(best, best.cluster_id(), holds.log_damaged() ? kDiscardNewer : "");
-    for (const NodeStatus* disk : disks_) {
-      if (disk == &best || !disk->holds().log_damaged()) continue;
+    AddForce(best, best.cluster_id(), details.log_damaged() ? kDiscardNewer : "");
+    for (const Disk* disk : disks_) {
+      if (disk == &best || !disk->recovery().log_damaged()) continue;
       Step("when {} serves, stop {}, and move its data directory away", best.name(), disk->name());
     }
     AddRejoin();
   }
 
+  // Offers each forked timeline of the backup that may continue the log of `best`.
+  void AddChoiceOfTimelines(const Disk& best) {
+    for (const Backup& timeline : facts_.backups()) {
+      if (timeline.foreign() || !IsNewerTimeline(facts_, timeline, best)) continue;
+      Choice(fmt::format("if timeline {:x} has your writes, restore it, and stop there:",
+                         timeline.cluster_id()));
+      AddRestore(timeline, best.cluster_id());
+    }
+    if (!indent_.empty()) Choice("otherwise:");
+  }
+
   // Returns the stale disk of a single voter and the newest other disk, or two nulls. That voter
   // may have served from an old copy, so the positions of the logs don't show which has more.
-  std::pair<const NodeStatus*, const NodeStatus*> FindOldCopy(const NodeStatus& best) const {
-    const NodeStatus* copy = nullptr;
-    const NodeStatus* other = nullptr;
-    for (const NodeStatus* disk : disks_) {
-      if (disk->holds().stale() && MembersOf(*disk).IsSoleVoter(disk->member_id())) {
+  std::pair<const Disk*, const Disk*> FindOldCopy(const Disk& best) const {
+    const Disk* copy = nullptr;
+    const Disk* other = nullptr;
+    for (const Disk* disk : disks_) {
+      if (disk->recovery().stale() && IsSoleVoter(*disk, disk->member_id())) {
         copy = disk;
       } else if (other == nullptr || IsNewer(LastOf(*disk), LastOf(*other))) {
         other = disk;
       }
     }
-    if (copy == nullptr || other == nullptr || LastOf(*other) == kFoundingPosition) return {};
-    if (copy != &best && !MembersOf(*other).IsSoleVoter(copy->member_id())) return {};
+    if (copy == nullptr || other == nullptr || other->recovery().log_empty()) return {};
+    if (copy != &best && !IsSoleVoter(*other, copy->member_id())) return {};
     return {copy, other};
   }
 
-  void PlanOldCopy(const NodeStatus& copy, const NodeStatus& witness, const NodeStatus& best) {
+  void PlanOldCopy(const Disk& copy, const Disk& witness, const Disk& best) {
     plan_.verdict = fmt::format(
         "the history of cluster {:x} may have forked: its only voter, {}, has started from an old "
         "copy of its disk, which lacks acknowledged writes that {} has",
@@ -467,8 +537,8 @@ class RecoveryPlanner {
     plan_.loss = "the writes that only the other history has";
     Step("copy the data directories of {} and {}, because kvd cannot merge two histories",
          copy.name(), witness.name());
-    const auto keep = [&](const NodeStatus& disk) {
-      const bool discards = &disk != &best || disk.holds().log_damaged();
+    const auto keep = [&](const Disk& disk) {
+      const bool discards = &disk != &best || disk.recovery().log_damaged();
       AddForce(disk, disk.cluster_id(), discards ? kDiscardNewer : "");
       AddRejoin();
     };
@@ -481,14 +551,14 @@ class RecoveryPlanner {
   }
 
   // Plans a recovery from other sources, because `best` has the newest log but a damaged state.
-  void PlanAroundDamage(const NodeStatus& best) {
-    std::vector<const NodeStatus*> damaged = disks_;
-    std::erase_if(damaged, [](const NodeStatus* disk) { return !disk->holds().state_damaged(); });
-    std::ranges::sort(damaged, {}, [](const NodeStatus* disk) { return disk->holds().revision(); });
+  void PlanAroundDamage(const Disk& best) {
+    std::vector<const Disk*> damaged = disks_;
+    std::erase_if(damaged, [](const Disk* disk) { return !disk->recovery().state_damaged(); });
+    std::ranges::sort(damaged, {}, [](const Disk* disk) { return disk->log().revision(); });
     Step(
         "stop the writes of the clients, and save the readable keys of each member that still "
         "serves:");
-    for (const NodeStatus* disk : damaged) {
+    for (const Disk* disk : damaged) {
       Step("kvctl --endpoints {} export --skip-unreadable > {}",
            ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls(), ","))),
            ShellQuoted(disk->name() + ".jsonl"));
@@ -496,17 +566,17 @@ class RecoveryPlanner {
     Step(
         "then restart one of them, because a start rewrites some small files; if \"kvctl status\" "
         "soon shows no damage, stop here");
-    RecoveryFacts sound = facts_;
-    std::erase_if(sound.processes, [](const PeerStatus& peer) {
-      return peer.node_status.ok() && peer.node_status->holds().state_damaged();
-    });
-    const NodeStatus* disk = NewestDisk(sound, best.cluster_id());
-    if (disk != nullptr && LastOf(*disk) == kFoundingPosition) disk = nullptr;
-    NodeStatus empty = best;
-    empty.mutable_holds()->clear_last();
-    if (const BackupEnd* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
-      plan_.loss =
-          fmt::format("writes after revision {}, unless an export has them", backup->revision);
+    Facts sound;
+    for (const Process& process : facts_.processes()) {
+      if (!process.node_status().recovery().state_damaged()) *sound.add_processes() = process;
+    }
+    const Disk* disk = NewestDisk(sound, best.cluster_id());
+    if (disk != nullptr && disk->recovery().log_empty()) disk = nullptr;
+    Disk empty = best;
+    empty.clear_log();
+    if (const Backup* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
+      plan_.loss = fmt::format("writes after revision {}, unless an export has them",
+                               backup->log().revision());
       return AddRestore(*backup, best.cluster_id());
     }
     if (disk == nullptr) {
@@ -538,33 +608,36 @@ class RecoveryPlanner {
 
   // Warns of ancestors whose backups continue beyond the point at which they were replaced, and of
   // other clusters with higher revisions.
-  void AddLaterBackups(const NodeStatus& disk) {
-    for (const BackupEnd& backup : facts_.backups) {
-      const Ancestor* ancestor = FindAncestor(disk.ancestors(), backup.cluster_id);
-      if (ancestor == nullptr || !IsNewer(backup.last, ToPosition(ancestor->kept()))) continue;
+  void AddLaterBackups(const Disk& disk) {
+    for (const Backup& backup : facts_.backups()) {
+      const kvd::v1::Ancestor* ancestor =
+          FindAncestor(disk.recovery().ancestors(), backup.cluster_id());
+      if (ancestor == nullptr || !IsNewer(LastOf(backup), KeptOf(*ancestor))) continue;
       Step(
           "the backup of the former cluster {0:x} may have writes that cluster {1:x} lacks; if you "
           "need them, find them with \"kvctl backup history\" and --cluster-id {0:x}",
-          backup.cluster_id, disk.cluster_id());
+          backup.cluster_id(), disk.cluster_id());
     }
-    AddHigherBackups(disk.cluster_id(), disk.holds().revision(), disk.ancestors());
+    AddHigherBackups(disk.cluster_id(), disk.log().revision(), disk.recovery().ancestors());
   }
 
   // Warns of other clusters whose backups have a higher revision. This cluster may be left over
   // from before a restore, or may have formed empty after all disks were lost.
-  void AddHigherBackups(uint64_t cluster_id, int64_t revision, const Ancestors& ancestors) {
-    for (const BackupEnd& backup : facts_.backups) {
-      if (IsSameCluster(backup.cluster_id, cluster_id) || revision >= backup.revision) continue;
-      if (FindAncestor(ancestors, backup.cluster_id) != nullptr) continue;
+  void AddHigherBackups(uint64_t cluster_id, int64_t revision,
+                        const recovery::Ancestors& ancestors) {
+    for (const Backup& backup : facts_.backups()) {
+      if (IsSameCluster(backup.cluster_id(), cluster_id) || revision >= backup.log().revision())
+        continue;
+      if (FindAncestor(ancestors, backup.cluster_id()) != nullptr) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
           "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
-          backup.cluster_id, backup.revision);
+          backup.cluster_id(), backup.log().revision());
     }
   }
 
-  void AddForce(const NodeStatus& disk, uint64_t given_up, std::string_view suffix = "") {
-    for (const BackupEnd& backup : facts_.backups) {
+  void AddForce(const Disk& disk, uint64_t given_up, std::string_view suffix = "") {
+    for (const Backup& backup : facts_.backups()) {
       if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
     }
     if (!on_kubernetes()) {
@@ -575,12 +648,12 @@ class RecoveryPlanner {
         fmt::format("--set recovery.forceNewCluster.pod={} --set-string "
                     "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
                     disk.name(), NewOrder(disk, given_up, suffix)));
-    Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name());
+    Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace(), disk.name());
   }
 
   void AddRejoin() {
     if (on_kubernetes()) return Step("the other pods then join by themselves");
-    if (deployment_.discovers) {
+    if (deployment_.discovers()) {
       return Step(
           "then start the other members, which join by themselves; start one again if it exits");
     }
@@ -599,41 +672,41 @@ class RecoveryPlanner {
   }
 
   // Adds the steps that restore `backup`. `current` is the cluster id in the Kubernetes marker.
-  void AddRestore(const BackupEnd& backup, uint64_t current) {
+  void AddRestore(const Backup& backup, uint64_t current) {
     if (on_kubernetes()) return AddRestoreOfPods(backup, current);
     Step("stop all members, and move their data directories away. Then run this on {}:",
-         deployment_.name);
+         facts_.self().name());
     Step("kvctl backup restore {} --data-dir {}", RestoreArguments(backup),
-         ShellQuoted(deployment_.data_dir));
-    if (deployment_.restores)
+         ShellQuoted(deployment_.data_dir()));
+    if (deployment_.restores())
       Step("remove --restore-from and the other --restore-* flags on all members");
     Step("start all members{}. They wait for each other, so list only machines that exist",
-         deployment_.discovers ? "" : " with --initial-cluster-state=new");
+         deployment_.discovers() ? "" : " with --initial-cluster-state=new");
   }
 
-  void AddRestoreOfPods(const BackupEnd& backup, uint64_t current) {
-    const std::string& space = deployment_.kubernetes_namespace;
+  void AddRestoreOfPods(const Backup& backup, uint64_t current) {
+    const std::string& space = deployment_.kubernetes_namespace();
     if (!disks_.empty()) {
       Step(
           "the next commands take the volumes from the pods, so check the backup first, and go on "
           "only if that succeeds:");
       Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
-           deployment_.name, RestoreArguments(backup), ShellQuoted(deployment_.data_dir));
+           facts_.self().name(), RestoreArguments(backup), ShellQuoted(deployment_.data_dir()));
     }
     // Escape commas and backslashes, because Helm splits the value of --set at commas.
-    const std::string url = absl::StrReplaceAll(backup.url, {{"\\", "\\\\"}, {",", "\\,"}});
+    const std::string url = absl::StrReplaceAll(backup.url(), {{"\\", "\\\\"}, {",", "\\,"}});
     AddHelmUpgrade(fmt::format(
         "--set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
         "--set restore.source.revision={} --set restore.source.time= "
         "--set restore.source.upload=false --set restore.source.pvc.claim= "
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
-        ShellQuoted("restore.source.url=" + url), backup.cluster_id,
-        backup.complete ? 0 : backup.revision));
+        ShellQuoted("restore.source.url=" + url), backup.cluster_id(),
+        backup.complete() ? 0 : backup.log().revision()));
     // This comes first, or a pod with a new volume could take the node of another's local volume.
     Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
-         space, deployment_.statefulset);
+         space, deployment_.kubernetes_statefulset());
     std::string emptied;
-    for (const NodeStatus* disk : disks_) {
+    for (const Disk* disk : disks_) {
       // With this policy the volume outlives its claim, so its data is only moved aside.
       Step(
           "kubectl patch pv \"$(kubectl -n {} get pvc data-{} -o jsonpath={{.spec.volumeName}})\" "
@@ -644,11 +717,11 @@ class RecoveryPlanner {
     }
     if (!emptied.empty()) Step("kubectl -n {} delete pod{}", space, emptied);
     Step("repeat the next command until all pods run and it succeeds:");
-    AddForget(deployment_.name, current);
+    AddForget(facts_.self().name(), current);
   }
 
   void AddForget(const std::string& pod, uint64_t cluster_id) {
-    Step("kubectl -n {} exec {} -- kvctl cluster forget {:x}", deployment_.kubernetes_namespace,
+    Step("kubectl -n {} exec {} -- kvctl cluster forget {:x}", deployment_.kubernetes_namespace(),
          pod, cluster_id);
   }
 
@@ -657,33 +730,59 @@ class RecoveryPlanner {
     Step(
         "if kvd is a subchart, or its Helm release is not named {}, do not run the next command. "
         "Instead, set its values where you set kvd's other values",
-        deployment_.statefulset);
-    std::string chart = ShellQuoted(deployment_.helm_chart);
-    if (deployment_.helm_chart.starts_with("oci://")) {
-      const size_t colon = deployment_.helm_chart.rfind(':');
-      chart = fmt::format("{} --version {}", ShellQuoted(deployment_.helm_chart.substr(0, colon)),
-                          ShellQuoted(deployment_.helm_chart.substr(colon + 1)));
+        deployment_.kubernetes_statefulset());
+    std::string installed = deployment_.helm_chart();
+    if (installed.empty()) installed = fmt::format("kvd-{}.tgz", facts_.self().version());
+    std::string chart = ShellQuoted(installed);
+    if (installed.starts_with("oci://")) {
+      const size_t colon = installed.rfind(':');
+      chart = fmt::format("{} --version {}", ShellQuoted(installed.substr(0, colon)),
+                          ShellQuoted(installed.substr(colon + 1)));
     } else {
       Step(
           "{} is the installed chart; another version could change the image. Take the file from "
           "that release, or run \"helm package helm/kvd\" in the checkout that you installed from",
           chart);
     }
-    Step("helm upgrade {} {} -n {} --reuse-values {}", deployment_.statefulset, chart,
-         deployment_.kubernetes_namespace, values);
+    Step("helm upgrade {} {} -n {} --reuse-values {}", deployment_.kubernetes_statefulset(), chart,
+         deployment_.kubernetes_namespace(), values);
   }
 
-  const RecoveryFacts& facts_;
-  const Deployment& deployment_;
-  const std::vector<const NodeStatus*> disks_ = DisksAmong(facts_.processes);
+  const Facts& facts_;
+  const Facts::Deployment& deployment_ = facts_.deployment();
+  const std::vector<const Disk*> disks_ = recovery::DisksAmong(facts_);
   RecoveryPlan plan_;
   std::string indent_;
 };
 
 }  // namespace
 
-RecoveryPlan PlanRecovery(const RecoveryFacts& facts, const Deployment& deployment) {
-  return RecoveryPlanner(facts, deployment).Plan();
+Facts WithoutDuplicates(Facts facts) {
+  std::vector<Process> processes;
+  for (const Process& process : facts.processes()) {
+    const auto covers = [&](const Process& other) { return IsCoveredBy(process, other); };
+    if (std::ranges::any_of(processes, covers)) continue;
+    std::erase_if(processes, [&](const Process& other) { return IsCoveredBy(other, process); });
+    processes.push_back(process);
+  }
+  std::vector<Backup> backups;
+  for (const Backup& backup : facts.backups()) {
+    const auto known = std::ranges::find_if(backups, [&](const Backup& other) {
+      return other.url() == backup.url() && other.cluster_id() == backup.cluster_id();
+    });
+    if (known == backups.end()) {
+      backups.push_back(backup);
+    } else {
+      const bool foreign = known->foreign() || backup.foreign();
+      if (LastOf(*known) < LastOf(backup)) *known = backup;
+      known->set_foreign(foreign);
+    }
+  }
+  facts.mutable_processes()->Assign(processes.begin(), processes.end());
+  facts.mutable_backups()->Assign(backups.begin(), backups.end());
+  return facts;
 }
 
-}  // namespace kv::cluster
+RecoveryPlan PlanRecovery(const Facts& facts) { return RecoveryPlanner(facts).Plan(); }
+
+}  // namespace kv::kvctl

@@ -8,20 +8,9 @@
 #include <string>
 #include <vector>
 
-#include "server/member/cluster/recovery_facts.h"
+#include "proto/recovery_rules.h"
 
-namespace kv::cluster {
-
-// How the planning process is deployed, which determines the commands in the steps.
-struct Deployment {
-  std::string name;
-  std::string data_dir;
-  bool discovers = false;     // An empty disk joins by itself.
-  bool restores = false;      // The process runs with --restore-from.
-  std::string statefulset{};  // Empty outside Kubernetes.
-  std::string kubernetes_namespace{};
-  std::string helm_chart{};  // A file name, or oci://REPOSITORY:VERSION.
-};
+namespace kv::kvctl {
 
 struct RecoveryPlan {
   std::string verdict;                   // The state of the cluster, in one sentence.
@@ -34,7 +23,11 @@ struct RecoveryPlan {
   uint64_t cluster_id = 0;
 };
 
-// `facts` has no duplicates, and includes the planning process.
-RecoveryPlan PlanRecovery(const RecoveryFacts& facts, const Deployment& deployment);
+// Keeps one entry per process and per backup, in order. A response is preferred to an error.
+recovery::Facts WithoutDuplicates(recovery::Facts facts);
 
-}  // namespace kv::cluster
+// `facts` must have no duplicates. The commands in the steps fit `facts.deployment()`, and those
+// that restore a backup run on the machine of `facts.self()`.
+RecoveryPlan PlanRecovery(const recovery::Facts& facts);
+
+}  // namespace kv::kvctl

@@ -34,16 +34,19 @@ ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
           "--force-new-cluster would lose writes: {}. Next: start this member without the flag, "
           "and follow "
           "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={}",
-          why, facts.self.name(), NewOrder(facts.self, facts.given_up, kDiscardNewer))};
+          why, facts.self.name(),
+          recovery::NewOrder(ToApi(facts.self), facts.given_up, kDiscardNewer))};
 }
 
 ForceDecision DecideByData(const ForceFacts& facts) {
   if (facts.discards_newer) return {};
-  if (const BackupEnd* backup = BackupOfSuccessor(facts.others, facts.given_up)) {
+  const recovery::Disk self = ToApi(facts.self);
+  const recovery::Facts others = ToApi(facts.others);
+  if (const recovery::Backup* backup = recovery::BackupOfSuccessor(others, facts.given_up)) {
     return WouldLoseWrites(
         facts,
         fmt::format("the backup {} has cluster {:x}, which has already replaced cluster {:x}",
-                    backup->url, backup->cluster_id, facts.given_up));
+                    backup->url(), backup->cluster_id(), facts.given_up));
   }
   if (facts.self.holds().log_damaged()) {
     return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
@@ -61,18 +64,19 @@ ForceDecision DecideByData(const ForceFacts& facts) {
             "{} reaches entry {} of term {}, but the log on this disk ends at entry {} of term {}",
             source, last.index, last.term, own.index, own.term));
   };
-  if (const BackupEnd* backup = NewerBackup(facts.others, facts.self)) {
-    return refuse("the backup " + backup->url, backup->last);
+  if (const recovery::Backup* backup = recovery::NewerBackup(others, self)) {
+    return refuse("the backup " + backup->url(), recovery::LastOf(*backup));
   }
   // If the backup has forked, refuse if any timeline is newer: each may continue this disk's log.
-  for (const BackupEnd& backup : facts.others.backups) {
-    if (IsNewerTimeline(facts.others, backup, facts.self)) {
-      return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id), backup.last);
+  for (const recovery::Backup& backup : others.backups()) {
+    if (recovery::IsNewerTimeline(others, backup, self)) {
+      return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id()),
+                    recovery::LastOf(backup));
     }
   }
-  const NodeStatus* other = NewestDisk(facts.others, facts.self.cluster_id());
-  if (other == nullptr || !IsNewer(LastOf(*other), own)) return {};
-  return refuse("the disk of " + other->name(), LastOf(*other));
+  const recovery::Disk* other = recovery::NewestDisk(others, self.cluster_id());
+  if (other == nullptr || !IsNewer(recovery::LastOf(*other), own)) return {};
+  return refuse("the disk of " + other->name(), recovery::LastOf(*other));
 }
 
 }  // namespace
@@ -86,11 +90,6 @@ uint32_t NextOrder(const std::vector<std::string>& refused) {
   uint32_t next = 0;
   for (const auto& order : refused) next = std::max(next, NumberOfOrder(order).value_or(1) + 1U);
   return next;
-}
-
-std::string NewOrder(const NodeStatus& disk, uint64_t given_up, std::string_view suffix) {
-  const std::string order = fmt::format("{:x}{}", given_up, suffix);
-  return disk.next_order() == 0 ? order : fmt::format("{}:{}", order, disk.next_order());
 }
 
 ForceDecision DecideForceNewCluster(const ForceFacts& facts) {

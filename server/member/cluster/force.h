@@ -20,8 +20,7 @@
 
 namespace kv::cluster {
 
-// Suffix of --force-new-cluster that accepts losing newer data on other disks and in the backup.
-inline constexpr std::string_view kDiscardNewer = ":discard-newer";
+using recovery::kDiscardNewer;
 
 // The value of --force-new-cluster.
 struct ForceOptions {
@@ -36,8 +35,6 @@ struct ForceOptions {
 std::optional<uint16_t> NumberOfOrder(std::string_view order);
 // Returns a number that no order of `refused` has, or 0 if there are none.
 uint32_t NextOrder(const std::vector<std::string>& refused);
-// Returns the part of a new order for `disk` that follows "NAME=".
-std::string NewOrder(const NodeStatus& disk, uint64_t given_up, std::string_view suffix);
 
 struct ForceFacts {
   NodeStatus self;        // `self.holds` must be set.

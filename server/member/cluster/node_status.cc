@@ -69,9 +69,7 @@ std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen) {
   for (const auto& [who, status] : seen) {
     if (status.ok() && status->has_holds()) disks.push_back(&*status);
   }
-  const auto is_given_up = [](const NodeStatus* disk) {
-    return disk->holds().stale() && disk->superseded_by() != 0;
-  };
+  const auto is_given_up = [](const NodeStatus* disk) { return IsGivenUp(*disk); };
   if (!std::ranges::all_of(disks, is_given_up)) std::erase_if(disks, is_given_up);
   return disks;
 }

@@ -56,6 +56,10 @@ struct PeerStatus {
   ListedMember who;
   absl::StatusOr<NodeStatus> node_status;  // An error if the process has not responded.
 };
+// Whether the disk's data was discarded in favor of the cluster that has replaced its own.
+inline bool IsGivenUp(const NodeStatus& disk) {
+  return disk.holds().stale() && disk.superseded_by() != 0;
+}
 // Returns the responses that describe a log (`holds`), from running or halted processes. Stale
 // disks of a superseded cluster are left out, unless there are no other disks.
 std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen);

@@ -1,129 +1,125 @@
 #include "server/member/cluster/recovery_facts.h"
 
-#include <fmt/format.h>
-
-#include <algorithm>
-#include <tuple>
-
-#include "absl/time/time.h"
-#include "server/member/cluster/fork.h"
-#include "server/member/cluster/slots.h"
-#include "storage/mvcc/lineage.h"
-#include "storage/snapshot/snapshot_file.h"
+#include "base/status.h"
+#include "server/replica/forward.h"
 
 namespace kv::cluster {
 namespace {
 
-// Whether `answer` comes from the process `silent`, which may have been asked at an old address.
-bool AnswersFor(const PeerStatus& answer, const ListedMember& silent) {
-  const NodeStatus& status = *answer.node_status;
-  if (!status.has_holds())
-    return status.name() == silent.name && ShareAny(ToVector(status.peer_urls()), silent.peer_urls);
-  const std::optional<MemberRecord> record = RecordOf(MembersOf(status), status.member_id());
-  return status.name() == silent.name || (record && record->name == silent.name);
+void AddAncestors(const Ancestors& ancestors, recovery::Ancestors& out) {
+  for (const Ancestor& ancestor : ancestors.clusters()) {
+    kvd::v1::Ancestor& added = *out.Add();
+    added.set_cluster_id(ancestor.cluster_id());
+    added.set_kept_index(ancestor.kept().index());
+    added.set_kept_term(ancestor.kept().term());
+  }
 }
 
-bool IsSameProcess(const PeerStatus& one, const PeerStatus& other) {
-  if (!one.node_status.ok()) {
-    return other.node_status.ok() ? AnswersFor(other, one.who) : one.who == other.who;
+// Sets the fields that only a process with a log has.
+void AddLogSummary(const NodeStatus& status, recovery::Disk& out) {
+  const Holding& holds = status.holds();
+  kvd::v1::Log& log = *out.mutable_log();
+  log.set_term(holds.term());
+  log.set_last_index(holds.last().index());
+  log.set_last_term(holds.last().term());
+  log.set_commit_index(holds.commit());
+  log.set_revision(holds.revision());
+  log.set_time_ms(holds.time_ms());
+
+  kvd::v1::RecoveryDetails& details = *out.mutable_recovery();
+  details.set_log_empty(LastOf(status) == kFoundingPosition);
+  details.set_log_damaged(holds.log_damaged());
+  details.set_state_damaged(holds.state_damaged());
+  details.set_only_bad_values(holds.only_bad_values());
+  details.set_stale(holds.stale());
+  details.set_given_up(IsGivenUp(status));
+  const raft::Members members = MembersOf(status);
+  for (const MemberId id : members.voters) details.add_voter_ids(id);
+  for (const MemberId id : members.outgoing) details.add_outgoing_voter_ids(id);
+  for (const MemberId id : members.All()) {
+    if (const auto record = RecordOf(members, id))
+      (*details.mutable_member_names())[id] = record->name;
   }
-  return other.node_status.ok() && one.node_status->node_uuid() == other.node_status->node_uuid() &&
-         std::ranges::equal(one.node_status->peer_urls(), other.node_status->peer_urls());
 }
 
 }  // namespace
 
-RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts) {
-  RecoveryFacts unique;
-  for (const PeerStatus& process : facts.processes) {
-    const auto covers = [&](const PeerStatus& other) { return IsSameProcess(process, other); };
-    if (std::ranges::any_of(unique.processes, covers)) continue;
-    std::erase_if(unique.processes,
-                  [&](const PeerStatus& other) { return IsSameProcess(other, process); });
-    unique.processes.push_back(process);
+kvd::v1::State ToApi(State state) {
+  switch (state) {
+    case State::kBlank:
+      return kvd::v1::STATE_BLANK;
+    case State::kPromised:
+      return kvd::v1::STATE_PROMISED;
+    case State::kMember:
+      return kvd::v1::STATE_MEMBER;
+    case State::kRemoved:
+      return kvd::v1::STATE_REMOVED;
+    case State::kHalted:
+      return kvd::v1::STATE_HALTED;
+    case State::kStale:
+      return kvd::v1::STATE_STALE;
   }
-  const auto rank = [](const BackupEnd& end) { return std::tuple(end.last.index, end.last.term); };
-  for (const BackupEnd& backup : facts.backups) {
-    const auto known = std::ranges::find_if(unique.backups, [&](const BackupEnd& other) {
-      return other.url == backup.url && other.cluster_id == backup.cluster_id;
-    });
-    if (known == unique.backups.end()) {
-      unique.backups.push_back(backup);
+  return kvd::v1::STATE_UNSPECIFIED;
+}
+
+recovery::Disk ToApi(const NodeStatus& status) {
+  recovery::Disk out;
+  out.set_name(status.name());
+  out.set_state(ToApi(StateOf(status)));
+  out.set_cluster_id(status.cluster_id());
+  out.set_member_id(status.member_id());
+  out.set_leader_id(status.leader_id());
+  out.set_node_uuid(status.node_uuid());
+  out.set_version(status.version());
+  *out.mutable_peer_urls() = status.peer_urls();
+  *out.mutable_client_urls() = status.client_urls();
+  kvd::v1::RecoveryDetails& details = *out.mutable_recovery();
+  details.set_unreadable(status.unreadable());
+  details.set_has_restored_backup(!status.backup().empty());
+  details.set_superseded_by(status.superseded_by());
+  AddAncestors(status.ancestors(), *details.mutable_ancestors());
+  details.set_stuck(status.stuck());
+  details.set_next_force_number(status.next_order());
+  if (status.has_holds()) AddLogSummary(status, out);
+  return out;
+}
+
+recovery::Backup ToApi(const BackupEnd& end) {
+  recovery::Backup out;
+  out.set_url(end.url);
+  out.set_key_file(end.key_file);
+  out.set_cluster_id(end.cluster_id);
+  out.set_error(end.error);
+  out.set_complete(end.complete);
+  AddAncestors(end.ancestors, *out.mutable_ancestors());
+  out.set_foreign(end.foreign);
+  out.set_continued_by(end.continued_by);
+  out.set_restored_from(end.restored_from.cluster_id);
+  out.set_restored_revision(end.restored_from.revision);
+  if (!end.error.empty()) return out;
+  kvd::v1::Log& log = *out.mutable_log();
+  log.set_last_index(end.last.index);
+  log.set_last_term(end.last.term);
+  log.set_commit_index(end.last.index);
+  log.set_revision(end.revision);
+  log.set_time_ms(end.time_ms);
+  return out;
+}
+
+recovery::Facts ToApi(const RecoveryFacts& facts) {
+  recovery::Facts out;
+  for (const auto& [who, status] : facts.processes) {
+    recovery::Process& process = *out.add_processes();
+    process.set_name(who.name);
+    process.mutable_peer_urls()->Assign(who.peer_urls.begin(), who.peer_urls.end());
+    if (status.ok()) {
+      *process.mutable_node_status() = ToApi(*status);
     } else {
-      const bool foreign = known->foreign || backup.foreign;
-      if (rank(*known) < rank(backup)) *known = backup;
-      known->foreign = foreign;
+      process.set_error(std::string(Message(status.status())));
     }
   }
-  return unique;
-}
-
-const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
-  const NodeStatus* newest = nullptr;
-  for (const NodeStatus* disk : DisksAmong(facts.processes)) {
-    if (disk->cluster_id() != cluster_id) continue;
-    if (newest == nullptr || IsNewer(LastOf(*disk), LastOf(*newest))) newest = disk;
-    if (LastOf(*disk) == LastOf(*newest) && newest->holds().state_damaged()) newest = disk;
-  }
-  return newest;
-}
-
-std::vector<BackupEnd> RestoreCandidates(const RecoveryFacts& facts) {
-  std::vector<BackupEnd> candidates;
-  for (const BackupEnd& backup : facts.backups) {
-    const bool continued = std::ranges::any_of(facts.backups, [&backup](const BackupEnd& other) {
-      return other.error.empty() && other.cluster_id == backup.continued_by;
-    });
-    if (backup.error.empty() && !continued) candidates.push_back(backup);
-  }
-  std::ranges::sort(candidates, {}, [](const BackupEnd& backup) {
-    return std::tuple(-backup.time_ms, backup.cluster_id);
-  });
-  return candidates;
-}
-
-std::string DescribeBackup(const BackupEnd& backup) {
-  const SourceCluster& source = backup.restored_from;
-  return fmt::format("cluster {:x} (revision {} at {}{})", backup.cluster_id, backup.revision,
-                     absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", absl::FromUnixMillis(backup.time_ms),
-                                      absl::UTCTimeZone()),
-                     source.revision == 0
-                         ? ""
-                         : fmt::format(", restored from {} at revision {}",
-                                       OriginOf(source.cluster_id), source.revision));
-}
-
-bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup) {
-  return backup.error.empty() && std::ranges::any_of(facts.backups, [&](const BackupEnd& other) {
-           return other.error.empty() && other.cluster_id != backup.cluster_id &&
-                  IsSameCluster(other.cluster_id, backup.cluster_id) &&
-                  (backup.foreign || !other.foreign);
-         });
-}
-
-bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const NodeStatus& disk) {
-  return IsSameCluster(backup.cluster_id, disk.cluster_id()) && HasForked(facts, backup) &&
-         (backup.last.index > LastOf(disk).index || backup.last.term > LastOf(disk).term);
-}
-
-const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk) {
-  const BackupEnd* newest = nullptr;
-  for (const BackupEnd& backup : facts.backups) {
-    if (!IsSameCluster(backup.cluster_id, disk.cluster_id()) || HasForked(facts, backup)) continue;
-    const Position last = newest == nullptr ? LastOf(disk) : newest->last;
-    // Compare terms too, because a deposed leader's log may be longer but lack committed entries.
-    if (backup.last.term > last.term || backup.last.index > last.index) newest = &backup;
-  }
-  return newest;
-}
-
-const BackupEnd* BackupOfSuccessor(const RecoveryFacts& facts, uint64_t cluster_id) {
-  const BackupEnd* newest = nullptr;
-  for (const BackupEnd& backup : facts.backups) {
-    if (FindAncestor(backup.ancestors, cluster_id) == nullptr) continue;
-    if (newest == nullptr || backup.revision > newest->revision) newest = &backup;
-  }
-  return newest;
+  for (const BackupEnd& end : facts.backups) *out.add_backups() = ToApi(end);
+  return out;
 }
 
 }  // namespace kv::cluster

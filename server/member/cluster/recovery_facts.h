@@ -1,12 +1,13 @@
 // RecoveryFacts say where the data of a cluster is: on the disks of processes, and in the
-// continuous backup. The plan (recovery_plan.h) and --force-new-cluster (force.h) both compare
-// these sources with the functions here, so they agree. Pure.
+// continuous backup. ToApi converts them to the Admin API's messages, which both kvctl and the
+// rules in proto/recovery_rules.h work on. Pure.
 #pragma once
 
 #include <cstdint>
 #include <string>
 #include <vector>
 
+#include "proto/recovery_rules.h"
 #include "server/member/cluster/node_status.h"
 #include "storage/mvcc/restore_record.h"
 
@@ -37,28 +38,9 @@ struct RecoveryFacts {
   std::vector<BackupEnd> backups{};
 };
 
-// Keeps one entry per process and per backup, in order. A response is preferred to an error.
-RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
-
-// The readable backups that no other readable one continues, the most recently written first. kvd
-// may choose a backup by itself only if there is exactly one.
-std::vector<BackupEnd> RestoreCandidates(const RecoveryFacts& facts);
-// Example: "cluster 1f2e (revision 9 at 2026-01-31T12:00:00Z)", with its source if that is known.
-std::string DescribeBackup(const BackupEnd& backup);
-
-// Whether the cluster's backup has several timelines, and `backup` may not match the disks.
-bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup);
-// Whether `backup` is a forked timeline of the disk's cluster, and reaches beyond the disk's log.
-bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const NodeStatus& disk);
-
-// The disk of this cluster that has the newest log, or null.
-const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id);
-
-// The backup of the disk's cluster, if it has a committed entry that the disk's whole log lacks.
-// Otherwise null. `disk.holds` must be set.
-const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk);
-
-// The newest backup of a cluster that has replaced `cluster_id` by a forced recovery, or null.
-const BackupEnd* BackupOfSuccessor(const RecoveryFacts& facts, uint64_t cluster_id);
+kvd::v1::State ToApi(State state);
+recovery::Disk ToApi(const NodeStatus& status);  // Includes the field `recovery`.
+recovery::Backup ToApi(const BackupEnd& end);
+recovery::Facts ToApi(const RecoveryFacts& facts);  // Leaves `self` and `deployment` unset.
 
 }  // namespace kv::cluster

@@ -296,7 +296,7 @@ def test_a_token_holds_on_all_members_until_the_user_changes(new_cluster):
     for member in cluster.members:
         if member is not late:
             member.kill()
-    Client(late).login("root").do("/kvd.v1.Admin/RecoverPlan")  # A login needs no quorum.
+    Client(late).login("root").do("/kvd.v1.Admin/RecoveryFacts")  # A login needs no quorum.
 
 
 @pytest.mark.parametrize("event", ["removal", "hour"])

@@ -363,6 +363,26 @@ def test_a_new_leader_without_the_flags_does_not_promote_standbys_of_the_old_rel
         cluster.await_healthy()
 
 
+def test_a_recovery_can_be_planned_at_each_step_of_an_upgrade(new_cluster):
+    def await_plan(*members):
+        def plan():
+            endpoints = ",".join(member.endpoint for member in members)
+            said = cluster.kvctl("recover", "plan", endpoints=endpoints, check=False).stdout
+            return "needs no recovery" in said and "could not ask" not in said and said
+
+        return await_condition("a plan that covers all members", plan)
+
+    cluster = new_cluster(3)
+    cluster.program = OLD
+    m1, m2, m3 = cluster.start().members
+    assert "first run" not in await_plan(m1, m2, m3)
+    replace(cluster, m1, NEW)
+    assert "first run" not in await_plan(m1)
+    assert f"--endpoints {m2.endpoint},{m3.endpoint} recover plan" in await_plan(m1, m2, m3)
+    refused = run(OLD_KVCTL, f"--endpoints={m1.endpoint}", "recover", "plan", check=False)
+    assert refused.returncode != 0 and "kvctl 0.4.0" in refused.stderr
+
+
 def test_a_member_without_a_quorum_promises_no_rollback(new_cluster):
     # It cannot know whether the others have raised the version.
     cluster = new_cluster(5)

@@ -21,8 +21,8 @@
 #include <map>
 
 #include "base/status.h"
-#include "server/member/cluster/force.h"
 #include "client/kvctl/recovery/recovery_plan.h"
+#include "server/member/cluster/force.h"
 #include "server/replica/forward.h"
 #include "storage/mvcc/lineage.h"
 #include "tests/support/script.h"
@@ -134,14 +134,19 @@ class RecoveryVocabulary {
   }
 
   std::string Plan(const ScriptLine& line) const {
-    Deployment deployment{
-        .name = "c", .data_dir = "/data", .discovers = true, .restores = HasWord(line, "restores")};
+    recovery::Facts facts = ToApi(FactsWithout(""));
+    facts.mutable_self()->set_name("c");
+    facts.mutable_self()->set_version("1.2.3");
+    recovery::Facts::Deployment& deployment = *facts.mutable_deployment();
+    deployment.set_data_dir("/data");
+    deployment.set_discovers(true);
+    deployment.set_restores(HasWord(line, "restores"));
     if (HasWord(line, "kubernetes")) {
-      deployment.statefulset = "kvd";
-      deployment.kubernetes_namespace = "prod";
-      deployment.helm_chart = line.Get("chart", "kvd-1.2.3.tgz");
+      deployment.set_kubernetes_statefulset("kvd");
+      deployment.set_kubernetes_namespace("prod");
+      deployment.set_helm_chart(line.Get("chart", ""));
     }
-    const RecoveryPlan plan = PlanRecovery(FactsWithout(""), deployment);
+    const kvctl::RecoveryPlan plan = kvctl::PlanRecovery(facts);
     std::string text = plan.verdict + "\n";
     for (const std::string& source : plan.not_asked) text += "not asked: " + source + "\n";
     if (!plan.loss.empty()) text += "loss: " + plan.loss + "\n";

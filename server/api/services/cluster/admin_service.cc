@@ -46,6 +46,7 @@ std::string WithoutLeaseIds(const std::string& encoded) {
 
 void AdminService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
+  rpcs.AddUnary("Admin/RecoveryFacts", this, &AdminService::RecoveryFacts);
   rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
   rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
   if (handlers_.debug_info) rpcs.AddUnary("Admin/DebugInfo", this, &AdminService::DebugInfo);
@@ -64,17 +65,17 @@ void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
   });
 }
 
-void AdminService::RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
+void AdminService::RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsRequest&,
+                                 Done<kvd::v1::RecoveryFactsResponse> done) {
+  handlers_.recovery_facts(call, std::move(done));
+}
+
+// kvctl 0.3.0 prints this error. Later ones recognize its code, and then call RecoveryFacts.
+void AdminService::RecoverPlan(const Call&, const kvd::v1::RecoverPlanRequest&,
                                Done<kvd::v1::RecoverPlanResponse> done) {
-  // Limit the request's size, because planning is O(rows^2) and blocks other clients' requests.
-  constexpr int kRowsMax = 512;
-  constexpr size_t kRowBytesMax = size_t{1} << 20;
-  if (request.processes_size() + request.backups_size() > kRowsMax ||
-      request.ByteSizeLong() > kRowBytesMax) {
-    return std::move(done)(InvalidArgument(
-        "a plan takes at most {} rows and {} bytes; name fewer endpoints", kRowsMax, kRowBytesMax));
-  }
-  handlers_.plan(call, std::move(request), std::move(done));
+  std::move(done)(
+      FailedPrecondition("this kvctl is too old to plan a recovery for this server; run \"kvctl "
+                         "recover plan\" with kvctl 0.4.0 or later"));
 }
 
 void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,

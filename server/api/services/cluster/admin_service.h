@@ -17,8 +17,7 @@ class RpcService;
 struct AdminHandlers {
   std::function<void(Done<kvd::v1::NodeStatusResponse>)> node_status;
   std::function<kvd::v1::Memory()> memory = {};  // Optional. Reports the memory usage.
-  std::function<void(const Call&, kvd::v1::RecoverPlanRequest, Done<kvd::v1::RecoverPlanResponse>)>
-      plan;
+  std::function<void(const Call&, Done<kvd::v1::RecoveryFactsResponse>)> recovery_facts;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
   // Adds the backup, the certificates and the warnings of a member. Optional.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
@@ -40,7 +39,9 @@ class AdminService {
 
   void NodeStatus(const Call& call, kvd::v1::NodeStatusRequest request,
                   Done<kvd::v1::NodeStatusResponse> done);
-  void RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
+  void RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsRequest& request,
+                     Done<kvd::v1::RecoveryFactsResponse> done);
+  void RecoverPlan(const Call& call, const kvd::v1::RecoverPlanRequest& request,
                    Done<kvd::v1::RecoverPlanResponse> done);
   void ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
                      Done<kvd::v1::ForgetClusterResponse> done);

@@ -115,6 +115,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
 
     // A non-member has no users, so it checks only kRoot, against a file (waiting_port.h).
     {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
+    {"Admin/RecoveryFacts", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
     {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
@@ -135,7 +136,7 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "KV/Compact",
     "Maintenance/Hash",
     "Maintenance/HashKV",
-    "Admin/RecoverPlan",
+    "Admin/RecoveryFacts",
     "Admin/ClusterStatus",
     "Admin/Activity",
     "Browse/Children",

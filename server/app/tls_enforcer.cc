@@ -1,6 +1,10 @@
 #include "server/app/tls_enforcer.h"
 
+#include <fmt/ranges.h>
+
+#include <algorithm>
 #include <utility>
+#include <vector>
 
 #include "base/status.h"
 #include "base/url.h"
@@ -33,41 +37,36 @@ void TlsEnforcer::Tick() {
       parts_.replica->cluster_id()) {
     return parts_.require_tls();
   }
-  if (awaited_ > 0 || (parts_.tls_required() && !parts_.replica->leading())) return;
-  asked_ = parts_.replica->Status().core.members;
-  for (const MemberId id : asked_.All()) {
-    const std::optional<MemberRecord> record = RecordOf(asked_, id);
+  if (polling_ || (parts_.tls_required() && !parts_.replica->leading())) return;
+  const raft::Members members = parts_.replica->Status().core.members;
+  PeerRequests requests;
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
     // Skip a member that has never started. It will need the secret to join.
     if (id == parts_.replica->id() || !record || record->node_uuid.empty()) continue;
-    failures_[record->name] = "it has no peer URL";
-    for (const std::string& text : record->peer_urls) {
-      // A call to a TLS URL never falls back to plain text.
-      const Url url = ParseUrlOrSocket(text).value_or(Url()).WithTls(true);
-      ++awaited_;
-      parts_.network->Call(
-          url.Text(), kTlsCheckCall, std::to_string(id), kTlsCheckTimeout,
-          OnLoop(parts_.loop, std::bind_front(&TlsEnforcer::OnAnswer, this, record->name)));
-    }
+    PeerRequest& request = requests[id];
+    request.body = std::to_string(id);
+    // A call to a TLS URL never falls back to plain text.
+    for (const std::string& url : record->peer_urls)
+      request.urls.push_back(ParseUrlOrSocket(url).value_or(Url()).WithTls(true).Text());
   }
-  if (awaited_ == 0) EndRound();
+  polling_ = true;
+  PollPeers(parts_.network, parts_.loop, kTlsCheckCall, requests, kTlsCheckTimeout,
+            [this, members](const PeerAnswers& answers) { EndRound(members, answers); });
 }
 
-void TlsEnforcer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer) {
-  if (answer.ok()) {
-    failures_.erase(name);
-  } else if (failures_.contains(name)) {
-    failures_[name] = Message(answer.status());
+void TlsEnforcer::EndRound(const raft::Members& asked, const PeerAnswers& answers) {
+  polling_ = false;
+  std::vector<std::string> failures;
+  for (const auto& [id, answer] : answers) {
+    if (answer.ok()) continue;
+    const std::string name = RecordOf(asked, id).value_or(MemberRecord()).name;
+    failures.push_back(fmt::format("{} ({})", name, Message(answer.status())));
   }
-  if (--awaited_ == 0) EndRound();
-}
-
-void TlsEnforcer::EndRound() {
-  missing_.clear();
-  for (const auto& [name, why] : std::exchange(failures_, {})) {
-    missing_ += fmt::format("{}{} ({})", missing_.empty() ? "" : ", ", name, why);
-  }
+  std::ranges::sort(failures);
+  missing_ = fmt::format("{}", fmt::join(failures, ", "));
   Replica& replica = *parts_.replica;
-  if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked_) return;
+  if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked) return;
   // If the entry is lost, the next round proposes it again.
   replica.Propose(RequireTlsCommand(replica.cluster_id()), kTlsCheckTimeout, [](ProposalResult) {});
 }

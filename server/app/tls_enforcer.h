@@ -12,14 +12,13 @@
 #pragma once
 
 #include <functional>
-#include <map>
 #include <memory>
 #include <string>
 
-#include "absl/status/statusor.h"
 #include "base/runtime/loop_handle.h"
 #include "server/raft/members.h"
 #include "server/replica/network.h"
+#include "server/replica/peer_poll.h"
 
 namespace kv {
 
@@ -43,13 +42,10 @@ class TlsEnforcer {
   const std::string& missing() const { return missing_; }
 
  private:
-  void OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer);
-  void EndRound();
+  void EndRound(const raft::Members& asked, const PeerAnswers& answers);
 
   const Parts parts_;
-  raft::Members asked_;
-  int awaited_ = 0;
-  std::map<std::string, std::string> failures_;  // The errors of this round, by member name.
+  bool polling_ = false;
   std::string missing_;
 };
 

@@ -5,10 +5,10 @@
 #include <set>
 
 #include "base/mark.h"
-#include "base/status.h"
 #include "server/member/cluster/fork.h"
 #include "server/member/cluster/hello.h"
 #include "server/member/relocation.h"
+#include "server/replica/peer_poll.h"
 
 namespace kv {
 namespace {
@@ -18,22 +18,6 @@ using cluster::PeerStatus;
 
 constexpr absl::Duration kWatchInterval = absl::Seconds(5);
 constexpr absl::Duration kWatchIntervalLeaderless = absl::Seconds(1);
-
-struct OpenSurvey {
-  Seen peers;
-  size_t awaited = 0;
-  PeersSurveyed done;
-
-  void OnAnswer(size_t who, const absl::StatusOr<std::string>& answer) {
-    // Keep the first successful response from any of the peer's URLs.
-    absl::StatusOr<cluster::NodeStatus>& known = peers[who].node_status;
-    if (!known.ok()) known = answer.ok() ? cluster::DecodeHelloAnswer(*answer) : answer.status();
-    Count();
-  }
-  void Count() {
-    if (--awaited == 0) std::move(done)(std::move(peers));
-  }
-};
 
 void AddMembers(const raft::Members& members, std::vector<ListedMember>& list) {
   std::ranges::move(cluster::OthersOf(members, 0), std::back_inserter(list));
@@ -78,24 +62,20 @@ bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const Seen& 
 void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
                  const std::vector<ListedMember>& others, PeersSurveyed done,
                  absl::Duration timeout) {
-  const auto survey = std::make_shared<OpenSurvey>();
-  survey->done = std::move(done);
-  survey->awaited = 1;  // The Post below counts too, so that an empty survey completes.
-  for (const ListedMember& other : others) {
-    survey->awaited += other.peer_urls.size();
-    survey->peers.push_back({.who = other, .node_status = Unavailable("it has no address")});
-  }
-  for (size_t who = 0; who < others.size(); ++who) {
-    const std::string hello = cluster::EncodeHello(self, others[who].name);
-    for (const std::string& url : others[who].peer_urls) {
-      context.network.Call(
-          url, cluster::kHelloCall, hello, timeout,
-          OnLoop(context.handle, [survey, who](const absl::StatusOr<std::string>& answer) {
-            survey->OnAnswer(who, answer);
-          }));
+  PeerRequests requests;
+  for (size_t i = 0; i < others.size(); ++i)
+    requests[i] = {.urls = others[i].peer_urls, .body = cluster::EncodeHello(self, others[i].name)};
+  auto decode = [others, done = std::move(done)](const PeerAnswers& answers) mutable {
+    Seen seen;
+    for (const auto& [i, answer] : answers) {
+      seen.push_back(
+          {.who = others[i],
+           .node_status = answer.ok() ? cluster::DecodeHelloAnswer(*answer) : answer.status()});
     }
-  }
-  context.handle->Post([survey] { survey->Count(); });
+    std::move(done)(std::move(seen));
+  };
+  PollPeers(&context.network, context.handle, cluster::kHelloCall, requests, timeout,
+            std::move(decode));
 }
 
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,

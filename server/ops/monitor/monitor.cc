@@ -41,6 +41,18 @@ LocalIdentity IdsOf(const Replica& replica) {
   return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
 }
 
+// Returns the member's report, or else one that says that the member is down, and why.
+kvd::internal::Report ReportOf(const PeerAnswers& answers, MemberId id) {
+  kvd::internal::Report down;
+  down.mutable_status()->set_role(MemberStatus::DOWN);
+  if (!answers.contains(id)) return down;
+  const absl::StatusOr<std::string>& answer = answers.at(id);
+  if (auto report = ParseAnswer<kvd::internal::Report>(answer)) return *std::move(report);
+  down.mutable_status()->set_error(
+      std::string(answer.ok() ? "its report is malformed" : Message(answer.status())));
+  return down;
+}
+
 // Fills `status` from the cluster configuration, which works even if the member is down.
 void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) {
   const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
@@ -80,14 +92,6 @@ void AddLongRequest(const Entry& entry, MemberStatus& status) {
 }
 
 }  // namespace
-
-struct Monitor::Survey {
-  Question& question;
-  const raft::Members members;
-  const std::vector<MemberId> ids = members.All();
-  std::vector<Report> reports = std::vector<Report>(ids.size());
-  size_t awaited = 0;
-};
 
 void Monitor::Start(MonitoredServices services) {
   services_ = std::move(services);
@@ -146,60 +150,43 @@ void Monitor::Ask(Question* question, Encoding encoding, Done<std::string> done)
 }
 
 void Monitor::BeginSurvey(Question& question) {
-  const auto survey =
-      std::make_shared<Survey>(Survey{question, parts_.replica->Status().core.members});
-  for (size_t i = 0; i < survey->ids.size(); ++i) {
-    const MemberId id = survey->ids[i];
-    survey->reports[i].mutable_status()->set_role(MemberStatus::DOWN);
-    const auto answered =
-        OnLoop(handle_, [this, survey, i](const absl::StatusOr<std::string>& answer) {
-          OnReport(*survey, i, answer);
-        });
-    if (id == parts_.replica->id()) {
-      ++survey->awaited;
-      ReportTo(PeerCompletion(answered, NotServed()), question.activity);
-    } else if (const auto record = RecordOf(survey->members, id);
-               record && parts_.network != nullptr) {
-      auto request = NewForward<ReportRequest>(IdsOf(*parts_.replica), id);
-      request.set_activity(question.activity);
-      for (const std::string& url : record->peer_urls) {
-        ++survey->awaited;
-        parts_.network->Call(url, kReportCall, request.SerializeAsString(), kReportTimeout,
-                             answered);
-      }
-    }
-  }
-  if (survey->awaited == 0) EndSurvey(*survey);
+  const auto ask_others = OnLoop(handle_, std::bind_front(&Monitor::AskOthers, this, &question));
+  ReportTo(PeerCompletion(ask_others, NotServed()), question.activity);
 }
 
-void Monitor::OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer) {
-  Report& report = survey.reports[member];
-  if (std::optional<Report> parsed = ParseAnswer<Report>(answer)) {
-    report = *std::move(parsed);
+void Monitor::AskOthers(Question* question, const absl::StatusOr<std::string>& own_report) {
+  const raft::Members members = parts_.replica->Status().core.members;
+  ReportRequest request;
+  request.set_activity(question->activity);
+  PeerRequests requests;
+  if (parts_.network != nullptr)
+    requests = RequestsToOthers(members, IdsOf(*parts_.replica), request);
+  PollPeers(parts_.network, handle_, kReportCall, requests, kReportTimeout,
+            [this, question, members, own_report](PeerAnswers answers) {
+              answers.emplace(parts_.replica->id(), own_report);
+              EndSurvey(*question, members, answers);
+            });
+}
+
+void Monitor::EndSurvey(const Question& question, const raft::Members& members,
+                        const PeerAnswers& answers) {
+  std::vector<Report> reports;
+  for (const MemberId id : members.All()) {
+    Report& report = reports.emplace_back(ReportOf(answers, id));
     events_.Merge(report.events());
-  } else if (report.status().role() == MemberStatus::DOWN) {  // No other URL has answered.
-    report.mutable_status()->set_error(
-        std::string(answer.ok() ? "its report is malformed" : Message(answer.status())));
+    AddRecord(members, id, *report.mutable_status());
   }
-  if (--survey.awaited == 0) EndSurvey(survey);
-}
-
-void Monitor::EndSurvey(Survey& survey) {
-  for (size_t i = 0; i < survey.ids.size(); ++i) {
-    AddRecord(survey.members, survey.ids[i], *survey.reports[i].mutable_status());
-  }
-  std::ranges::sort(survey.reports, {},
-                    [](const Report& report) { return report.status().name(); });
-  if (survey.question.activity) {
-    activity_.protobuf = FindHeavyHitters(survey.reports).SerializeAsString();
+  std::ranges::sort(reports, {}, [](const Report& report) { return report.status().name(); });
+  if (question.activity) {
+    activity_.protobuf = FindHeavyHitters(reports).SerializeAsString();
     return AnswerCallers(activity_);
   }
   kvd::v1::ClusterStatusResponse cluster;
   cluster.set_cluster_id(parts_.replica->cluster_id());
   cluster.set_member_id(parts_.replica->id());
-  for (Report& report : survey.reports) cluster.add_members()->Swap(report.mutable_status());
-  if (!IsShortOfSpace(cluster)) return DiagnoseAndAnswer(survey.members, std::move(cluster));
-  MeasureShare([this, members = survey.members, cluster] { DiagnoseAndAnswer(members, cluster); });
+  for (Report& report : reports) cluster.add_members()->Swap(report.mutable_status());
+  if (!IsShortOfSpace(cluster)) return DiagnoseAndAnswer(members, std::move(cluster));
+  MeasureShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
 // Measures which share of the data is old revisions. It scans all keys, because a sample could miss
@@ -379,19 +366,16 @@ bool Monitor::FindEvents() {
 
 // A failed call is not repeated, because the next exchange or survey carries all events again.
 void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
+  if (parts_.network == nullptr) return;
   const raft::Members members = parts_.replica->Status().core.members;
   const auto merge = [this, pending](const absl::StatusOr<std::string>& answer) {
     if (const auto known = ParseAnswer<KnownEvents>(answer)) events_.Merge(known->events());
   };
-  for (const MemberId id : members.All()) {
-    const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (id == parts_.replica->id() || !record || parts_.network == nullptr) continue;
-    auto request = NewForward<KnownEvents>(IdsOf(*parts_.replica), id);
-    *request.mutable_events() = events_.List();
-    for (const std::string& url : record->peer_urls) {
-      parts_.network->Call(url, kEventsCall, request.SerializeAsString(), kReportTimeout,
-                           OnLoop(handle_, merge));
-    }
+  KnownEvents own;
+  *own.mutable_events() = events_.List();
+  for (const auto& [id, request] : RequestsToOthers(members, IdsOf(*parts_.replica), own)) {
+    for (const std::string& url : request.urls)
+      parts_.network->Call(url, kEventsCall, request.body, kReportTimeout, OnLoop(handle_, merge));
   }
 }
 

@@ -22,6 +22,7 @@
 #include "server/ops/monitor/diagnosis.h"
 #include "server/ops/monitor/event_log.h"
 #include "server/ops/monitor/history.h"
+#include "server/replica/peer_poll.h"
 #include "server/replica/replica.h"
 
 namespace kv::api {
@@ -50,7 +51,6 @@ class Monitor final : public ClusterMonitor {
 
  private:
   using Report = kvd::internal::Report;
-  struct Survey;
   struct Question {
     bool activity = false;
     std::vector<std::pair<Encoding, PeerCompletion>> callers =
@@ -70,8 +70,9 @@ class Monitor final : public ClusterMonitor {
 
   // The functions below run on the loop.
   void BeginSurvey(Question& question);
-  void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
-  void EndSurvey(Survey& survey);
+  void AskOthers(Question* question, const absl::StatusOr<std::string>& own_report);
+  void EndSurvey(const Question& question, const raft::Members& members,
+                 const PeerAnswers& answers);
   // Updates `share_`. Calls `then` when that is done, or after kShareWait at the latest.
   void MeasureShare(std::function<void()> then);
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);

@@ -11,6 +11,7 @@
 #include "server/api/rpc/errors.h"
 #include "server/kv/kv_store.h"
 #include "server/replica/forward.h"
+#include "server/replica/peer_poll.h"
 #include "server/replica/serve_on_loop.h"
 
 namespace kv::api {
@@ -181,24 +182,24 @@ Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr
 // Also updates `differing_`. A member that does not answer neither agrees nor differs.
 Task<bool> UserKeeper::QuorumHas(const std::string& digest) {
   const raft::Members members = parts_.replica.Status().core.members;
+  UsersCheckRequest request;
+  request.set_digest(digest);
+  PeerRequests requests = RequestsToOthers(members, IdentityOf(parts_.replica), request);
+  std::erase_if(requests, [&members](const auto& each) { return !members.IsVoter(each.first); });
+  const PeerAnswers answers = co_await Await<PeerAnswers>([&](auto done) {
+    PollPeers(parts_.network, handle_, kUsersCheckCall, requests, parts_.options.election_timeout,
+              std::move(done));
+  });
   std::set<MemberId> same;
   same.insert(parts_.replica.id());
   std::vector<std::string> differing;
-  for (const MemberId id : members.All()) {
-    const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (id == parts_.replica.id() || !members.IsVoter(id) || !record) continue;
-    auto request = NewForward<UsersCheckRequest>(IdentityOf(parts_.replica), id);
-    request.set_digest(digest);
-    for (const std::string& url : record->peer_urls) {
-      const auto answer = co_await Await<absl::StatusOr<std::string>>([&](auto done) {
-        parts_.network->Call(url, kUsersCheckCall, request.SerializeAsString(),
-                             parts_.options.election_timeout, OnLoop(handle_, std::move(done)));
-      });
-      const auto response = ParseAnswer<UsersCheckResponse>(answer);
-      if (!response) continue;
-      if (response->same()) same.insert(id);
-      if (!response->same()) differing.push_back(record->name);
-      break;
+  for (const auto& [id, answer] : answers) {
+    const auto response = ParseAnswer<UsersCheckResponse>(answer);
+    if (!response) continue;
+    if (response->same()) {
+      same.insert(id);
+    } else {
+      differing.push_back(RecordOf(members, id).value_or(MemberRecord()).name);
     }
   }
   std::ranges::sort(differing);

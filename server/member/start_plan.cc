@@ -372,8 +372,7 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
             end.url,
             end.error.empty() ? recovery::DescribeBackup(ToApi(end))
                               : fmt::format("cluster {:x} ({})", end.cluster_id, end.error)),
-        "remove the --restore-* flags (Helm: restore.enabled=false), and follow \"kvctl recover "
-        "plan\"",
+        "remove the --restore-* flags, and follow \"kvctl recover plan\"",
         has_only_source
             ? fmt::format("To restore anyway, add --restore-cluster-id={:x}", end.cluster_id)
             : fmt::format("To restore anyway and lose that cluster's writes, move the folder "

@@ -80,7 +80,7 @@ absl::Status UserKeeper::CheckChange(std::string_view user, std::string_view rol
   if (!declared || !file()->ok()) return absl::OkStatus();
   return FailedPrecondition(
       "this member runs with --auth-users-file: change declared users and the roles {}* in that "
-      "file, or in the chart's auth.users; nothing was changed",
+      "file, or in the settings that generate it; nothing was changed",
       kDeclaredRolePrefix);
 }
 

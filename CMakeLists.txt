@@ -133,6 +133,8 @@ function(kv_fast_build TARGET UNOPTIMIZED)
 endfunction()
 
 # Adds a module: the static library kv_NAME of the files SRCS, which links the libraries DEPS.
+# Below server/, NAME is the folder's path, such as api_services. DEPS are the libraries whose headers
+# the module includes, except for Abseil and fmt, which kv_base passes on.
 # COLD says that no ordinary request runs its code, so KVD_FAST_BUILD does not optimize it.
 # COLD_SRCS are further files for which that holds.
 function(kv_module NAME)
@@ -149,7 +151,8 @@ function(kv_module NAME)
 endfunction()
 
 # The linker keeps the first copy of an inline function. So a program lists these optimized objects before the others.
-set(request_objects services replica kv http mvcc raft storage watch limits peers rpc request_messages)
+set(request_objects
+  api_services replica kv net_http mvcc raft storage kv_watch api_limits replica_peers api_rpc request_messages)
 list(TRANSFORM request_objects REPLACE ".+" "$<TARGET_OBJECTS:kv_\\0>")
 
 foreach(folder base proto storage server client)

@@ -1,11 +1,8 @@
-kv_module(process_log COLD
-  SRCS crash_report.cc directory_watch.cc process_log.cc restart.cc
-  DEPS kv_config kv_http kv_runtime kv_storage absl::time fmt::fmt spdlog::spdlog)
-
-kv_module(process COLD
-  SRCS admin_handlers.cc backup_store.cc generated_ca.cc login_sources.cc platform.cc port_security.cc
-       tls_enforcer.cc
-  DEPS kv_process_log kv_node kv_kube kv_backup kv_services)
-
-kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing kv_console kv_monitor kv_etcd_files)
+# The kvd process, which connects all other parts.
+kv_module(app COLD
+  SRCS admin_handlers.cc backup_store.cc crash_report.cc directory_watch.cc generated_ca.cc login_sources.cc
+       platform.cc port_security.cc process_log.cc restart.cc server.cc tls_enforcer.cc
+  DEPS kv_app_config kv_ops_backup kv_ops_console kv_ops_monitor kv_ops_tracing kv_member kv_member_cluster
+       kv_member_kube kv_api_admin kv_api_auth kv_api_services kv_kv kv_replica_peers kv_replica kv_raft kv_net_http
+       kv_net_tls kv_base kv_base_runtime kv_proto kv_storage kv_storage_etcd kv_x509 RocksDB::rocksdb spdlog::spdlog)
 add_subdirectory(config)

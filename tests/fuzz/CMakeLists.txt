@@ -1,6 +1,6 @@
 if(KVD_SANITIZE MATCHES fuzzer)
   add_executable(kvfuzz kvfuzz.cc targets.cc)
-  target_link_libraries(kvfuzz PRIVATE kv_flags kv_server)
+  target_link_libraries(kvfuzz PRIVATE kv_flags kv_app)
   target_link_options(kvfuzz PRIVATE -fsanitize=fuzzer)
 endif()
-kv_test(fuzz_corpus_test LABEL unit SRCS corpus_test.cc targets.cc DEPS kv_server)
+kv_test(fuzz_corpus_test LABEL unit SRCS corpus_test.cc targets.cc DEPS kv_app)

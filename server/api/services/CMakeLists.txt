@@ -1,5 +1,5 @@
 # The services that clients call.
-kv_module(services
+kv_module(api_services
   SRCS services.cc common/context.cc common/inner_calls.cc common/validate.cc common/waiting_calls.cc
        kv/kv_service.cc kv/name_search.cc kv/small_kv_service.cc lease/lease_service.cc lock/election_service.cc
        lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc middleware/audit_log.cc middleware/authenticator.cc
@@ -9,5 +9,5 @@ kv_module(services
        cluster/cluster_service.cc cluster/member_changes.cc grpc/health_service.cc grpc/reflection_service.cc
        kv/browse_service.cc kv/quota_service.cc maintenance/auto_compactor.cc maintenance/eraser.cc
        maintenance/maintenance_service.cc maintenance/snapshot_streams.cc middleware/log_json.cc
-  DEPS kv_admin kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
-       kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)
+  DEPS kv_api_admin kv_api_auth kv_api_limits kv_api_rpc kv_kv_watch kv_kv kv_replica kv_raft kv_net_http kv_net_tls
+       kv_base kv_base_runtime kv_mvcc kv_proto kv_storage kv_value_text spdlog::spdlog)

@@ -1,6 +1,5 @@
-kv_module(cluster COLD
+kv_module(member_cluster COLD
   SRCS admission.cc bootstrap.cc discovery_bootstrap.cc force.cc fork.cc
        hello.cc identity.cc join.cc lone_voter.cc marker_protocol.cc node_status.cc permits.cc reconciler.cc
        recovery_facts.cc shutdown_driver.cc shutdown_policy.cc slots.cc
-  DEPS kv_kv kv_replica kv_storage kv_raft kv_proto absl::status absl::statusor absl::time absl::any_invocable
-       fmt::fmt OpenSSL::Crypto kv_recovery_rules)
+  DEPS kv_kv kv_replica kv_raft kv_base kv_base_runtime kv_entry kv_mvcc kv_proto kv_recovery_rules kv_storage)

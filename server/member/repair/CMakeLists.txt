@@ -1,3 +1,3 @@
-kv_module(repair COLD
+kv_module(member_repair COLD
   SRCS decision.cc history.cc recheck.cc scrubber.cc
-  DEPS kv_cluster kv_replica kv_storage absl::status absl::statusor absl::time fmt::fmt)
+  DEPS kv_member_cluster kv_base kv_base_runtime kv_entry kv_storage)

@@ -138,8 +138,8 @@ void MessageDeframer::AddWhole(std::string message) {
 }
 
 size_t MessageDeframer::bytes() const {
-  const size_t reserved = std::min(message_.size() + missing_, kReservedMax);
-  return bytes_ + std::max(message_.size(), reserved);
+  const size_t capacity = std::min(message_.size() + missing_, kReservedMax);
+  return bytes_ + std::max(message_.size(), capacity);
 }
 
 std::string MessageDeframer::Take() {

@@ -23,8 +23,8 @@ constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 // Only a tick notices that a socket has drained, so tick faster while responses need the memory.
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyTime = absl::Milliseconds(5);  // The time per batch for `busy_`.
-constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
-constexpr size_t kAnonymousPart = 16;   // Anonymous clients may always keep 1/16 of them.
+constexpr size_t kOpenPerClosed = 256;            // A full loop closes 1/256 of its connections.
+constexpr size_t kAnonymousConnectionsPart = 16;  // Anonymous clients may always keep 1/16 of them.
 
 // The totals of all loops of the process.
 std::atomic<int> open_connections = 0;
@@ -112,7 +112,7 @@ void HttpLoop::MakeRoom() {
   std::function<bool(const HttpConnection&)> is_evictable = [](const HttpConnection& connection) {
     return connection.memory()->anonymous();
   };
-  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousPart))
+  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousConnectionsPart))
     is_evictable = &HttpConnection::idle;
   if (count_open(is_evictable) < count) is_evictable = [](const HttpConnection&) { return true; };
   // Close the oldest connections of the clients that have the most. Idle and busy ones are counted

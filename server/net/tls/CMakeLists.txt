@@ -1,4 +1,4 @@
 # TLS for all ports, with OpenSSL.
-kv_module(tls
+kv_module(net_tls
   SRCS context.cc credentials.cc handshaker.cc stream.cc
-  DEPS kv_runtime kv_x509 kv_storage kv_base absl::any_invocable spdlog::spdlog)
+  DEPS kv_base kv_base_runtime kv_storage kv_x509 OpenSSL::SSL spdlog::spdlog)

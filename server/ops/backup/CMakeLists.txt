@@ -1,4 +1,12 @@
-# kvctl links only kv_replay.
-kv_module(replay COLD SRCS replay.cc restore.cc DEPS kv_repository kv_kv)
-kv_module(backup COLD SRCS bases.cc journal.cc node_backup.cc other_clusters.cc store_survey.cc timelines.cc uploader.cc
-  DEPS kv_node kv_replay kv_etcd_files kv_repository kv_kv spdlog::spdlog)
+# The continuous backup: its upload, and restores from it.
+kv_module(ops_backup COLD
+  SRCS bases.cc journal.cc node_backup.cc other_clusters.cc replay.cc restore.cc store_survey.cc timelines.cc
+       uploader.cc
+  DEPS kv_member kv_kv kv_replica kv_base kv_proto kv_storage kv_storage_backup kv_storage_etcd RocksDB::rocksdb
+       spdlog::spdlog)
+# kvctl needs only the first group. With two unity files, it doesn't link the code of a running member.
+set_target_properties(kv_ops_backup PROPERTIES UNITY_BUILD_MODE GROUP)
+set_source_files_properties(replay.cc restore.cc PROPERTIES UNITY_GROUP offline)
+set_source_files_properties(
+  bases.cc journal.cc node_backup.cc other_clusters.cc store_survey.cc timelines.cc uploader.cc
+  PROPERTIES UNITY_GROUP member)

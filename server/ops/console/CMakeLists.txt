@@ -8,4 +8,6 @@ add_custom_command(
   DEPENDS embed.cmake ${page}
   COMMENT "embed the console" VERBATIM)
 set_source_files_properties(${embedded} PROPERTIES COMPILE_OPTIONS -Wno-overlength-strings)
-kv_module(console COLD SRCS console.cc ${embedded} DEPS absl::any_invocable absl::statusor)
+kv_module(ops_console COLD
+  SRCS console.cc ${embedded}
+  DEPS kv_net_http)

@@ -1,1 +1,4 @@
-kv_module(migration COLD SRCS move_from_etcd.cc DEPS kv_node kv_etcd_files)
+# Starting kvd on a data directory of etcd.
+kv_module(ops_migration COLD
+  SRCS move_from_etcd.cc
+  DEPS kv_member kv_base kv_storage_etcd)

@@ -190,7 +190,8 @@ def test_the_programs_are_hardened():
         for mark in "Flags: NOW PIE", "GNU_RELRO", "GNU_STACK .* RW ", "__stack_chk_fail":
             assert re.search(mark, elf), f"{program} lacks {mark}"
     # Only code with _FORTIFY_SOURCE calls such functions. In kvd itself, RocksDB would supply them.
-    calls = subprocess.check_output(["nm", "--undefined-only", BIN.parent / "server/net/http/libkv_http.a"], text=True)
+    library = BIN.parent / "server/net/http/libkv_net_http.a"
+    calls = subprocess.check_output(["nm", "--undefined-only", library], text=True)
     assert re.search(r"__\w+_chk\b", calls), "kvd lacks _FORTIFY_SOURCE"
 
 

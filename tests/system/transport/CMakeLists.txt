@@ -7,5 +7,5 @@ file(MAKE_DIRECTORY ${gen})
 kv_protos(test_service_messages COLD PROTOS test_service DEPS protobuf::libprotobuf)
 
 add_executable(grpc_test_server EXCLUDE_FROM_ALL grpc_test_server.cc)
-target_link_libraries(grpc_test_server PRIVATE kv_rpc kv_test_service_messages absl::strings)
+target_link_libraries(grpc_test_server PRIVATE kv_api_rpc kv_test_service_messages absl::strings)
 kv_fast_build(grpc_test_server ON)

@@ -4,4 +4,4 @@ kv_test(client_test LABEL unit
   DEPS kv_kvctl kv_proto_grpc)
 
 # A separate program, because the sanitizers skip those that link kvctl.
-kv_test(recovery_plan_test LABEL unit SRCS recovery_script_test.cc DEPS kv_recovery_plan kv_cluster kv_script)
+kv_test(recovery_plan_test LABEL unit SRCS recovery_script_test.cc DEPS kv_recovery_plan kv_member_cluster kv_script)

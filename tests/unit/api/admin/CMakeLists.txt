@@ -1,1 +1,1 @@
-kv_test(admin_test LABEL unit SRCS admin_server_test.cc DEPS kv_admin)
+kv_test(admin_test LABEL unit SRCS admin_server_test.cc DEPS kv_api_admin)

@@ -1,7 +1,7 @@
 kv_test_library(contract_rows SRCS contract_rows.cc
   DEPS kv_proto absl::status absl::synchronization fmt::fmt gRPC::grpc++)
 kv_test_library(lone_member SRCS lone_member.cc
-  DEPS kv_services kv_monitor kv_node kv_kv kv_replica kv_storage kv_proto_grpc RocksDB::rocksdb)
+  DEPS kv_api_services kv_ops_monitor kv_member kv_kv kv_replica kv_storage kv_proto_grpc RocksDB::rocksdb)
 
 add_executable(contract_diff contract_diff.cc)
 kv_test_settings(contract_diff OFF kv_contract_rows)

@@ -1,1 +1,2 @@
-kv_test(monitor_test LABEL unit SRCS activity_test.cc diagnosis_test.cc event_log_test.cc history_test.cc DEPS kv_monitor)
+kv_test(monitor_test LABEL unit SRCS activity_test.cc diagnosis_test.cc event_log_test.cc history_test.cc
+  DEPS kv_ops_monitor)

@@ -10,15 +10,15 @@
 
 namespace kv {
 
-struct DescriptorShares {
+struct DescriptorBudget {
   int limit = 0;     // The limit of the whole process.
   int database = 0;  // The maximum number of open table files in each of the two databases.
   int clients = 0;   // The maximum number of client connections on all ports together.
   // Held back from connections, so that storage can always open another file.
-  int kept = 0;
+  int reserved = 0;
 };
 
-inline DescriptorShares ShareDescriptors() {
+inline DescriptorBudget ComputeDescriptorBudget() {
   constexpr rlim_t kLimitMax = 1 << 30;  // The limit may be infinite.
   rlimit limit{};
   getrlimit(RLIMIT_NOFILE, &limit);
@@ -28,7 +28,7 @@ inline DescriptorShares ShareDescriptors() {
   return {.limit = all,
           .database = database,
           .clients = std::max(all - 3 * database, all / 2),
-          .kept = std::min(database / 2, all / 8)};
+          .reserved = std::min(database / 2, all / 8)};
 }
 
 }  // namespace kv

@@ -64,7 +64,7 @@ EntryPtr MakeEntry(Index index, Term term, EntryKind kind, std::string data);
 
 // CRC32C over index, term, kind and data, in this order. Integers are little-endian.
 uint32_t EntryChecksum(const Entry& entry);
-inline bool ChecksumHolds(const Entry& entry) { return entry.checksum == EntryChecksum(entry); }
+inline bool HasValidChecksum(const Entry& entry) { return entry.checksum == EntryChecksum(entry); }
 
 // CRC32C (Castagnoli) of `bytes`. `seed` is the checksum of the bytes before them.
 uint32_t Crc32c(std::string_view bytes, uint32_t seed = 0);

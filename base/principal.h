@@ -24,7 +24,7 @@ struct Principal {
   // change of this password invalidates the principal.
   uint64_t revision = 0;
   // If true, open streams also lose access when the token expires. Only used by the RPC services.
-  bool ends_with_token = false;
+  bool expires_with_token = false;
 };
 
 }  // namespace kv

@@ -12,7 +12,7 @@
 
 namespace kv {
 
-std::string Visible(std::string_view text) {
+std::string EscapeForTerminal(std::string_view text) {
   // Ranges of code points, with both ends included.
   static constexpr std::pair<uint32_t, uint32_t> kHidden[] = {
       {0x00, 0x08},     {0x0B, 0x1F},     {0x7F, 0x9F},     {0x061C, 0x061C}, {0x200B, 0x200B},
@@ -45,7 +45,7 @@ std::string ShellQuoted(std::string_view text) {
   // Plain text needs no quotes, unless it begins with "=", which zsh expands.
   if (!text.empty() && text[0] != '=' && std::ranges::all_of(text, is_plain))
     return std::string(text);
-  if (Visible(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {
+  if (EscapeForTerminal(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {
     return "$'" + absl::CEscape(view) + "'";
   }
   return "'" + absl::StrReplaceAll(view, {{"'", "'\\''"}}) + "'";

@@ -11,7 +11,7 @@ namespace kv {
 
 // Escapes as \xNN any bytes that could control a terminal or hide text: invalid UTF-8, control
 // characters other than newline and tab, and bidirectional text marks.
-std::string Visible(std::string_view text);
+std::string EscapeForTerminal(std::string_view text);
 
 // Returns one shell word that means exactly `text`. Adds quotes only if necessary.
 std::string ShellQuoted(std::string_view text);

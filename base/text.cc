@@ -104,7 +104,7 @@ size_t Utf8Bytes(std::string_view text) {
   return bytes;
 }
 
-Variables ProcessVariables() {
+Variables ProcessEnvironment() {
   Variables variables;
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view text = *entry;
@@ -114,7 +114,7 @@ Variables ProcessVariables() {
   return variables;
 }
 
-std::string VariableOf(std::string_view prefix, std::string_view flag) {
+std::string EnvVariableName(std::string_view prefix, std::string_view flag) {
   std::string name = absl::AsciiStrToUpper(fmt::format("{}_{}", prefix, flag));
   std::ranges::replace(name, '-', '_');
   return name;

@@ -58,9 +58,9 @@ size_t Utf8Bytes(std::string_view text);
 
 // Environment variables, by name.
 using Variables = std::map<std::string, std::string, std::less<>>;
-Variables ProcessVariables();
+Variables ProcessEnvironment();
 // Returns a flag's environment variable, such as KVD_DATA_DIR for prefix KVD and flag data-dir.
-std::string VariableOf(std::string_view prefix, std::string_view flag);
+std::string EnvVariableName(std::string_view prefix, std::string_view flag);
 
 // Removes the line break that editors and `echo` put after a password.
 std::string WithoutLineEnd(std::string text);

@@ -68,7 +68,7 @@ bool Url::IsLocal() const {
   return is_unix() || host == "localhost" || host == "::1" || host.starts_with("::1%");
 }
 
-std::vector<std::string> Texts(const std::vector<Url>& urls) {
+std::vector<std::string> UrlStrings(const std::vector<Url>& urls) {
   std::vector<std::string> texts;
   for (const Url& url : urls) texts.push_back(url.Text());
   return texts;

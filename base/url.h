@@ -33,7 +33,7 @@ struct Url {
   friend auto operator<=>(const Url&, const Url&) = default;
 };
 
-std::vector<std::string> Texts(const std::vector<Url>& urls);
+std::vector<std::string> UrlStrings(const std::vector<Url>& urls);
 
 // Parses a URL or a plain host:port (Scheme::kNone), ignoring a trailing slash. Pass 0 as
 // `port_min` to allow a system-assigned port. Error messages only describe the problem, such as

@@ -171,7 +171,7 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
 }
 
 absl::StatusOr<Client> Client::FromEnvironment() {
-  kv::Variables variables = kv::ProcessVariables();
+  kv::Variables variables = kv::ProcessEnvironment();
   ClientOptions options{.ca_file = variables["KVCTL_CACERT"],
                         .cert_file = variables["KVCTL_CERT"],
                         .key_file = variables["KVCTL_KEY"],

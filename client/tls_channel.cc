@@ -61,7 +61,7 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
     for (const std::string& host : hosts_) {
       if (tls::IsValidFor(*chain->front(), host)) requirements.host = host;
     }
-    const tls::Fault fault = tls::Verify(Trusted(), *chain, requirements).fault;
+    const tls::CertificateError fault = tls::Verify(Trusted(), *chain, requirements).fault;
     if (!fault) return std::nullopt;
     if (fault.code == X509_V_ERR_HOSTNAME_MISMATCH) {
       return fmt::format(
@@ -161,7 +161,7 @@ std::string DescribeAlert(const Options& options, int alert) {
     return text + (missing ? "; if it requires a client certificate, set --cert and --key" : "");
   }
   // Check our own certificate locally, because that gives a more precise reason than the alert.
-  const tls::Fault fault = tls::VerifyAlone(
+  const tls::CertificateError fault = tls::VerifyAlone(
       *own->front(), {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
   if (fault) return text + ": " + fault.Describe(kClientCertificate);
   if (alert == SSL_AD_CERTIFICATE_REVOKED)

@@ -153,7 +153,7 @@ std::vector<std::string> Resolve(const std::string& host) {
 kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   kv::ConfigSources sources;
   sources.arguments.assign(argv + 1, argv + argc);
-  sources.environment = kv::ProcessVariables();
+  sources.environment = kv::ProcessEnvironment();
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
   sources.exists = [files](const std::string& path) { return files->Exists(path); };
   sources.resolve = Resolve;

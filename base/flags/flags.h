@@ -24,9 +24,9 @@ struct Flag {
   std::string_view name;
   Type type = Type::kBool;
   std::string_view help = {};
-  std::string_view fallback = {};    // The default value, as the help page shows it.
-  char letter = 0;                   // The short form, or 0 if there is none.
-  std::string_view group = "Flags";  // The heading on the help page.
+  std::string_view default_string = {};  // The default value, as the help page shows it.
+  char letter = 0;                       // The short form, or 0 if there is none.
+  std::string_view group = "Flags";      // The heading on the help page.
 };
 
 // Formats (heading, text) pairs, grouping all texts with the same heading under it.

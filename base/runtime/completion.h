@@ -38,7 +38,7 @@ class Completion {
   ~Completion() { AnswerWithDefault(); }
 
   // Adds this request and its `bytes` to `inflight` until just before the callback runs.
-  void Hold(Inflight* inflight, size_t bytes) {
+  void CountIn(Inflight* inflight, size_t bytes) {
     inflight->requests.fetch_add(1, std::memory_order_relaxed);
     inflight->bytes.fetch_add(bytes, std::memory_order_relaxed);
     inflight_ = inflight;
@@ -46,7 +46,7 @@ class Completion {
   }
   // Sets the result that the destructor reports if the request is still unanswered. Update it once
   // the request may have taken effect, for example from kStopped to kUnknown.
-  void Otherwise(Result default_result) { default_result_ = std::move(default_result); }
+  void SetDefaultResult(Result default_result) { default_result_ = std::move(default_result); }
 
   void Answer(Result result) {
     if (done_ == nullptr) return;

@@ -149,7 +149,7 @@ bool HasValidPolicies(const Chain& path) {
 
 // The remaining checks for a complete path whose signatures are correct. Its first certificate has
 // passed VerifyAlone, and its CAs have passed CheckIssuer.
-Fault CheckPath(const Chain& path) {
+CertificateError CheckPath(const Chain& path) {
   if (!HasGoodSignature(*path.front())) return {X509_V_ERR_CA_MD_TOO_WEAK};
   for (size_t at = 1; at < path.size(); ++at) {
     for (size_t below = 0; below < at; ++below) {
@@ -194,7 +194,7 @@ class PathSearch {
     if (checks_ > kSignatureChecksMax) return false;
     // Skip the signature check if the issuer is invalid, because an attacker can craft a slow key.
     // A trust anchor with a good key is checked anyway, to tell a wrong key from an invalid CA.
-    const Fault issuer_fault{CheckIssuer(path_, requirements_), true};
+    const CertificateError issuer_fault{CheckIssuer(path_, requirements_), true};
     const bool may_use_key = !issuer_fault || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
       wrong_key_ = true;
@@ -206,7 +206,7 @@ class PathSearch {
     }
     path_.insert(path_.begin(), Share(next));
     if (&next == presented_.front().get()) {
-      const Fault fault = CheckPath(path_);
+      const CertificateError fault = CheckPath(path_);
       if (!fault) return true;
       if (!first_path_fault_) first_path_fault_ = fault;
     } else if (std::ranges::any_of(presented_,
@@ -222,8 +222,8 @@ class PathSearch {
   Chain path_;  // The path so far. It grows at the front, towards the leaf.
   int checks_ = 0;
   bool wrong_key_ = false;
-  Fault first_path_fault_;
-  Fault first_issuer_fault_;
+  CertificateError first_path_fault_;
+  CertificateError first_issuer_fault_;
 };
 
 std::string_view PredicateOf(int code) {
@@ -271,7 +271,7 @@ std::string_view PredicateOf(int code) {
 
 }  // namespace
 
-std::string Fault::Describe(std::string_view certificate) const {
+std::string CertificateError::Describe(std::string_view certificate) const {
   return fmt::format("{}{} {}", in_ca ? "a CA of " : "", certificate, PredicateOf(code));
 }
 
@@ -298,7 +298,7 @@ bool IsTrusted(X509_STORE& trusted, X509& certificate) {
       [&certificate](const Owned<X509>& each) { return X509_cmp(each.get(), &certificate) == 0; });
 }
 
-Fault VerifyAlone(X509& certificate, const Requirements& requirements) {
+CertificateError VerifyAlone(X509& certificate, const Requirements& requirements) {
   if (!requirements.host.empty() && !IsValidFor(certificate, requirements.host)) {
     return {X509_V_ERR_HOSTNAME_MISMATCH};
   }

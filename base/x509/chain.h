@@ -17,7 +17,7 @@
 namespace kv::tls {
 
 // The reason why a certificate was rejected, if any.
-struct Fault {
+struct CertificateError {
   int code = 0;  // OpenSSL's X509_V_ERR_… code, which selects the TLS alert, or 0 for no fault.
   bool in_ca = false;  // The fault is in a CA of the chain.
 
@@ -35,7 +35,7 @@ struct Requirements {
 };
 
 struct Verification {
-  Fault fault = {};
+  CertificateError fault = {};
   Chain path = {};  // The path from the leaf to a trusted certificate. Empty after a fault.
 };
 
@@ -48,6 +48,6 @@ bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether the store ha
 // presented certificate's key after verifying that it is a valid CA under a trusted one.
 Verification Verify(X509_STORE& trusted, const Chain& presented, const Requirements& requirements);
 // Runs the checks of Verify that don't involve other certificates.
-Fault VerifyAlone(X509& certificate, const Requirements& requirements);
+CertificateError VerifyAlone(X509& certificate, const Requirements& requirements);
 
 }  // namespace kv::tls

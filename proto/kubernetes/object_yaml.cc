@@ -105,7 +105,7 @@ FieldSchema SchemaOf(std::string_view message, uint32_t number) {
 }
 
 bool IsPrintable(std::string_view text, std::string_view forbidden = "\n\t") {
-  return text.find_first_of(forbidden) == kNowhere && Visible(text) == text;
+  return text.find_first_of(forbidden) == kNowhere && EscapeForTerminal(text) == text;
 }
 
 // Whether a YAML parser could take the text for a number, a date, a constant or syntax.
@@ -129,7 +129,7 @@ std::string YamlScalar(std::string_view text) {
   if (!NeedsQuotes(text)) return std::string(text);
   const std::string escaped = absl::StrReplaceAll(
       {text.data(), text.size()}, {{"\\", "\\\\"}, {"\"", "\\\""}, {"\n", "\\n"}, {"\t", "\\t"}});
-  return '"' + Visible(escaped) + '"';
+  return '"' + EscapeForTerminal(escaped) + '"';
 }
 
 // A key of a YAML mapping: {0, name}, or {number, ""} for an unknown field. Numbers sort last.

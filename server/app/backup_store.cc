@@ -63,7 +63,7 @@ std::string IdentifyFolder(const std::string& url) {
 }
 
 absl::Status VerifyNewest(char** argv) {
-  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessVariables(), nullptr));
+  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessEnvironment(), nullptr));
   ASSIGN_OR_RETURN(
       backup::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
@@ -169,7 +169,7 @@ void BackupStore::AddTo(NodeConfig& node) {
   options.now = absl::Now;  // Snapshot files need timestamps even without a backup.
   if (!config_.backup.url.empty()) {
     // value() cannot fail, because LoadConfig has checked the URL.
-    store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
+    store_ = OpenObjectStore(config_.backup.url, ProcessEnvironment(), &cancelled_).value();
     options.store = store_.get();
     std::error_code ignored;  // An empty path stays empty.
     options.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
@@ -189,7 +189,7 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
   const bool is_own = config_.node.restore.from.empty();
   const std::string& url = is_own ? config_.backup.url : config_.node.restore.from;
   const uint64_t id = is_own ? restore.cluster_id : config_.backup.restore_cluster_id;
-  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessVariables(), &cancelled_));
+  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessEnvironment(), &cancelled_));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));
   if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {
     if (restore.bump == kRevisionBump) {

@@ -66,7 +66,7 @@ void RaiseFileLimit() {
     setrlimit(RLIMIT_NOFILE, &limit);
   }
   KeepDescriptors();
-  const DescriptorShares shares = ShareDescriptors();
+  const DescriptorBudget shares = ComputeDescriptorBudget();
   if (shares.limit >= kFewDescriptors) return;
   spdlog::warn(
       "the process may open only {} files and connections; raise the limit to {} or more (ulimit "
@@ -144,11 +144,11 @@ Config PrepareProcess(Config config) {
     spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
   }
   spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,
-               config.name, config.data_dir, fmt::join(Texts(config.listen_client_urls), ","),
-               fmt::join(Texts(config.listen_peer_urls), ","),
+               config.name, config.data_dir, fmt::join(UrlStrings(config.listen_client_urls), ","),
+               fmt::join(UrlStrings(config.listen_peer_urls), ","),
                config.listen_metrics_urls.empty()
                    ? "off"
-                   : fmt::format("{}", fmt::join(Texts(config.listen_metrics_urls), ",")),
+                   : fmt::format("{}", fmt::join(UrlStrings(config.listen_metrics_urls), ",")),
                MembersSetting(config));
   return config;
 }
@@ -176,7 +176,7 @@ Server::~Server() {
 // Called before `node_` is constructed. That is safe because the callbacks run only later.
 api::AdminOptions Server::MakeAdminOptions() {
   api::AdminOptions options;
-  options.urls = Texts(config_.listen_metrics_urls);
+  options.urls = UrlStrings(config_.listen_metrics_urls);
   options.tls = security_.client();
   options.budget = client_memory_;
   options.idle = [this] { return !node_.membership_status().waits.empty(); };
@@ -218,7 +218,7 @@ api::AdminHandlers Server::MakeHandlers() {
 
 PeerNetworkOptions Server::MakeNetworkOptions() {
   PeerNetworkOptions options;
-  options.listen_urls = Texts(config_.listen_peer_urls);
+  options.listen_urls = UrlStrings(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
   options.outbox_bytes_max =
@@ -331,7 +331,8 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(api::CheckListenUrls(options_.http.listen_http_urls));
   RETURN_IF_ERROR(api::ReserveListenUrls(options_.http.listen_urls));
   RETURN_IF_ERROR(admin_.Start());
-  if (const absl::Status peer = api::CheckListenUrls(Texts(config_.listen_peer_urls)); !peer.ok())
+  if (const absl::Status peer = api::CheckListenUrls(UrlStrings(config_.listen_peer_urls));
+      !peer.ok())
     return MakeStatus(peer.code(), "the peer port: {}", Message(peer));
   if (config_.tracing.enabled && config_.tracing.collector) {
     spans_ = std::make_unique<tracing::SpanExporter>(

@@ -438,7 +438,7 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& livin
   }
   if (checkpoints.empty()) return request.completion.Answer(std::move(answer));
   MARK("lease.renewal_takes_checkpoint_back");
-  request.completion.Otherwise({.error = ReplicaError::kUnknown});
+  request.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
   const absl::Duration timeout =
       std::clamp(request.deadline - Now(), absl::ZeroDuration(), kClearTimeout);
   auto committed = [this, term = term_, answer = std::move(answer), clearing = std::move(clearing),

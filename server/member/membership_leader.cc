@@ -170,7 +170,7 @@ void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration tim
   if (verdict != cluster::Permits::Verdict::kRecord) {
     return caller.Answer(MemberAnswer(verdict == cluster::Permits::Verdict::kGranted, why_not));
   }
-  caller.Otherwise(OutcomeUnknown());
+  caller.SetDefaultResult(OutcomeUnknown());
   replica_.Propose(
       StopPermitCommand(wanted, false), timeout,
       [caller = std::move(caller)](ProposalResult result) mutable {

@@ -76,8 +76,8 @@ constexpr uint64_t kBacklogDivisor = 4;
 
 bool Output::empty() const {
   return messages.empty() && !write && committed.empty() && reads.empty() &&
-         dropped_reads.empty() && need_snapshot.empty() && !release && !keep && fetches.empty() &&
-         !adopt && refused_snapshots.empty() && !drop && !status && !lost;
+         dropped_reads.empty() && need_snapshot.empty() && !clear_backlog && !backlog_append &&
+         fetches.empty() && !adopt && refused_snapshots.empty() && !drop && !status && !lost;
 }
 
 Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t seed)
@@ -200,7 +200,7 @@ bool Core::HandleNewerTerm(const Envelope& received) {
   if (const auto* request = std::get_if<VoteRequest>(&received.message)) {
     if (NotifyIfRemoved(received.from)) return false;
     // §4.2.3: a member that hears from a leader does not help to depose it.
-    if (request->cause != Cause::kTransfer && HasLiveLeader()) {
+    if (request->cause != CampaignCause::kTransfer && HasLiveLeader()) {
       MARK("raft.ignore_disruptive_vote_request");
       return false;
     }
@@ -295,9 +295,9 @@ void Core::CommitThrough(Index index) {
 // Returns kPaused if the leader must stop sending entries to this member. Only committed entries
 // count toward max_log_bytes: they can be compacted without further appends, which avoids deadlock.
 Flow Core::LocalFlow() const {
-  if (adopting_ || flow_ == Flow::kHold) return Flow::kHold;
+  if (adopting_ || flow_ == Flow::kPaused) return Flow::kPaused;
   const bool log_full = log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes;
-  return log_full ? Flow::kHold : Flow::kOpen;
+  return log_full ? Flow::kPaused : Flow::kOpen;
 }
 
 void Core::Persisted(WriteId id) {
@@ -473,7 +473,7 @@ void Core::MaybeDropBacklog(Output& output) {
 }
 
 void Core::DropBacklog(Output& output) {
-  output.release = backlog_.has_value();
+  output.clear_backlog = backlog_.has_value();
   fetches_.clear();
   BacklogLost();
 }
@@ -497,7 +497,8 @@ void Core::ExtendBacklog(Index through, Output& output) {
   MARK("raft.keep_for_a_straggler");
   if (!backlog_) backlog_ = base;
   backlog_bytes_ += bytes;
-  output.keep = Kept{.after = base, .entries = log_.Slice(base.index, through, bytes)};
+  output.backlog_append =
+      BacklogEntries{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
 // A pending AppendReply does not count, because the caller sends Write::after_sync itself.
@@ -589,7 +590,7 @@ void Core::CheckInvariants() const {
   KV_CHECK(!candidate || (hard_state_.vote == self_ && leader_ == 0));
   KV_CHECK(!std::holds_alternative<PreCandidate>(role_) || leader_ == 0);
   if (adopting_) {
-    KV_CHECK(!IsLeader() && adopting_->at.index > commit_ && !log_.Holds(adopting_->at));
+    KV_CHECK(!IsLeader() && adopting_->at.index > commit_ && !log_.Contains(adopting_->at));
   }
   if (replacing_) KV_CHECK(!IsLeader() && !adopting_ && replacing_->at.index <= commit_);
   if (const auto* leader = std::get_if<Leader>(&role_)) CheckLeader(*leader);

@@ -60,7 +60,7 @@ struct Options {
   Time commit_notice_delay = 0;
   // To confirm a read, the leader first sends heartbeats only to the voters that confirmed the
   // previous one, and asks the others after this delay. With 0, it asks all voters at once.
-  Time round_delay = 0;
+  Time read_round_delay = 0;
 };
 
 // The state that a member loaded from disk at startup. A new member starts with base {1, 1} and
@@ -110,7 +110,7 @@ struct ReadGrant {
 };
 
 // Entries to append to the backlog (see Output). They directly follow position `after`.
-struct Kept {
+struct BacklogEntries {
   Position after;
   std::vector<EntryPtr> entries;
 };
@@ -159,8 +159,8 @@ struct Output {
   // catch up without another snapshot (RULES 88 and 99). It need not survive a restart. Handle
   // these three fields in order: clear the backlog, append to it, then read from it. Answer each
   // fetch with Fetched(), or all of them with BacklogLost().
-  bool release = false;
-  std::optional<Kept> keep;
+  bool clear_backlog = false;
+  std::optional<BacklogEntries> backlog_append;
   std::vector<Fetch> fetches;
 
   // Every SnapshotOffer passed to Step ends up in `install` or `refused_snapshots`. Install the
@@ -200,8 +200,8 @@ struct ChangeResult {
 enum class TransferRefusal : uint8_t {
   kNone,
   kNotLeader,
-  kUnderWay,  // A transfer to another member is in progress.
-  kNotVoter,  // The target is not another voter.
+  kInProgress,  // A transfer to another member is in progress.
+  kNotVoter,    // The target is not another voter.
 };
 
 // A leader's view of one other member.
@@ -273,13 +273,13 @@ class Core {
   // Returns whether calling Persisted() now would produce new output. If not, the caller may defer
   // the call until the next input.
   bool AwaitsDisk() const;
-  bool DiskHangs() const;  // True on a leader whose disk has stopped writing (RULE 87).
+  bool IsDiskHung() const;  // True on a leader whose disk has stopped writing (RULE 87).
   // Counts the writes in flight, except those whose entries can already be applied.
   uint64_t AwaitedWrites() const;
 
   // Returns when TakeOutput must be called again to send a message that one of the delays in
   // Options is holding back, or 0 if there is no such message.
-  Time next_due() const;
+  Time next_deadline() const;
 
   // This status is always current, unlike the copy in an Output.
   const CoreStatus& status() const;
@@ -384,7 +384,7 @@ class Core {
   bool Outranks(MemberId rival, Position last) const;
   bool NotifyIfRemoved(MemberId from);
   void StartPreVote();
-  void Campaign(Cause cause);
+  void Campaign(CampaignCause cause);
   void CountOwnVote();
   void CountVotes();
   template <typename Votes>

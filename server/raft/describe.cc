@@ -8,7 +8,7 @@ std::string_view Describe(ChangeRefusal refusal) {
       return "taken";
     case ChangeRefusal::kNotLeader:
       return "not the leader";
-    case ChangeRefusal::kUnderWay:
+    case ChangeRefusal::kInProgress:
       return "an earlier change is under way";
     case ChangeRefusal::kNotEstablished:
       return "the leader has not committed an entry of its term yet";
@@ -26,7 +26,7 @@ std::string_view Describe(ChangeRefusal refusal) {
       return "the change contradicts itself or exceeds a limit";
     case ChangeRefusal::kTooMany:
       return "too many members";
-    case ChangeRefusal::kMoved:
+    case ChangeRefusal::kConfigChanged:
       return "the members changed in the meantime";
     case ChangeRefusal::kInactive:
       return "too few members answer";

@@ -113,7 +113,7 @@ void Core::StartPreVote() {
   CountVotes();
 }
 
-void Core::Campaign(Cause cause) {
+void Core::Campaign(CampaignCause cause) {
   BecomeFollower(hard_state_.term, 0);
   ResetElectionTimer();
   EnterTerm(hard_state_.term + 1, self_);
@@ -153,7 +153,7 @@ void Core::CountVotes() {
   if (const auto* pre_candidate = std::get_if<PreCandidate>(&role_)) {
     const std::optional<Vote> outcome = Outcome(pre_candidate->votes);
     if (outcome == Vote::kGranted) {
-      Campaign(Cause::kTimeout);
+      Campaign(CampaignCause::kTimeout);
     } else if (outcome == Vote::kDenied) {
       MARK("raft.pre_vote_denied");
       BecomeFollower(hard_state_.term, 0);
@@ -202,7 +202,7 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 void Core::On(MemberId from, const VoteRequest& request) {
   if (NotifyIfRemoved(from)) return;
   // HandleNewerTerm has checked this too, but only if the request began a newer term.
-  if (request.cause != Cause::kTransfer && WithholdsVote()) return;
+  if (request.cause != CampaignCause::kTransfer && WithholdsVote()) return;
   const bool can_vote = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
   if (!can_vote) MARK("raft.deny_second_vote");
   if (!can_vote || !IsUpToDate(request.last)) {
@@ -236,7 +236,7 @@ void Core::On(MemberId from, const TimeoutNow&) {
     return;
   }
   MARK("raft.campaign_by_transfer");
-  Campaign(Cause::kTransfer);
+  Campaign(CampaignCause::kTransfer);
 }
 
 void Core::On(MemberId, const Removed&) {

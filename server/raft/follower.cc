@@ -32,7 +32,7 @@ void Core::On(MemberId from, Append& append) {
     append.entries.erase(append.entries.begin(), first_new);
     append.prev = log_.base();
   }
-  if (!log_.Holds(append.prev)) {
+  if (!log_.Contains(append.prev)) {
     KV_CHECK(append.prev.index > commit_, "the leader's log differs from the committed one");
     if (append.prev.index <= log_.last_index()) MARK("raft.reject_conflicting_append");
     const Position hint = log_.LastAtMost(append.prev.index, append.prev.term);
@@ -49,7 +49,7 @@ void Core::On(MemberId from, Append& append) {
 
 void Core::AppendNewEntries(std::vector<EntryPtr>& entries) {
   auto entry = entries.begin();
-  while (entry != entries.end() && log_.Holds((*entry)->position())) ++entry;
+  while (entry != entries.end() && log_.Contains((*entry)->position())) ++entry;
   if (entry == entries.end()) return;
   const Index first = (*entry)->index;
   if (first <= log_.last_index()) {
@@ -66,7 +66,7 @@ void Core::AppendNewEntries(std::vector<EntryPtr>& entries) {
 void Core::SetFlow(Flow flow) {
   if (flow_ == flow) return;
   flow_ = flow;
-  if (LocalFlow() == Flow::kHold) return;
+  if (LocalFlow() == Flow::kPaused) return;
   if (leader_ == 0 || IsLeader()) return;
   MARK("raft.follower_ends_its_hold");
   Send(leader_, AppendReply{.verdict = Accepted{.match = commit_}, .flow = Flow::kOpen});
@@ -112,7 +112,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     snapshot_submitted_ = false;
     return;
   }
-  const bool held = log_.Holds(offer.at);
+  const bool held = log_.Contains(offer.at);
   const bool older = offer.at.index <= commit_;
   if (adopting_ || held || older) {
     if (older) MARK("raft.refuse_older_snapshot");

@@ -83,7 +83,7 @@ bool Core::IsIdle(const Leader& leader) const {
          });
 }
 
-bool Core::DiskHangs() const {
+bool Core::IsDiskHung() const {
   const auto* leader = std::get_if<Leader>(&role_);
   return leader != nullptr &&
          leader->disk_stuck_ticks >= kHangingDiskElections * options_.election_ticks;
@@ -138,7 +138,7 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
   }
   if (log_.members().IsJoint() || log_.members_index() > commit_) {
     MARK("raft.refuse_change_under_way");
-    return refuse(ChangeRefusal::kUnderWay);
+    return refuse(ChangeRefusal::kInProgress);
   }
   const ChangeOutcome outcome = PlanChange(log_.members(), change);
   if (outcome.refusal != ChangeRefusal::kNone) return refuse(outcome.refusal);
@@ -185,7 +185,7 @@ void Core::SendAppends(Leader& leader) {
   }
 }
 
-Time Core::next_due() const {
+Time Core::next_deadline() const {
   const auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return 0;
   if (leader->commit_pending_since == 0) return leader->ask_all_at;
@@ -211,7 +211,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
     need_snapshot_.push_back(to);
     return;
   }
-  if (follower.flow == Flow::kHold) MARK("raft.follower_holds");
+  if (follower.flow == Flow::kPaused) MARK("raft.follower_holds");
   while (follower.flow == Flow::kOpen && follower.next() <= log_.last_index() &&
          MaySendEntries(follower)) {
     SendAppend(to, follower, log_.last_index());
@@ -321,7 +321,7 @@ TransferRefusal Core::TransferLeadership(MemberId to) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return TransferRefusal::kNotLeader;
   if (leader->successor != 0) {
-    return to == leader->successor ? TransferRefusal::kNone : TransferRefusal::kUnderWay;
+    return to == leader->successor ? TransferRefusal::kNone : TransferRefusal::kInProgress;
   }
   const std::vector<MemberId>& voters = log_.members().voters;
   if (to == self_ || !std::binary_search(voters.begin(), voters.end(), to)) {
@@ -398,8 +398,8 @@ void Core::StartReadRound(Leader& leader) {
   const auto is_fast = [&](MemberId id) {
     return id == self_ || leader.followers.at(id).fast_voter;
   };
-  const bool fast_only = options_.round_delay > 0 && IsQuorum(log_.members(), is_fast);
-  if (fast_only) leader.ask_all_at = now_ + options_.round_delay;
+  const bool fast_only = options_.read_round_delay > 0 && IsQuorum(log_.members(), is_fast);
+  if (fast_only) leader.ask_all_at = now_ + options_.read_round_delay;
   ask([fast_only](const Progress& follower) { return follower.fast_voter || !fast_only; });
 }
 

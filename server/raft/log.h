@@ -32,7 +32,7 @@ class Log {
   Index stable() const { return stable_; }  // Entries are durable through this index.
   // Returns nullopt before the base or past the end, so that an unknown term never matches.
   std::optional<Term> TermAt(Index index) const;
-  bool Holds(Position position) const { return TermAt(position.index) == position.term; }
+  bool Contains(Position position) const { return TermAt(position.index) == position.term; }
   const EntryPtr& At(Index index) const;
   // Returns a prefix of the entries (after, last]: as many as fit in `bytes_max`, but at least one.
   std::vector<EntryPtr> Slice(Index after, Index last, uint64_t bytes_max) const;

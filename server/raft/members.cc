@@ -218,9 +218,9 @@ std::optional<Members> DecodeMembers(std::string_view bytes) {
 }
 
 ChangeOutcome PlanChange(const Members& from, const MemberChange& change) {
-  if (from.IsJoint()) return {ChangeRefusal::kUnderWay, {}};
+  if (from.IsJoint()) return {ChangeRefusal::kInProgress, {}};
   if (!TargetsAreValid(change)) return {ChangeRefusal::kInvalid, {}};
-  if (change.from && *change.from != from) return {ChangeRefusal::kMoved, {}};
+  if (change.from && *change.from != from) return {ChangeRefusal::kConfigChanged, {}};
   ChangeOutcome outcome{ChangeRefusal::kNone, from};
   Members& next = outcome.next;
   for (const MemberTarget& target : change.targets) {

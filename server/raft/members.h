@@ -78,7 +78,7 @@ inline bool HasQuorumWithout(const Members& members, MemberId id) {
 // Returns how many more voters can fail before quorum is lost, given that `is_up(id)` tells which
 // are up now. The result is negative if quorum is already lost.
 template <typename IsUp>
-int SpareVoters(const Members& members, const IsUp& is_up) {
+int FailureTolerance(const Members& members, const IsUp& is_up) {
   const auto spare = [&is_up](const std::vector<MemberId>& ids) {
     return static_cast<int>(std::ranges::count_if(ids, is_up) - std::ssize(ids) / 2 - 1);
   };
@@ -118,18 +118,18 @@ struct MemberChange {
 enum class ChangeRefusal {
   kNone,
   kNotLeader,
-  kUnderWay,        // An earlier change is uncommitted, or the configuration is still joint.
+  kInProgress,      // An earlier change is uncommitted, or the configuration is still joint.
   kNotEstablished,  // The leader has not committed an entry of its own term yet (§4.1).
   kTransferring,    // A leadership transfer is in progress.
   kNoVoter,         // No voter would be left.
   kUnknownMember,   // The member to remove does not exist.
   kWasRemoved,      // The id belonged to a removed member and is never used again.
   kNothingChanges,
-  kInvalid,      // An id is zero or repeated, or a record is too large or for a removed member.
-  kTooMany,      // kVotersMax or kMembersMax would be exceeded.
-  kMoved,        // MemberChange::from is not the current configuration.
-  kInactive,     // The MemberGuard failed, because too few members answer.
-  kNotCaughtUp,  // The MemberGuard failed, because a target's log is too far behind.
+  kInvalid,        // An id is zero or repeated, or a record is too large or for a removed member.
+  kTooMany,        // kVotersMax or kMembersMax would be exceeded.
+  kConfigChanged,  // MemberChange::from is not the current configuration.
+  kInactive,       // The MemberGuard failed, because too few members answer.
+  kNotCaughtUp,    // The MemberGuard failed, because a target's log is too far behind.
 };
 
 // PlanChange computes the configuration that applying `change` to `from` appends to the log. `from`

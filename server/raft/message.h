@@ -36,13 +36,13 @@ struct PreVoteReply {
   friend bool operator==(const PreVoteReply&, const PreVoteReply&) = default;
 };
 
-enum class Cause : uint8_t {
+enum class CampaignCause : uint8_t {
   kTimeout = 0,   // The sender's election timeout passed.
   kTransfer = 1,  // A leadership transfer (§3.10). Members vote even if they have a leader.
 };
 struct VoteRequest {
   Position last;  // The end of the sender's log.
-  Cause cause = Cause::kTimeout;
+  CampaignCause cause = CampaignCause::kTimeout;
   friend bool operator==(const VoteRequest&, const VoteRequest&) = default;
 };
 struct VoteReply {
@@ -59,7 +59,7 @@ struct Append {
 bool operator==(const Append& a, const Append& b);
 
 // Backpressure: a follower that reports kPaused gets no entries until it reports kOpen.
-enum class Flow : uint8_t { kOpen = 0, kHold = 1 };
+enum class Flow : uint8_t { kOpen = 0, kPaused = 1 };
 
 // The follower's log matches the leader's through `match`, and is durable that far.
 struct Accepted {

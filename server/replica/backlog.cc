@@ -21,7 +21,7 @@ void PutEntry(std::string& bytes, const Entry& entry) {
 
 }  // namespace
 
-absl::Status Backlog::Append(const raft::Kept& kept) {
+absl::Status Backlog::Append(const raft::BacklogEntries& kept) {
   if (!file_) {
     ASSIGN_OR_RETURN(file_, OutputFile::Create(env_, path_));
     last_ = kept.after;

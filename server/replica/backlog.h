@@ -27,7 +27,7 @@ class Backlog {
 
   // Appends entries, which must directly follow the previous ones. Fails if the file is larger than
   // 25% of the free disk space.
-  absl::Status Append(const raft::Kept& kept);
+  absl::Status Append(const raft::BacklogEntries& kept);
 
   struct Part {
     Position prev;  // The position before the first entry.

@@ -75,7 +75,7 @@ void Flusher::DropEarly(Index index) {
 void Flusher::UpdateFlow() {
   const bool holds = core_.status().role != raft::Role::kLeader &&
                      !pacer_.Admits(core_.log().bytes(), loop_.Now());
-  core_.SetFlow(holds ? raft::Flow::kHold : raft::Flow::kOpen);
+  core_.SetFlow(holds ? raft::Flow::kPaused : raft::Flow::kOpen);
   if (holds) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
 }
 

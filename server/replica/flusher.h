@@ -22,7 +22,7 @@ class Flusher {
   // Flushes and drops the entries through `index` as soon as possible.
   void DropEarly(Index index);
   void OnSnapshotAdopted(Index index) { flushed_ = index; }
-  // On a follower, asks the leader to pause (Flow::kHold) while the Pacer allows no more entries.
+  // On a follower, asks the leader to pause (Flow::kPaused) while the Pacer allows no more entries.
   void UpdateFlow();
   void OnTick();
   Pacer& pacer() { return pacer_; }

@@ -36,7 +36,7 @@ class LeaderPolicy {
 
     // The remaining fields are set only on the leader.
     bool stable_leader = false;  // Established, with no membership change in progress.
-    bool disk_hangs = false;     // raft::Core::DiskHangs.
+    bool disk_hangs = false;     // raft::Core::IsDiskHung.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers{};
     std::set<MemberId> up_to_date{};  // The followers that kept up during the last second.

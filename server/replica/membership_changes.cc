@@ -68,7 +68,7 @@ void MembershipChanges::Add(Request request) {
 void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCompletion caller) {
   std::optional<raft::MemberChange> change = DecodeChange(request);
   if (!change) return;
-  caller.Otherwise(OutcomeUnknown());
+  caller.SetDefaultResult(OutcomeUnknown());
   auto done = [&machine = machine_, peer = std::move(caller)](const MembersResult& result) mutable {
     pb::ChangeMembersResponse response;
     Encode(result, &response);
@@ -116,9 +116,9 @@ void MembershipChanges::BeginChange(Pending& change) {
   switch (const raft::ChangeRefusal refusal = change.last_attempt.refusal) {
     case raft::ChangeRefusal::kNone:
       change.stage = Stage::kStarted;
-      return change.completion.Otherwise({.error = ReplicaError::kUnknown});
+      return change.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
     case raft::ChangeRefusal::kNotLeader:
-    case raft::ChangeRefusal::kUnderWay:
+    case raft::ChangeRefusal::kInProgress:
     case raft::ChangeRefusal::kNotEstablished:
     case raft::ChangeRefusal::kTransferring:
       return;  // These conditions are transient, so Advance retries.
@@ -165,7 +165,7 @@ void MembershipChanges::Forward(Pending& request) {
   if (request.transfer_to) call.set_transfer_to(*request.transfer_to);
   call.set_deadline_ms(EncodeTimeout(left));
   request.stage = Stage::kForwarded;
-  request.completion.Otherwise({.error = ReplicaError::kUnknown});
+  request.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
   peers_.CallLeader(
       kChangeMembersCall, call.SerializeAsString(), left,
       loop_.Bind([this, &request](const auto& answer) { OnForwardAnswered(request, answer); }));
@@ -188,7 +188,7 @@ void MembershipChanges::OnForwardAnswered(Pending& request,
     } else {
       MARK("replica.change_sent_again");
     }
-    request.completion.Otherwise({.error = ReplicaError::kStopped});
+    request.completion.SetDefaultResult({.error = ReplicaError::kStopped});
     paused_ = true;
   } else if (!result) {
     MARK("replica.change_outcome_unknown");

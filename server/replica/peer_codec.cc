@@ -53,7 +53,7 @@ std::optional<std::vector<EntryPtr>> UnpackEntries(Index previous, const pb::App
     if (!reader.ok() || kind > static_cast<uint8_t>(EntryKind::kMembers)) return std::nullopt;
     entry->kind = static_cast<EntryKind>(kind);
     entry->data.assign(data);
-    if (!ChecksumHolds(*entry)) return std::nullopt;
+    if (!HasValidChecksum(*entry)) return std::nullopt;
     entries.push_back(std::move(entry));
   }
   if (!reader.AtEnd()) return std::nullopt;
@@ -76,7 +76,7 @@ struct Encoder {
   void operator()(const raft::VoteRequest& message) const {
     pb::VoteRequest* to = out->mutable_vote_request();
     EncodePosition(message.last, to->mutable_last());
-    to->set_transfer(message.cause == raft::Cause::kTransfer);
+    to->set_transfer(message.cause == raft::CampaignCause::kTransfer);
   }
   void operator()(const raft::VoteReply& message) const {
     out->mutable_vote_reply()->set_granted(message.vote == raft::Vote::kGranted);
@@ -96,7 +96,7 @@ struct Encoder {
       to->mutable_rejected()->set_previous(rejected->prev);
       EncodePosition(rejected->hint, to->mutable_rejected()->mutable_hint());
     }
-    to->set_hold(message.flow == raft::Flow::kHold);
+    to->set_hold(message.flow == raft::Flow::kPaused);
   }
   void operator()(const raft::Heartbeat& message) const {
     pb::Heartbeat* to = out->mutable_heartbeat();
@@ -110,7 +110,7 @@ struct Encoder {
   void operator()(const raft::HeartbeatReply& message) const {
     pb::HeartbeatReply* to = out->mutable_heartbeat_reply();
     to->set_round(message.round);
-    to->set_hold(message.flow == raft::Flow::kHold);
+    to->set_hold(message.flow == raft::Flow::kPaused);
     to->set_health(static_cast<uint32_t>(message.health));
     to->set_wants_repair(message.wants_repair);
     to->set_paused_at(message.paused_at);
@@ -138,7 +138,7 @@ Enum AtMost(uint32_t value, Enum last) {
   return value < static_cast<uint32_t>(last) ? static_cast<Enum>(value) : last;
 }
 
-raft::Flow FlowOf(bool hold) { return hold ? raft::Flow::kHold : raft::Flow::kOpen; }
+raft::Flow FlowOf(bool hold) { return hold ? raft::Flow::kPaused : raft::Flow::kOpen; }
 
 raft::AppendReply DecodeAppendReply(const pb::AppendReply& in) {
   raft::AppendReply reply;
@@ -161,9 +161,10 @@ std::optional<raft::Message> DecodeMessage(const pb::Envelope& in) {
       return raft::PreVoteReply{.proposed = in.pre_vote_reply().proposed(),
                                 .vote = VoteOf(in.pre_vote_reply().granted())};
     case pb::Envelope::kVoteRequest:
-      return raft::VoteRequest{
-          .last = DecodePosition(in.vote_request().last()),
-          .cause = in.vote_request().transfer() ? raft::Cause::kTransfer : raft::Cause::kTimeout};
+      return raft::VoteRequest{.last = DecodePosition(in.vote_request().last()),
+                               .cause = in.vote_request().transfer()
+                                            ? raft::CampaignCause::kTransfer
+                                            : raft::CampaignCause::kTimeout};
     case pb::Envelope::kVoteReply:
       return raft::VoteReply{.vote = VoteOf(in.vote_reply().granted())};
     case pb::Envelope::kAppend: {

@@ -157,7 +157,7 @@ void PeerDirectory::AskLeader(const char* method, std::string body, absl::Durati
   const MemberId leader = core_.status().leader;
   auto request = NewForward<pb::LeaderCall>(self_, leader);
   request.set_body(std::move(body));
-  caller.Otherwise(OutcomeUnknown());
+  caller.SetDefaultResult(OutcomeUnknown());
   const auto call = leader_calls_.insert(leader_calls_.end(), {leader, std::move(caller)});
   CallLeader(method, request.SerializeAsString(), loop_.TimeLeft(deadline),
              loop_.Bind([this, call](absl::StatusOr<std::string> answer) {

@@ -87,7 +87,7 @@ bool Proposals::Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptio
     proposal.completion.Answer({.error = ReplicaError::kOverloaded});
     return false;
   }
-  proposal.completion.Hold(&inflight, bytes);
+  proposal.completion.CountIn(&inflight, bytes);
   return true;
 }
 
@@ -110,7 +110,7 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
   size_t total = 0;
   for (const pb::Proposal& forwarded : request.proposals()) total += forwarded.command().size();
   if (request.proposals_size() > 1 && total > kForwardBytesMax) return;
-  caller.Otherwise(OutcomeUnknown());
+  caller.SetDefaultResult(OutcomeUnknown());
   auto responder = std::make_shared<BatchResponder>(static_cast<size_t>(request.proposals_size()),
                                                     std::move(caller));
   size_t offset = 0;
@@ -232,7 +232,7 @@ void Proposals::AppendQueued() {
       Fail(proposal.completion, ReplicaError::kOverloaded);
       continue;
     }
-    proposal.completion.Otherwise({.error = ReplicaError::kUnknown});
+    proposal.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
     const bool may_retry = !proposal.leader_only;
     appended_.emplace_hint(
         appended_.end(), std::pair(result.first.term, index),
@@ -265,7 +265,7 @@ void Proposals::ForwardQueued(MemberId leader) {
       pb::Proposal* copy = request.add_proposals();
       copy->set_command(ids_.WithId(next_number_, next->command));
       copy->set_deadline_ms(EncodeTimeout(left));
-      next->completion.Otherwise({.error = ReplicaError::kUnknown});
+      next->completion.SetDefaultResult({.error = ReplicaError::kUnknown});
       batch.proposals.push_back(std::move(*next));
     }
     batch.pending = batch.proposals.size();
@@ -329,7 +329,7 @@ Proposals::Proposal Proposals::ForwardedBatch::Take(Proposal& proposal) {
 void Proposals::Retry(Proposal proposal) {
   // If the process was suspended, the deadline may have passed without a tick noticing it.
   if (proposal.deadline <= loop_.Now()) return Fail(proposal.completion, ReplicaError::kNoLeader);
-  proposal.completion.Otherwise({.error = ReplicaError::kStopped});
+  proposal.completion.SetDefaultResult({.error = ReplicaError::kStopped});
   queued_.push_back(std::move(proposal));
 }
 

@@ -41,7 +41,7 @@ constexpr int kIdleTicks = 2;
 
 ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machine) {
   options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
-  options.raft.round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
+  options.raft.read_round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
   // Slow down idle heartbeats only if five of them still fit into an election timeout.
   if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
   // Add a tick, because the first one may come at once.
@@ -287,7 +287,7 @@ void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done
     if (parts_.metrics.read_failed) parts_.metrics.read_failed();
     return read.completion.Answer({.error = ReplicaError::kOverloaded});
   }
-  read.completion.Hold(&inflight_reads_, 0);
+  read.completion.CountIn(&inflight_reads_, 0);
   loop_->Post([this, admitted = std::move(read)]() mutable {
     loop_->AssertCurrent();
     if (!shutdown_) reads_->Add(std::move(admitted));
@@ -394,7 +394,8 @@ void Replica::AfterBatch() {
     more = output.write && output.write->update.empty();
     HandleOutput(std::move(output));
   }
-  if (const raft::Time due = core_.next_due(); due > 0) loop_->WakeUpAt(absl::Nanoseconds(due));
+  if (const raft::Time due = core_.next_deadline(); due > 0)
+    loop_->WakeUpAt(absl::Nanoseconds(due));
   board_->PublishLog(core_);
   // Cap at the stable index: later entries on disk may be stale ones, about to be overwritten.
   log_->SetCommit(std::min(core_.commit(), core_.log().stable()));

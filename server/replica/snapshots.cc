@@ -86,8 +86,9 @@ void Snapshots::OnSent(MemberId to, Position at, const std::string& path, bool d
 }
 
 void Snapshots::UpdateBacklog(raft::Output& output) {
-  if (!output.release && !output.keep && output.fetches.empty()) return;
-  backlog_loop_->Post([this, release = output.release, keep = std::move(output.keep),
+  if (!output.clear_backlog && !output.backlog_append && output.fetches.empty()) return;
+  backlog_loop_->Post([this, release = output.clear_backlog,
+                       keep = std::move(output.backlog_append),
                        fetches = std::move(output.fetches)] {
     backlog_loop_->AssertCurrent();
     if (release) backlog_.Clear();
@@ -146,7 +147,7 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
   });
   // A repair keeps the log, so don't record the intent: at the next startup, the record could hide
   // lost log entries from LoadStoredState.
-  if (core_.log().Holds(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
+  if (core_.log().Contains(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
   log.BeginAdopting(offer.at,
                     [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {
                       applier.Adopt(std::move(files), std::move(done));

@@ -124,7 +124,7 @@ Vitals& VitalsExchange::Refresh() {
   facts_.health = parts_.core.health();
   facts_.stable_leader =
       status.established && status.members_committed && !status.members.IsJoint();
-  facts_.disk_hangs = parts_.core.DiskHangs();
+  facts_.disk_hangs = parts_.core.IsDiskHung();
   facts_.commit = parts_.core.commit();
   facts_.followers = parts_.core.Followers();
   Vitals& own = facts_.vitals.at(self_);
@@ -306,7 +306,7 @@ void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
   const bool transfer_started = status.successor != 0 && status.successor != successor_;
   successor_ = status.successor;
   if (transfer_started) {
-    stepping_down_ = !parts_.core.DiskHangs();
+    stepping_down_ = !parts_.core.IsDiskHung();
     if (reason.empty()) reason = "a client asked for it with move-leader";
     spdlog::info("raft: handing the leadership over to {}, because {}",
                  NameInCluster(status.members, successor_), reason);

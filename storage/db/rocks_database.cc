@@ -166,7 +166,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.bytes_per_sync = 1 << 20;
   rocks.strict_bytes_per_sync = true;
   rocks.wal_bytes_per_sync = 0;
-  rocks.max_open_files = std::min(kOpenFilesMax, ShareDescriptors().database);
+  rocks.max_open_files = std::min(kOpenFilesMax, ComputeDescriptorBudget().database);
   rocks.skip_stats_update_on_db_open = true;
   rocks.avoid_unnecessary_blocking_io = true;
 

@@ -271,7 +271,7 @@ rocksdb::Env* WatchedDisk() {
 }
 
 void KeepDescriptors() {
-  const auto wanted = static_cast<size_t>(ShareDescriptors().kept);
+  const auto wanted = static_cast<size_t>(ComputeDescriptorBudget().reserved);
   DescriptorReserve& reserve = TheReserve();
   const MutexLock lock(reserve.mutex);
   while (reserve.all.size() < wanted) {

@@ -16,7 +16,7 @@ namespace kv {
 // guarded by ThePinnedDirectory(). It creates directories with mode 0700 and is never destroyed.
 rocksdb::Env* WatchedDisk();
 
-// Reserves DescriptorShares::kept file descriptors. WatchedDisk() releases one when an open fails
+// Reserves DescriptorBudget::kept file descriptors. WatchedDisk() releases one when an open fails
 // with EMFILE. Call it before accepting connections, and then periodically to refill the reserve.
 void KeepDescriptors();
 

@@ -82,7 +82,7 @@ absl::StatusOr<EntryPtr> DecodeEntry(Index index, std::string_view value) {
   entry->checksum = reader.U32();
   entry->data = std::string(reader.rest());
   if (!reader.ok()) return DamagedLog("entry {} is too short ({} bytes)", index, value.size());
-  if (!ChecksumHolds(*entry)) {
+  if (!HasValidChecksum(*entry)) {
     return DamagedLog("the checksum of entry {} (term {}) is wrong", index, entry->term);
   }
   if (kind > static_cast<uint8_t>(EntryKind::kMembers)) {

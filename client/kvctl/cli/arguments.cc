@@ -115,7 +115,7 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
   inherited.insert(inherited.end(), arguments.inherited.begin(), arguments.inherited.end());
   std::set<std::string> known;
   for (const Flag& flag : inherited) {
-    std::string name = VariableOf(prefix, flag.name);
+    std::string name = EnvVariableName(prefix, flag.name);
     known.insert(name);
     auto found = environment.find(name);
     if (found == environment.end() || found->second.empty()) continue;
@@ -148,7 +148,8 @@ std::string FlagTable(std::vector<Flag> flags) {
   for (const Flag& flag : flags) {
     const char* quote = flag.type == cli::Type::kString ? "\"" : "";
     table += fmt::format("  {:{}}   {}", title(flag), width, flag.help);
-    if (!flag.fallback.empty()) table += fmt::format(" (default {0}{1}{0})", quote, flag.fallback);
+    if (!flag.default_string.empty())
+      table += fmt::format(" (default {0}{1}{0})", quote, flag.default_string);
     table += '\n';
   }
   return table + '\n';

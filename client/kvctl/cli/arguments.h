@@ -139,8 +139,8 @@ class Arguments : public Globals {
   // A std::optional stays empty unless the user sets the flag; its `fallback` is only for the help.
   template <typename Value>
   Value Bind(Value* field, std::string_view name, std::string_view description,
-             std::string_view fallback = {}, char letter = 0, std::string_view choices = {}) {
-    flags.emplace_back(name, TypeOf(field), description, fallback, letter, choices);
+             std::string_view default_string = {}, char letter = 0, std::string_view choices = {}) {
+    flags.emplace_back(name, TypeOf(field), description, default_string, letter, choices);
     targets_.emplace_back(field);
     return Value();
   }

@@ -124,7 +124,8 @@ std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& gl
   const std::string begun = words.back().substr(noun->second);
   std::vector<Candidate> offered;
   for (const std::string& name : lookup(noun->first, before, begun)) {
-    const bool typable = Visible(name) == name && name.find_first_of("\n\t") == std::string::npos;
+    const bool typable =
+        EscapeForTerminal(name) == name && name.find_first_of("\n\t") == std::string::npos;
     const bool is_flag = name.starts_with('-') && !line.arguments.separator;
     if (typable && !is_flag && name.starts_with(begun))
       offered.push_back({words.back().substr(0, noun->second) + name});

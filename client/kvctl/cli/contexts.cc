@@ -102,7 +102,7 @@ absl::Status ParseContexts(const YAML::Node& file, Contexts& contexts) {
 }
 
 std::string ValueIn(const Context& context, const std::string& flag) {
-  return context.contains(flag) ? context.at(flag) : std::string(GlobalFlag(flag).fallback);
+  return context.contains(flag) ? context.at(flag) : std::string(GlobalFlag(flag).default_string);
 }
 
 bool NamesServers(const Context& settings) {
@@ -145,7 +145,7 @@ Context ConnectionIn(const Variables& environment, std::string_view prefix) {
   std::error_code ignored;
   for (const Flag& flag : GlobalFlags()) {
     const std::string name(flag.name);
-    const auto found = environment.find(VariableOf(prefix, name));
+    const auto found = environment.find(EnvVariableName(prefix, name));
     if (!IsConnectionFlag(name) || found == environment.end() || found->second.empty()) continue;
     settings[name] = Resolved(name, found->second, fs::current_path(ignored));
   }
@@ -182,7 +182,7 @@ void DropVariablesOfOtherCluster(const Variables& environment, const NamedContex
     return;
   for (const Flag& flag : GlobalFlags()) {
     if (!IsConnectionFlag(flag.name) || arguments.OnCommandLine(flag.field)) continue;
-    arguments.Set(flag.field, flag.fallback, Source::kDefault);
+    arguments.Set(flag.field, flag.default_string, Source::kDefault);
   }
 }
 
@@ -201,7 +201,7 @@ absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
     std::string source =
         etcdctl.contains("discovery-srv") ? "ETCDCTL_DISCOVERY_SRV" : "ETCDCTL_ENDPOINTS";
     if (!NamesServers(etcdctl)) {
-      source = VariableOf("ETCDCTL", etcdctl.begin()->first) + " without ETCDCTL_ENDPOINTS";
+      source = EnvVariableName("ETCDCTL", etcdctl.begin()->first) + " without ETCDCTL_ENDPOINTS";
     }
     return Contradiction(context, source, ServersOf(etcdctl), ServersOf(context.settings));
   }
@@ -210,7 +210,8 @@ absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
     if (!etcdctl.contains(flag) || !context.settings.contains(flag)) continue;
     const std::string value = flag == "user" ? Split(etcdctl.at(flag), ':')[0] : etcdctl.at(flag);
     if (value == context.settings.at(flag)) continue;
-    return Contradiction(context, VariableOf("ETCDCTL", flag), value, context.settings.at(flag));
+    return Contradiction(context, EnvVariableName("ETCDCTL", flag), value,
+                         context.settings.at(flag));
   }
   return absl::OkStatus();
 }
@@ -228,7 +229,7 @@ absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& co
     return absl::OkStatus();
   }
   for (const auto& [flag, value] : etcdctl) {
-    RETURN_IF_ERROR(GlobalFlag(flag).Check(value, VariableOf("ETCDCTL", flag)));
+    RETURN_IF_ERROR(GlobalFlag(flag).Check(value, EnvVariableName("ETCDCTL", flag)));
   }
   if (!context.name.empty()) RETURN_IF_ERROR(CheckAgreement(etcdctl, context, arguments));
   ApplyContext(etcdctl, arguments);
@@ -323,8 +324,8 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
   const Context servers = ServersIn(arguments);
   if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
     if (arguments.Given(&Globals::context) && !ServersOnCommandLine(arguments)) {
-      return Contradiction(context, VariableOf("KVCTL", servers.begin()->first), ServersOf(servers),
-                           ServersOf(context.settings));
+      return Contradiction(context, EnvVariableName("KVCTL", servers.begin()->first),
+                           ServersOf(servers), ServersOf(context.settings));
     }
     context = {};
   }

@@ -245,7 +245,8 @@ class Parser {
   }
 
   void AddOption(CLI::App& app, const Flag& flag) {
-    if (!flag.fallback.empty()) arguments_.Set(flag.field, flag.fallback, Source::kDefault);
+    if (!flag.default_string.empty())
+      arguments_.Set(flag.field, flag.default_string, Source::kDefault);
     std::string names = fmt::format("--{}", flag.name);
     if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
     CLI::Option* option =

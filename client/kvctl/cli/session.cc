@@ -197,7 +197,7 @@ void PrintLabelled(std::string_view label, Colour colour, std::string_view text)
   FlushOutput().IgnoreError();
   ProgressLine::Clear();
   fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? Painted(label, colour) : label,
-             isatty(STDERR_FILENO) != 0 ? Visible(text) : text);
+             isatty(STDERR_FILENO) != 0 ? EscapeForTerminal(text) : text);
 }
 
 std::atomic<bool> interrupted = false;
@@ -280,7 +280,7 @@ const std::vector<Flag>& DestinationFlags() {
 void Print(std::string_view text, Colour colour) {
   if (!Interactive()) return WriteOutput(text);
   const bool painted = colour != Colour::kNone && Fancy(STDOUT_FILENO);
-  WriteOutput(painted ? Painted(Visible(text), colour) : Visible(text));
+  WriteOutput(painted ? Painted(EscapeForTerminal(text), colour) : EscapeForTerminal(text));
 }
 
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
@@ -410,7 +410,7 @@ absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
 
 absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) {
   ASSIGN_OR_RETURN(Session session, OpenOffline(arguments));
-  ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessVariables(), arguments));
+  ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessEnvironment(), arguments));
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
   // Refuse both settings if another user can edit the contexts file. That user could make kvctl run

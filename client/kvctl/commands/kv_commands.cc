@@ -73,8 +73,9 @@ client::Answer<pb::RangeResponse> RangeAsStream(const Session& session,
 
 void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
   if (!Interactive() || style.format != Format::kSimple || style.decode || style.hex) return;
-  if (std::ranges::any_of(response.kvs(),
-                          [](const auto& pair) { return Visible(pair.value()) != pair.value(); })) {
+  if (std::ranges::any_of(response.kvs(), [](const auto& pair) {
+        return EscapeForTerminal(pair.value()) != pair.value();
+      })) {
     Print("(Control characters are shown as \\xNN. --decode makes values readable.)\n");
   }
 }

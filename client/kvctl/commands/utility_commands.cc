@@ -169,13 +169,13 @@ const Command& Root() {
 absl::Status AddKvctlVariables(Arguments& arguments,
                                absl::FunctionRef<void(std::string_view)> warn) {
   std::vector<std::string> warnings;
-  Variables environment = ProcessVariables();
+  Variables environment = ProcessEnvironment();
   environment.erase("ETCDCTL_API");
   for (const Flag& flag : GlobalFlags()) {
     // Skip the connection variables, which ChooseCluster reads, and flags that etcdctl lacks.
     if ((IsConnectionFlag(flag.name) && !CalledAsEtcd()) || flag.name == "context" ||
         flag.name == "yes") {
-      environment.erase(VariableOf("ETCDCTL", flag.name));
+      environment.erase(EnvVariableName("ETCDCTL", flag.name));
     }
   }
   absl::Status status;

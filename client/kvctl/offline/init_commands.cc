@@ -164,7 +164,7 @@ Context OperatorContext(const ClusterFolder& folder, const std::vector<std::stri
   std::vector<Url> endpoints;
   for (const std::string& host : hosts) endpoints.push_back({host, 2379, Url::Scheme::kHttps});
   std::error_code ignored;
-  return {{"endpoints", fmt::to_string(fmt::join(Texts(endpoints), ","))},
+  return {{"endpoints", fmt::to_string(fmt::join(UrlStrings(endpoints), ","))},
           {"cacert", std::filesystem::canonical(folder.Path("ca.crt"), ignored)},
           {"user", "root"},
           {"password-file", std::filesystem::canonical(folder.Path("root.password"), ignored)}};

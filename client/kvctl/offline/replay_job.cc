@@ -28,7 +28,7 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments)
     return InvalidArgument("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH",
                            arguments.path);
   }
-  return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
+  return OpenObjectStore(url, ProcessEnvironment(), &InterruptFlag());
 }
 
 absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments) {

@@ -28,7 +28,7 @@ std::string Escaped(std::string_view bytes) {
 
 void AppendSimple(std::string& out, const Style& style, const mvccpb::KeyValue& pair) {
   if (style.decode) {
-    if (!style.values_only) out += Visible(pair.key()) + "\n";
+    if (!style.values_only) out += EscapeForTerminal(pair.key()) + "\n";
     out += ReadableValue(pair.value()) + "\n";
     return;
   }

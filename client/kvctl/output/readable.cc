@@ -166,9 +166,9 @@ std::string ReadableValue(std::string_view value) {
   using Formats = kvd::v1::ValueResponse;
   DecodedValue decoded = DecodeValue(value);
   if (decoded.format == Formats::BINARY) return HexDump(value);
-  if (decoded.format == Formats::TEXT) return Visible(value);
+  if (decoded.format == Formats::TEXT) return EscapeForTerminal(value);
   if (decoded.text.ends_with('\n')) decoded.text.pop_back();
-  return Visible(decoded.text);
+  return EscapeForTerminal(decoded.text);
 }
 
 bool FitsInLine(std::string_view value) {

@@ -330,7 +330,7 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   page.AddGauge("kvd_cluster_spare_voters",
                 "Voters that may still fail before the quorum is lost, by this member's "
                 "connections. Negative: it is lost.",
-                raft::SpareVoters(members, is_up));
+                raft::FailureTolerance(members, is_up));
   const Index commit = g.replica.followers_commit;
   for (const raft::FollowerStatus& follower : g.replica.followers) {
     page.AddGauge("kvd_raft_follower_lag_entries",

@@ -209,7 +209,7 @@ Principal Tokens::VerifySignature(const std::string& token, absl::Time now) cons
       users->signing_key.removed_members != SumOfRemoved(parts_.store->members())) {
     return Principal::Invalid();
   }
-  return {std::move(parts->principal.user), parts->principal.revision, /*ends_with_token=*/true};
+  return {std::move(parts->principal.user), parts->principal.revision, /*expires_with_token=*/true};
 }
 
 absl::StatusOr<std::optional<Tokens::VerifiedToken>> Tokens::VerifyJwt(const std::string& token,
@@ -224,13 +224,13 @@ absl::StatusOr<std::optional<Tokens::VerifiedToken>> Tokens::VerifyJwt(const std
       claims->cluster.empty() || claims->cluster == ClusterClaim(parts_.cluster_id);
   if (for_this_cluster && parts_.jwt != nullptr && claims->revision != 0 &&
       parts_.jwt->Verify(token)) {
-    return VerifiedToken{{claims->username, claims->revision, /*ends_with_token=*/true},
+    return VerifiedToken{{claims->username, claims->revision, /*expires_with_token=*/true},
                          claims->expires};
   }
   if (parts_.service_accounts == nullptr) return std::nullopt;
   ASSIGN_OR_RETURN(const bool valid, parts_.service_accounts->Verify(token, *claims));
   if (!valid) return std::nullopt;
-  return VerifiedToken{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
+  return VerifiedToken{{claims->subject, Principal::kByServiceAccount, /*expires_with_token=*/true},
                        std::min(claims->expires, now + kServiceAccountCacheTime)};
 }
 

@@ -46,11 +46,11 @@ Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
 // Whether a flag that kvd refuses is empty or has a default value of etcd.
 bool IsEtcdDefault(const Flag& flag, std::string_view value) {
   if (value.empty()) return true;
-  if (flag.type == cli::Type::kBool) return ParseBool(value) == ParseBool(flag.fallback);
+  if (flag.type == cli::Type::kBool) return ParseBool(value) == ParseBool(flag.default_string);
   if (flag.type == cli::Type::kDuration) {
-    return ParseDuration(value) == ParseDuration(flag.fallback);
+    return ParseDuration(value) == ParseDuration(flag.default_string);
   }
-  return std::ranges::count(SplitList(flag.fallback), value) > 0;
+  return std::ranges::count(SplitList(flag.default_string), value) > 0;
 }
 
 absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
@@ -85,7 +85,7 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   if (warning) config.warnings.push_back(fmt::format("{}: {}", setting, *warning));
   if (status.ok()) return absl::OkStatus();
   return InvalidArgument("{}: {}; correct it, or remove it to use the default ({})", setting,
-                         Message(status), flag.fallback);
+                         Message(status), flag.default_string);
 }
 
 // Returns the value for a bug report. It hides tokens, the prefixes of keys, values that kvd has
@@ -382,7 +382,8 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   return InvalidArgument(
       "--initial-cluster lists {} with the URLs {}, but "
       "--initial-advertise-peer-urls={}; make them equal",
-      config.name, fmt::join(Texts(self->peer_urls), ","), fmt::join(Texts(advertised), ","));
+      config.name, fmt::join(UrlStrings(self->peer_urls), ","),
+      fmt::join(UrlStrings(advertised), ","));
 }
 
 // Checks this member's entry in --initial-cluster. If the member already has data, a wrong entry is
@@ -575,11 +576,11 @@ void DeriveOptions(Config& config) {
   if (!config.etcd_dir.empty())
     node.storage.etcd = std::make_shared<EtcdDirectory>(config.etcd_dir, config.etcd_wal_dir);
   node.member.version = api::kKvdVersion;
-  node.member.peer_urls = Texts(config.initial_advertise_peer_urls);
-  node.member.client_urls = Texts(config.advertise_client_urls);
+  node.member.peer_urls = UrlStrings(config.initial_advertise_peer_urls);
+  node.member.client_urls = UrlStrings(config.advertise_client_urls);
   for (const ListedMember& listed : config.initial_cluster) {
     node.member.initial_cluster.push_back(
-        {.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
+        {.name = listed.name, .peer_urls = UrlStrings(listed.peer_urls)});
   }
   if (config.discovery.on()) DeriveDiscovery(config);
   if (config.force_name == config.name) node.force.cluster_id = config.force_cluster_id;
@@ -590,8 +591,8 @@ void DeriveOptions(Config& config) {
       std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
   config.stop.leaderless_max = 10 * services.election_timeout;
 
-  services.http.listen_urls = Texts(config.listen_client_urls);
-  services.http.listen_http_urls = Texts(config.listen_client_http_urls);
+  services.http.listen_urls = UrlStrings(config.listen_client_urls);
+  services.http.listen_http_urls = UrlStrings(config.listen_client_http_urls);
   services.certificates_name_users = config.client_tls.client_cert_auth;
   if (const uint64_t limit = config.memory_limit_bytes; limit != 0) {
     services.http.memory_bytes_max = limit / 4;

@@ -412,7 +412,7 @@ void DeriveDiscovery(Config& config) {
   NodeConfig& node = config.node;
   cluster::Discovery& discovery = node.member.discovery.emplace();
   for (const ListedMember& listed : settings.join) {
-    discovery.slots.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
+    discovery.slots.push_back({.name = listed.name, .peer_urls = UrlStrings(listed.peer_urls)});
   }
   discovery.slot_prefix = node.membership.reconciler.slot_prefix = settings.statefulset;
   discovery.slot_urls =

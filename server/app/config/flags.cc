@@ -559,8 +559,8 @@ Default values are in brackets. Commas separate the values of a list.
   std::vector<std::pair<std::string_view, std::string>> lines;
   for (const Flag& flag : flags) {
     if (flag.stance != FlagStance::kUsed) continue;
-    lines.emplace_back(flag.group,
-                       fmt::format("  --{} [{}]\n      {}\n", flag.name, flag.fallback, flag.help));
+    lines.emplace_back(flag.group, fmt::format("  --{} [{}]\n      {}\n", flag.name,
+                                               flag.default_string, flag.help));
   }
   lines.emplace_back(kOther,
                      "  --dry-run\n      print what a start would do and why; change nothing\n");

@@ -72,8 +72,9 @@ bool IsForOthers(std::string_view variable) {
 std::string UnknownVariable(const Flags& flags, std::string_view variable, std::string_view name) {
   const std::string_view nearest = NearestFlag(flags, name);
   return fmt::format("{} is ignored, because kvd has no such setting; {}", variable,
-                     nearest.empty() ? "see kvd --help"
-                                     : fmt::format("did you mean {}?", VariableOf("KVD", nearest)));
+                     nearest.empty()
+                         ? "see kvd --help"
+                         : fmt::format("did you mean {}?", EnvVariableName("KVD", nearest)));
 }
 
 // Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
@@ -256,7 +257,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings) {
   Settings result;
-  const std::string start = VariableOf(prefix, "");
+  const std::string start = EnvVariableName(prefix, "");
   for (const auto& [variable, value] : environment) {
     if (value.empty() || !variable.starts_with(start)) continue;
     std::string name = absl::AsciiStrToLower(variable.substr(start.size()));
@@ -271,7 +272,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     } else if (!IsForOthers(variable)) {
       if (variable == "KVD_DRY_RUN") return InvalidArgument("KVD_DRY_RUN: use the flag --dry-run");
       if (const std::string_view meant = MisspelledSecurityFlag(flags, name); !meant.empty()) {
-        return RefuseMisspelled(variable, VariableOf(prefix, meant));
+        return RefuseMisspelled(variable, EnvVariableName(prefix, meant));
       }
       warnings.push_back(UnknownVariable(flags, variable, name));
     }

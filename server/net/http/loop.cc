@@ -44,7 +44,8 @@ uint64_t DescriptorShortages() { return shortages.load(std::memory_order_relaxed
 
 size_t HandshakesMax(const HttpOptions& options) {
   if (options.tls == nullptr) return 0;
-  return std::min({options.connections_max, static_cast<size_t>(ShareDescriptors().clients) / 4,
+  return std::min({options.connections_max,
+                   static_cast<size_t>(ComputeDescriptorBudget().clients) / 4,
                    options.memory_bytes_max / 4 / tls::Handshaker::kWaitingBytesMax});
 }
 
@@ -56,7 +57,7 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       routes_(routes),
       budget_(std::move(budget)),
       tick_(TickOf(options)),
-      open_max_(ShareDescriptors().clients - static_cast<int>(HandshakesMax(options))),
+      open_max_(ComputeDescriptorBudget().clients - static_cast<int>(HandshakesMax(options))),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
   // Poll and run inline only on a port that serves RPCs. The admin port's handlers may be slow.

@@ -183,7 +183,7 @@ absl::Status Stream::Handshake(std::string_view& received) {
   return absl::UnauthenticatedError(DescribeFailure());
 }
 
-Fault Stream::VerifyOtherEnd(const Context& context, std::optional<absl::Time> now) {
+CertificateError Stream::VerifyOtherEnd(const Context& context, std::optional<absl::Time> now) {
   using enum Requirements::Role;
   Verification result = Verify(
       context.trusted(), presented_,
@@ -271,7 +271,7 @@ absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
   // for example through a CA that was renewed with the same key.
   if (has_certificate() && (!IsTrusted(newest->trusted(), *path_.back()) ||
                             newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(presented_))) {
-    if (const Fault fault = VerifyOtherEnd(*newest, /*now=*/std::nullopt)) {
+    if (const CertificateError fault = VerifyOtherEnd(*newest, /*now=*/std::nullopt)) {
       return absl::UnauthenticatedError(fault.Describe("its certificate"));
     }
   }

@@ -66,7 +66,7 @@ class Stream {
 
  private:
   struct Callbacks;
-  Fault VerifyOtherEnd(const Context& context, std::optional<absl::Time> now);
+  CertificateError VerifyOtherEnd(const Context& context, std::optional<absl::Time> now);
   std::string DescribeFailure() const;
 
   std::shared_ptr<const Context> context_;
@@ -77,7 +77,7 @@ class Stream {
   std::string key_identity_;  // The PSK identity that a client sends: "KEY-ID DISK".
   Chain presented_;           // The certificates that the other end has presented.
   Chain path_;                // The path from the other end's certificate to a trusted one.
-  Fault fault_;               // Why the certificate verification has failed.
+  CertificateError fault_;    // Why the certificate verification has failed.
   absl::Time expiry_ = absl::InfiniteFuture();
   std::string common_name_;
   int key_updates_ = 0;       // How many KeyUpdates the other end has sent.

@@ -215,7 +215,7 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
   const auto has_room = [&cluster](MemberId id) {
     return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id), cluster);
   };
-  const int spare = member.standby() ? 1 : raft::SpareVoters(members, has_room);
+  const int spare = member.standby() ? 1 : raft::FailureTolerance(members, has_room);
   std::string step = "Enlarge the disk, or delete other files on it.";
   if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
     step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
@@ -512,7 +512,7 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   for (MemberStatus& member : *cluster.mutable_members()) {
     if (Answers(member)) member.set_lag(commit - std::min(commit, member.applied_index()));
   }
-  cluster.set_spare_voters(raft::SpareVoters(
+  cluster.set_spare_voters(raft::FailureTolerance(
       members, [&cluster](MemberId id) { return Answers(*FindMember(cluster, id)); }));
   CheckQuorum(cluster);
   CheckAlarms(cluster, history);

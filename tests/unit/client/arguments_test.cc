@@ -211,7 +211,8 @@ TEST_CASE("every command has help and completion for its flags") {
             CHECK(std::ranges::count(all, flag.field, &Flag::field) == 1);
             CHECK(std::ranges::count(all, flag.name, &Flag::name) == 1);
             CHECK((flag.letter == 0 || std::ranges::count(all, flag.letter, &Flag::letter) == 1));
-            CHECK((flag.fallback.empty() || flag.Check(std::string(flag.fallback), "").ok()));
+            CHECK((flag.default_string.empty() ||
+                   flag.Check(std::string(flag.default_string), "").ok()));
           }
           words.emplace_back("--help");
           CHECK(Read(words)->help);

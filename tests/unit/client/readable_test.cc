@@ -14,8 +14,8 @@ namespace kv::kvctl {
 using DiffText = std::vector<std::string>;
 
 TEST_CASE("visible text keeps letters of all languages and escapes what controls a terminal") {
-  CHECK(Visible("größe\t日本\n") == "größe\t日本\n");
-  CHECK(Visible("a\x1b[2J\r\x7f\xc2\x9b\xff") == "a\\x1b[2J\\x0d\\x7f\\xc2\\x9b\\xff");
+  CHECK(EscapeForTerminal("größe\t日本\n") == "größe\t日本\n");
+  CHECK(EscapeForTerminal("a\x1b[2J\r\x7f\xc2\x9b\xff") == "a\\x1b[2J\\x0d\\x7f\\xc2\\x9b\\xff");
 }
 
 TEST_CASE("a diff shows a change with its neighbours and the lines that enclose it") {

@@ -26,7 +26,7 @@ void BareDisk::Write(const LogUpdate& update) {
   entries.resize(first - base.index - 1);
   for (const EntryPtr& entry : update.entries) {
     KV_CHECK(entry->index == last_index() + 1, "a gap in the log");
-    KV_CHECK(ChecksumHolds(*entry));
+    KV_CHECK(HasValidChecksum(*entry));
     entries.push_back(entry);
   }
 }
@@ -101,13 +101,13 @@ Output BareMember::Take() {
   }
   // Losing the drop only keeps more log, so it needs no order with the writes.
   if (output.drop) disk_.Drop(*output.drop);
-  if (output.release) backlog_.reset();
-  if (output.keep) {
-    if (!backlog_) backlog_ = Kept{.after = output.keep->after, .entries = {}};
-    KV_CHECK(backlog_->after.index + backlog_->entries.size() == output.keep->after.index,
+  if (output.clear_backlog) backlog_.reset();
+  if (output.backlog_append) {
+    if (!backlog_) backlog_ = BacklogEntries{.after = output.backlog_append->after, .entries = {}};
+    KV_CHECK(backlog_->after.index + backlog_->entries.size() == output.backlog_append->after.index,
              "what is kept follows what was kept");
-    backlog_->entries.insert(backlog_->entries.end(), output.keep->entries.begin(),
-                             output.keep->entries.end());
+    backlog_->entries.insert(backlog_->entries.end(), output.backlog_append->entries.begin(),
+                             output.backlog_append->entries.end());
   }
   for (const Fetch& fetch : output.fetches) Read(fetch);
   return output;
@@ -174,7 +174,7 @@ void BareMember::FinishAdoption() {
   KV_CHECK(members, "an offer that the core took names its members");
   KV_CHECK(committed_.empty() || committed_.back()->index <= offer.at.index);
   committed_.clear();
-  if (core_->log().Holds(offer.at)) {  // A repair.
+  if (core_->log().Contains(offer.at)) {  // A repair.
     disk_.applied = offer.at;
     disk_.applied_members = *members;
   } else {

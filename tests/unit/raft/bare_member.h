@@ -89,7 +89,7 @@ class BareMember {
   std::deque<WriteId> unheard_;
   std::deque<EntryPtr> committed_;
   std::optional<SnapshotOffer> adoption_;
-  std::optional<Kept> backlog_;
+  std::optional<BacklogEntries> backlog_;
   Position applied_;
   Members applied_members_;
 };

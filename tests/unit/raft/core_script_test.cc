@@ -54,14 +54,15 @@ Message MessageOf(const ScriptLine& line, const std::string& kind) {
   const auto number = [&line](std::string_view key) { return Number(line.Get(key, "0")); };
   const auto position = [&line](std::string_view key) { return PositionOf(line.Get(key, "0@0")); };
   const Vote vote = line.Has("granted") ? Vote::kGranted : Vote::kDenied;
-  const Flow flow = line.Has("hold") ? Flow::kHold : Flow::kOpen;
+  const Flow flow = line.Has("hold") ? Flow::kPaused : Flow::kOpen;
   if (kind == "pre-vote-request") {
     return PreVoteRequest{.proposed = number("proposed"), .last = position("last")};
   }
   if (kind == "pre-vote-reply") return PreVoteReply{.proposed = number("proposed"), .vote = vote};
   if (kind == "vote-request") {
-    return VoteRequest{.last = position("last"),
-                       .cause = line.Has("transfer") ? Cause::kTransfer : Cause::kTimeout};
+    return VoteRequest{
+        .last = position("last"),
+        .cause = line.Has("transfer") ? CampaignCause::kTransfer : CampaignCause::kTimeout};
   }
   if (kind == "vote-reply") return VoteReply{.vote = vote};
   if (kind == "append") {

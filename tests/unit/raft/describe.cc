@@ -51,7 +51,7 @@ std::string State(const HardState& state) {
 
 std::string Verdict(Vote vote) { return vote == Vote::kGranted ? "granted" : "denied"; }
 
-std::string Hold(Flow flow) { return flow == Flow::kHold ? " hold" : ""; }
+std::string Hold(Flow flow) { return flow == Flow::kPaused ? " hold" : ""; }
 
 struct MessageText {
   std::string operator()(const PreVoteRequest& m) const {
@@ -62,7 +62,7 @@ struct MessageText {
   }
   std::string operator()(const VoteRequest& m) const {
     return "vote-request last=" + Describe(m.last) +
-           (m.cause == Cause::kTransfer ? " transfer" : "");
+           (m.cause == CampaignCause::kTransfer ? " transfer" : "");
   }
   std::string operator()(const VoteReply& m) const { return "vote-reply " + Verdict(m.vote); }
   std::string operator()(const Append& m) const {
@@ -236,7 +236,7 @@ std::string_view Describe(TransferRefusal refusal) {
       return "under way";
     case TransferRefusal::kNotLeader:
       return "not the leader";
-    case TransferRefusal::kUnderWay:
+    case TransferRefusal::kInProgress:
       return "a transfer to another member is under way";
     case TransferRefusal::kNotVoter:
       return "no other voter to hand over to";

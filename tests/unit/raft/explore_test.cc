@@ -362,7 +362,7 @@ class World {
         break;
       }
       case kPace:
-        member.core().SetFlow(chance_.Below(3) == 0 ? Flow::kHold : Flow::kOpen);
+        member.core().SetFlow(chance_.Below(3) == 0 ? Flow::kPaused : Flow::kOpen);
         member.core().SetDataBytes(chance_.Below(24) * swarm_.options.max_log_bytes);
         break;
       default:
@@ -650,7 +650,7 @@ class World {
       const std::optional<Term> before = member.core().log().TermAt(entry->index - 1);
       KV_CHECK(before, "an entry without one before it");
       recorder_.SawEntry(*entry, *before);
-      KV_CHECK(ChecksumHolds(*entry));
+      KV_CHECK(HasValidChecksum(*entry));
     }
   }
 

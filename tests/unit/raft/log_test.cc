@@ -40,10 +40,10 @@ TEST_CASE("a term is known from the base to the last entry and nowhere else") {
   CHECK(log.TermAt(2) == Term{1});
   CHECK(log.TermAt(3) == Term{2});
   CHECK_FALSE(log.TermAt(4));
-  CHECK_FALSE(log.Holds({.index = 4, .term = 0}));
-  CHECK_FALSE(log.Holds({.index = 0, .term = 0}));
-  CHECK(log.Holds({.index = 3, .term = 2}));
-  CHECK_FALSE(log.Holds({.index = 3, .term = 1}));
+  CHECK_FALSE(log.Contains({.index = 4, .term = 0}));
+  CHECK_FALSE(log.Contains({.index = 0, .term = 0}));
+  CHECK(log.Contains({.index = 3, .term = 2}));
+  CHECK_FALSE(log.Contains({.index = 3, .term = 1}));
 }
 
 TEST_CASE("slices hold as many bytes as asked for, and one entry at least") {

@@ -124,7 +124,8 @@ TEST_CASE("2 a message of an older term changes nothing, and its sender may catc
   CHECK(cluster.record(1).sent.back().term == 5);
   Hear(cluster, 2, 1, 4, Heartbeat{.commit = 1, .round = 3});
   CHECK(cluster.record(1).sent.back().term == 5);
-  Hear(cluster, 3, 1, 4, VoteRequest{.last = {.index = 9, .term = 4}, .cause = Cause::kTimeout});
+  Hear(cluster, 3, 1, 4,
+       VoteRequest{.last = {.index = 9, .term = 4}, .cause = CampaignCause::kTimeout});
   FinishWrites(cluster, 1);
   CHECK(LastSent<VoteReply>(cluster, 1) == kNo);
   CHECK(cluster.record(1).sent.back().term == 5);
@@ -151,28 +152,33 @@ TEST_CASE("3 a message of a newer term makes a follower") {
   CHECK(cluster.core(2).status().leader == 3);
   // Except for pre-votes, and for vote requests while a leader is heard from.
   Hear(cluster, 1, 2, 9, PreVoteRequest{.proposed = 10, .last = {.index = 9, .term = 9}});
-  Hear(cluster, 1, 2, 9, VoteRequest{.last = {.index = 9, .term = 8}, .cause = Cause::kTimeout});
+  Hear(cluster, 1, 2, 9,
+       VoteRequest{.last = {.index = 9, .term = 8}, .cause = CampaignCause::kTimeout});
   CHECK(cluster.core(2).term() == 7);
 }
 
 TEST_CASE("4 a member gives one vote in a term") {
   BareCluster cluster = Three();
-  Hear(cluster, 2, 1, 2, VoteRequest{.last = {.index = 1, .term = 1}, .cause = Cause::kTimeout});
+  Hear(cluster, 2, 1, 2,
+       VoteRequest{.last = {.index = 1, .term = 1}, .cause = CampaignCause::kTimeout});
   FinishWrites(cluster, 1);
   CHECK(LastSent<VoteReply>(cluster, 1) == kYes);
-  Hear(cluster, 3, 1, 2, VoteRequest{.last = {.index = 9, .term = 1}, .cause = Cause::kTimeout});
+  Hear(cluster, 3, 1, 2,
+       VoteRequest{.last = {.index = 9, .term = 1}, .cause = CampaignCause::kTimeout});
   FinishWrites(cluster, 1);
   CHECK(LastSent<VoteReply>(cluster, 1) == kNo);
   cluster.Crash(1);
   cluster.Restart(1);
-  Hear(cluster, 3, 1, 2, VoteRequest{.last = {.index = 9, .term = 1}, .cause = Cause::kTimeout});
+  Hear(cluster, 3, 1, 2,
+       VoteRequest{.last = {.index = 9, .term = 1}, .cause = CampaignCause::kTimeout});
   FinishWrites(cluster, 1);
   CHECK(LastSent<VoteReply>(cluster, 1) == kNo);
 }
 
 TEST_CASE("5 a vote is durable before it is given") {
   BareCluster cluster = Three();
-  Hear(cluster, 2, 1, 2, VoteRequest{.last = {.index = 1, .term = 1}, .cause = Cause::kTimeout});
+  Hear(cluster, 2, 1, 2,
+       VoteRequest{.last = {.index = 1, .term = 1}, .cause = CampaignCause::kTimeout});
   CHECK(CountSent(cluster, 1, "vote-reply") == 0);
   REQUIRE(cluster[1].writing().size() == 1);
   const Write& write = cluster[1].writing().front();
@@ -190,7 +196,8 @@ TEST_CASE("6 a vote outlives stepping down in its term") {
   Hear(cluster, 2, 1, 2, Heartbeat{});
   CHECK(RoleOf(cluster, 1) == Role::kFollower);
   CHECK(cluster.core(1).hard_state() == HardState{.term = 2, .vote = 1});
-  Hear(cluster, 3, 1, 2, VoteRequest{.last = {.index = 9, .term = 1}, .cause = Cause::kTransfer});
+  Hear(cluster, 3, 1, 2,
+       VoteRequest{.last = {.index = 9, .term = 1}, .cause = CampaignCause::kTransfer});
   FinishWrites(cluster, 1);
   CHECK(LastSent<VoteReply>(cluster, 1) == kNo);
   CHECK(cluster[1].disk().hard_state == HardState{.term = 2, .vote = 1});
@@ -199,7 +206,8 @@ TEST_CASE("6 a vote outlives stepping down in its term") {
 TEST_CASE("7 a repeated vote request of the same candidate is granted again") {
   BareCluster cluster = Three();
   for (size_t i = 1; i <= 2; ++i) {
-    Hear(cluster, 2, 1, 2, VoteRequest{.last = {.index = 1, .term = 1}, .cause = Cause::kTimeout});
+    Hear(cluster, 2, 1, 2,
+         VoteRequest{.last = {.index = 1, .term = 1}, .cause = CampaignCause::kTimeout});
     FinishWrites(cluster, 1);
     CHECK(CountSent(cluster, 1, "vote-reply") == i);
     CHECK(LastSent<VoteReply>(cluster, 1) == kYes);
@@ -221,7 +229,7 @@ TEST_CASE("8 votes and pre-votes go only to logs at least as up to date") {
     BareCluster cluster = Three({1, 1, 2}, 3);
     Hear(cluster, 2, 1, 3, PreVoteRequest{.proposed = 4, .last = row.last});
     CHECK(LastSent<PreVoteReply>(cluster, 1).vote == row.vote);
-    Hear(cluster, 2, 1, 4, VoteRequest{.last = row.last, .cause = Cause::kTimeout});
+    Hear(cluster, 2, 1, 4, VoteRequest{.last = row.last, .cause = CampaignCause::kTimeout});
     FinishWrites(cluster, 1);
     CHECK(LastSent<VoteReply>(cluster, 1).vote == row.vote);
     CHECK(cluster[1].disk().hard_state.vote == (row.vote == Vote::kGranted ? 2U : 0U));
@@ -435,7 +443,7 @@ TEST_CASE("19 a denied pre-vote brings a pre-candidate up to the voter's term") 
 
 TEST_CASE("20 a leader, and a member that hears from one, ignore vote requests") {
   BareCluster cluster = Led();
-  const VoteRequest request{.last = {.index = 9, .term = 8}, .cause = Cause::kTimeout};
+  const VoteRequest request{.last = {.index = 9, .term = 8}, .cause = CampaignCause::kTimeout};
   for (const MemberId id : {MemberId{1}, MemberId{2}}) {
     const size_t sent = cluster.record(id).sent.size();
     Hear(cluster, 3, id, 9, request);
@@ -445,7 +453,8 @@ TEST_CASE("20 a leader, and a member that hears from one, ignore vote requests")
   }
   CHECK(RoleOf(cluster, 1) == Role::kLeader);
   // The leader itself asked for this one.
-  Hear(cluster, 3, 2, 9, VoteRequest{.last = {.index = 9, .term = 8}, .cause = Cause::kTransfer});
+  Hear(cluster, 3, 2, 9,
+       VoteRequest{.last = {.index = 9, .term = 8}, .cause = CampaignCause::kTransfer});
   FinishWrites(cluster, 2);
   CHECK(LastSent<VoteReply>(cluster, 2) == kYes);
   CHECK(cluster.core(2).term() == 9);
@@ -486,7 +495,8 @@ TEST_CASE("23 learners and unknown members vote but never campaign") {
     cluster.Tick(id, 100);
     CHECK(RoleOf(cluster, id) == Role::kFollower);
     CHECK(cluster.record(id).sent.empty());
-    Hear(cluster, 1, id, 2, VoteRequest{.last = {.index = 1, .term = 1}, .cause = Cause::kTimeout});
+    Hear(cluster, 1, id, 2,
+         VoteRequest{.last = {.index = 1, .term = 1}, .cause = CampaignCause::kTimeout});
     FinishWrites(cluster, id);
     CHECK(LastSent<VoteReply>(cluster, id) == kYes);
   }
@@ -590,7 +600,7 @@ TEST_CASE(
   CHECK(cluster.Propose(1, {"y"}).refusal == ProposeRefusal::kTransferring);
   CHECK(cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}}).refusal ==
         ChangeRefusal::kTransferring);
-  CHECK(cluster.Transfer(1, 2) == TransferRefusal::kUnderWay);
+  CHECK(cluster.Transfer(1, 2) == TransferRefusal::kInProgress);
   for (int i = 0; i < 12; ++i) {
     cluster.Tick(1);
     cluster.Settle();
@@ -632,19 +642,19 @@ TEST_CASE("87 a leader reports that its disk hangs while the others go on") {
   cluster.Settle();
   REQUIRE(cluster.core(1).commit() == 3);
   LeaderTicks(cluster, 19);
-  CHECK_FALSE(cluster.core(1).DiskHangs());
+  CHECK_FALSE(cluster.core(1).IsDiskHung());
   LeaderTicks(cluster, 2);
-  CHECK(cluster.core(1).DiskHangs());
+  CHECK(cluster.core(1).IsDiskHung());
   cluster.ReleaseWrites(1);
   LeaderTicks(cluster, 2);
-  CHECK_FALSE(cluster.core(1).DiskHangs());
+  CHECK_FALSE(cluster.core(1).IsDiskHung());
 
   // If all disks hang, the leader's is no worse than the others.
   BareCluster stuck = Led();
   for (const MemberId id : {MemberId{1}, MemberId{2}, MemberId{3}}) stuck.HoldWrites(id);
   stuck.Propose(1, {"x"});
   LeaderTicks(stuck, 60);
-  CHECK_FALSE(stuck.core(1).DiskHangs());
+  CHECK_FALSE(stuck.core(1).IsDiskHung());
 }
 
 TEST_CASE("110 the preferred voter succeeds a removed leader, unless its log is shorter") {
@@ -1175,7 +1185,8 @@ TEST_CASE("57 messages with impossible terms or indexes are dropped and counted"
       {.from = 2,
        .to = 1,
        .term = 4,
-       .message = VoteRequest{.last = {.index = kMax, .term = 1}, .cause = Cause::kTimeout}},
+       .message =
+           VoteRequest{.last = {.index = kMax, .term = 1}, .cause = CampaignCause::kTimeout}},
   };
   uint64_t refused = 0;
   for (size_t i = 0; i < impossible.size(); ++i) {
@@ -1323,13 +1334,13 @@ TEST_CASE("65 one change at a time") {
   BareCluster cluster = Led();
   cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}});
   const MemberChange next{.targets = {To(5, TargetRole::kLearner)}};
-  CHECK(cluster.Change(1, next).refusal == ChangeRefusal::kUnderWay);
+  CHECK(cluster.Change(1, next).refusal == ChangeRefusal::kInProgress);
   cluster.Settle();
   CHECK(cluster.Change(1, next).refusal == ChangeRefusal::kNone);
   cluster.Settle();
   REQUIRE(cluster.Change(1, {.targets = {To(3, TargetRole::kRemoved)}}).joint);
   CHECK(cluster.Change(1, {.targets = {To(6, TargetRole::kLearner)}}).refusal ==
-        ChangeRefusal::kUnderWay);
+        ChangeRefusal::kInProgress);
 }
 
 TEST_CASE("66 the id of a removed member is never taken again") {
@@ -1885,7 +1896,7 @@ std::set<int> NumbersIn(const std::string& text, const std::regex& pattern) {
   return numbers;
 }
 
-constexpr VoteRequest kAsks{.last = {.index = 100, .term = 8}, .cause = Cause::kTimeout};
+constexpr VoteRequest kAsks{.last = {.index = 100, .term = 8}, .cause = CampaignCause::kTimeout};
 
 size_t VotesOf(BareCluster& cluster, MemberId id) {
   FinishWrites(cluster, id);
@@ -1912,7 +1923,7 @@ TEST_CASE("89 a restarted member withholds its vote if a 0.3.0 leader may rely o
   }
   SECTION("except in a leadership transfer") {
     VoteRequest transfer = kAsks;
-    transfer.cause = Cause::kTransfer;
+    transfer.cause = CampaignCause::kTransfer;
     Hear(cluster, 3, 2, 9, transfer);
   }
   CHECK(VotesOf(cluster, 2) == 1);
@@ -1963,7 +1974,7 @@ TEST_CASE(
   cluster.Settle();
   CHECK(cluster.core(1).commit() == 3);
   CHECK(cluster.core(2).commit() == 2);
-  CHECK(cluster.core(1).next_due() == 1100);
+  CHECK(cluster.core(1).next_deadline() == 1100);
 
   cluster.Propose(1, {"b"});
   cluster.Settle();
@@ -1972,7 +1983,7 @@ TEST_CASE(
   CHECK(cluster.core(2).commit() == 3);
   wake(1100);
   CHECK(cluster.core(2).commit() == 4);
-  CHECK(cluster.core(1).next_due() == 0);
+  CHECK(cluster.core(1).next_deadline() == 0);
 
   CHECK(cluster.core(1).Propose({"c"}, /*forwarded=*/true).refusal == ProposeRefusal::kNone);
   wake(1101);
@@ -2011,7 +2022,7 @@ TEST_CASE("94 an idle leader sends fewer heartbeats") {
 
 TEST_CASE("95 a round for reads goes to the voters that confirmed the last one, later to all") {
   Options options;
-  options.round_delay = 100;
+  options.read_round_delay = 100;
   BareCluster cluster = Led(options);
   const auto asked = [&cluster](MemberId id) {
     return cluster.CountOnNetwork({.from = 1, .to = id, .kind = "heartbeat"}) > 0;
@@ -2028,10 +2039,10 @@ TEST_CASE("95 a round for reads goes to the voters that confirmed the last one, 
 
   cluster.Read(1, 8);
   CHECK((asked(2) && !asked(3)));
-  CHECK(cluster.core(1).next_due() == 1100);
+  CHECK(cluster.core(1).next_deadline() == 1100);
   cluster.Settle();
   REQUIRE(cluster.record(1).reads.size() == 2);
-  CHECK(cluster.core(1).next_due() == 0);
+  CHECK(cluster.core(1).next_deadline() == 0);
 
   cluster.Read(1, 9);
   cluster.DropAll({});
@@ -2039,7 +2050,7 @@ TEST_CASE("95 a round for reads goes to the voters that confirmed the last one, 
   CHECK(!asked(3));
   wake(1100);
   CHECK((!asked(2) && asked(3)));
-  CHECK(cluster.core(1).next_due() == 0);
+  CHECK(cluster.core(1).next_deadline() == 0);
   cluster.Settle();
   REQUIRE(cluster.record(1).reads.size() == 3);
 

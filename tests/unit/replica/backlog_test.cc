@@ -14,8 +14,8 @@ namespace kv {
 namespace {
 
 // Entries (after, last], of sizes from none to some tens of KiB.
-raft::Kept Entries(Position after, Index last) {
-  raft::Kept kept{.after = after, .entries = {}};
+raft::BacklogEntries Entries(Position after, Index last) {
+  raft::BacklogEntries kept{.after = after, .entries = {}};
   for (Index index = after.index + 1; index <= last; ++index) {
     kept.entries.push_back(MakeEntry(index, 2 + index / 100, EntryKind::kCommand,
                                      std::string(index * 7919 % 40'000, 'x')));
@@ -29,9 +29,9 @@ TEST_CASE("a backlog returns its entries in parts, from any index") {
   const test::TemporaryDirectory place;
   Backlog backlog(rocksdb::Env::Default(), place.path("backlog"));
   const Position begin{.index = 50, .term = 2};
-  const raft::Kept first = Entries(begin, 200);
+  const raft::BacklogEntries first = Entries(begin, 200);
   REQUIRE(backlog.Append(first).ok());
-  const raft::Kept second = Entries(first.entries.back()->position(), 300);
+  const raft::BacklogEntries second = Entries(first.entries.back()->position(), 300);
   REQUIRE(backlog.Append(second).ok());
   std::vector<EntryPtr> all = first.entries;
   all.insert(all.end(), second.entries.begin(), second.entries.end());

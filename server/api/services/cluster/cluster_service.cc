@@ -75,7 +75,8 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
       });
       if (result.error == ReplicaError::kNone) co_return result.members;
       if (result.error != ReplicaError::kNotAccepted) co_return ToStatus(result.error);
-      if (result.refusal != raft::ChangeRefusal::kMoved) co_return StatusOfRefusal(result.refusal);
+      if (result.refusal != raft::ChangeRefusal::kConfigChanged)
+        co_return StatusOfRefusal(result.refusal);
       MARK("members.somebody_was_faster");
     }
     co_await Await<bool>([&](auto wake) {

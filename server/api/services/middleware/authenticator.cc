@@ -119,7 +119,7 @@ absl::Status Authenticator::IdentifyAgain(Call& call, Need need,
 }
 
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
-  if (!call.principal.ends_with_token) return [] { return false; };
+  if (!call.principal.expires_with_token) return [] { return false; };
   return [this, token = call.token] {
     // The token was verified before, so if its key is unknown now, Kubernetes has withdrawn it.
     const absl::StatusOr<Principal> principal = parts_.tokens.Use(token, parts_.tokens.Now());

@@ -38,7 +38,7 @@ class Authenticator {
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
   // Returns a function that tells a stream whether its token has expired. Unless
-  // Principal::ends_with_token is set, that function always returns false.
+  // Principal::expires_with_token is set, that function always returns false.
   std::function<bool()> TokenEnded(const Call& call) const;
 
  private:

@@ -1286,7 +1286,7 @@ struct EtcdSetting {
 // settings, as variables of kvd.
 std::vector<EtcdSetting> LoadInThreeWays(const EtcdFlag& flag, const std::string& value,
                                          const Environment& others) {
-  const std::string variable = VariableOf("ETCD", flag.name);
+  const std::string variable = EnvVariableName("ETCD", flag.name);
   Environment environment = others;
   environment[variable] = value;
   std::string in_file = flag.type == "text" || flag.type == "urls" ? "'" + value + "'" : value;
@@ -1330,7 +1330,7 @@ Environment NeededBeside(const std::string& name) {
   for (const char* file :
        {"cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-key-file",
         "peer-trusted-ca-file", "peer-client-cert-file", "peer-client-key-file"}) {
-    if (file != name) files[VariableOf("KVD", file)] = "file";
+    if (file != name) files[EnvVariableName("KVD", file)] = "file";
   }
   return std::regex_search(name, std::regex("cert|-file")) ? files : Environment();
 }

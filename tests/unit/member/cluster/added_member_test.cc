@@ -66,7 +66,7 @@ TEST_CASE("a record is bound to the first disk that asks for it, and to no other
   CHECK(bound.IsLearner(2));
   CHECK(RecordOf(bound, 2)->node_uuid == "disk-d");
   CHECK_FALSE(RecordOf(bound, 2)->managed);
-  CHECK(raft::PlanChange(bound, *first.change).refusal == raft::ChangeRefusal::kMoved);
+  CHECK(raft::PlanChange(bound, *first.change).refusal == raft::ChangeRefusal::kConfigChanged);
 
   const JoinDecision again = JoinAsAdded(bound, "disk-d", "http://elsewhere:1");
   CHECK(again.kind == JoinAnswer::GRANTED);

@@ -145,7 +145,7 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
   if (request.revision() <= batch.compacted()) return CompactedError();
   if (request.revision() > batch.revision()) return FutureRevisionError();
   batch.SetCompacted(request.revision());
-  return RepliedAt(batch.revision(), etcdserverpb::CompactionResponse());
+  return ReplyWithRevision(batch.revision(), etcdserverpb::CompactionResponse());
 }
 
 Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply) {
@@ -450,7 +450,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   store_.PublishUsers(users);
   pending_.users = std::move(users);
   // Any response type will do, because all responses to these commands have only a header.
-  return RepliedAt(batch.revision(), etcdserverpb::AuthEnableResponse());
+  return ReplyWithRevision(batch.revision(), etcdserverpb::AuthEnableResponse());
 }
 
 Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {

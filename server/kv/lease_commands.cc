@@ -72,7 +72,7 @@ Reply Grant(Batch& batch, const CommandView& command, Position at, const LeaseOw
   etcdserverpb::LeaseGrantResponse response;
   response.set_id(lease.id);
   response.set_ttl(lease.ttl);
-  return RepliedAt(batch.revision(), std::move(response));
+  return ReplyWithRevision(batch.revision(), std::move(response));
 }
 
 Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes& changes) {
@@ -84,7 +84,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
   const bool erased = End(batch, *lease, version, budget);
   changes.push_back({.kind = erased ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
   if (!erased) return LeaseHasMoreError();
-  return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
+  return ReplyWithRevision(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
 
 // Whether a command that was created in `term` also entered the log in that term. If not, callers

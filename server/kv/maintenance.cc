@@ -109,12 +109,12 @@ Reply DoAlarm(MaintenanceState& state, const CommandView& command, Revision revi
   } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
     state.mutable_alarms()->erase(at);
   } else {
-    return RepliedAt(revision, std::move(response));
+    return ReplyWithRevision(revision, std::move(response));
   }
   etcdserverpb::AlarmMember* member = response.add_alarms();
   member->set_memberid(request.memberid());
   member->set_alarm(request.alarm());
-  return RepliedAt(revision, std::move(response));
+  return ReplyWithRevision(revision, std::move(response));
 }
 
 Reply DoDowngrade(MaintenanceState& state, const CommandView& command, Revision revision) {
@@ -125,7 +125,7 @@ Reply DoDowngrade(MaintenanceState& state, const CommandView& command, Revision 
   } else if (request.action() == etcdserverpb::DowngradeRequest::CANCEL) {
     state.clear_downgrade_target();
   }
-  return RepliedAt(revision, etcdserverpb::DowngradeResponse());
+  return ReplyWithRevision(revision, etcdserverpb::DowngradeResponse());
 }
 
 }  // namespace

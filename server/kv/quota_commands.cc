@@ -120,7 +120,7 @@ Reply DoQuotaCommand(Batch& batch, const CommandView& command, Index index) {
   if (command.kind == kvd::internal::QUOTA_REMOVE) RETURN_IF_ERROR(RemoveQuota(batch, command));
   if (command.kind == kvd::internal::QUOTA_CORRECTION)
     RETURN_IF_ERROR(CorrectQuotas(batch, command, index));
-  return RepliedAt(batch.revision(), kvd::v1::QuotaChangeResponse());
+  return ReplyWithRevision(batch.revision(), kvd::v1::QuotaChangeResponse());
 }
 
 }  // namespace kv

@@ -7,7 +7,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/member/cluster/fork.h"
-#include "server/replica/recovery.h"
+#include "server/replica/stored_state.h"
 #include "storage/disk/files.h"
 
 namespace kv {
@@ -182,8 +182,9 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
     return data;
   }
   data.machine = *std::move(machine);
-  auto stored = data.log_error.ok() ? Recover(id, contents, *data.log, *data.floor, *data.machine)
-                                    : data.log_error;
+  auto stored = data.log_error.ok()
+                    ? LoadStoredState(id, contents, *data.log, *data.floor, *data.machine)
+                    : data.log_error;
   data.log_error = stored.status();
   if (!stored.ok()) MARK("repair.log_is_damaged_at_start");
   data.stored = stored.ok() ? *std::move(stored) : Salvage(std::move(contents), *data.machine);

@@ -150,9 +150,9 @@ void Node::MakeReplica(MemberData data) {
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     return AcknowledgedIndex(*machine->store().maintenance(), member);
   };
-  parts.found_stale =
+  parts.on_stale_disk =
       OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });
-  parts.foreign_call = OnLoop(
+  parts.on_foreign_cluster = OnLoop(
       context_.handle, [this](const LocalIdentity& caller) { probation_->OnForeignCall(caller); });
   parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
     leases_->OnLeadership();

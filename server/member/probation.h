@@ -29,7 +29,7 @@ class Probation {
   void Start();  // Call it once, when the replica starts.
   // Whether clients must still wait, so that former peers have the time to call.
   bool DelaysClients() const;
-  void OnForeignCall(const LocalIdentity& caller);  // See Network::Handlers::foreign_call.
+  void OnForeignCall(const LocalIdentity& caller);  // See Network::Handlers::on_foreign_cluster.
 
  private:
   bool IsActive() const;

@@ -8,7 +8,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/member/peer_watch.h"
-#include "server/replica/snapshot_transfer.h"
+#include "server/replica/snapshot_receiver.h"
 #include "storage/disk/files.h"
 
 namespace kv {

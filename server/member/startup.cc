@@ -8,8 +8,8 @@
 #include "server/member/cluster/hello.h"
 #include "server/member/peer_watch.h"
 #include "server/member/refusal.h"
-#include "server/replica/recovery.h"
 #include "server/replica/serve_on_loop.h"
+#include "server/replica/stored_state.h"
 #include "storage/disk/files.h"
 
 namespace kv {

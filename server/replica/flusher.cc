@@ -74,7 +74,7 @@ void Flusher::DropEarly(Index index) {
 // follower falls behind, which delays only its own clients.
 void Flusher::UpdateFlow() {
   const bool holds = core_.status().role != raft::Role::kLeader &&
-                     !pacer_.Admits(core_.log().bytes(), loop_.Now());
+                     !pacer_.Allows(core_.log().bytes(), loop_.Now());
   core_.SetFlow(holds ? raft::Flow::kPaused : raft::Flow::kOpen);
   if (holds) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
 }
@@ -86,7 +86,7 @@ void Flusher::OnTick() {
     last_append_at_ = loop_.Now();
   } else if (loop_.Now() - last_append_at_ >= kIdle) {
     last_append_at_ = absl::InfiniteDuration();
-    if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.Rest();
+    if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.ReleaseBuffers();
   }
   data_bytes_ = parts_.machine->data_bytes();
   core_.SetDataBytes(data_bytes_);

@@ -76,7 +76,7 @@ bool IsEligibleSuccessor(const raft::FollowerStatus& follower, LeaderPolicy::Cau
 
 }  // namespace
 
-std::string NameInCluster(const raft::Members& members, MemberId id) {
+std::string MemberDisplayName(const raft::Members& members, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(members, id);
   return record && !record->name.empty() ? record->name : fmt::format("{:x}", id);
 }
@@ -90,9 +90,9 @@ void LeaderPolicy::Observe(Facts& facts) {
   ObserveCooldown(facts);
   Vitals& own = facts.vitals.at(self_);
   if (own.slow) backoff_until_ = now + BackOffAfter(failures_);
-  own.settled = now >= backoff_until_;
+  own.backoff_expired = now >= backoff_until_;
   // Forget one failure for every kFailureLifetime spent outside backoff.
-  if (!own.settled) {
+  if (!own.backoff_expired) {
     forget_failure_at_ = now + kFailureLifetime;
   } else if (now >= forget_failure_at_) {
     if (failures_ > 0) --failures_;
@@ -132,8 +132,8 @@ bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts
   if (rounds >= kRoutineStallRounds) return false;
   return std::ranges::any_of(facts.vitals, [&](const auto& member) {
     const auto peak = peaks_.find({member.first, stall.cause});
-    return peak != peaks_.end() && peak->second * kMuchWorse > stall.delay &&
-           CurrentDelay(stall.cause, member.second) * kMuchWorse <= stall.delay;
+    return peak != peaks_.end() && peak->second * kOutlierFactor > stall.delay &&
+           CurrentDelay(stall.cause, member.second) * kOutlierFactor <= stall.delay;
   });
 }
 
@@ -162,7 +162,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::Decide(const Facts& facts) c
 std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedCause(const Facts& facts) const {
   const auto because = [&](Cause cause, std::string_view text) {
     return Transfer{.cause = cause,
-                    .reason = fmt::format("{} {}", NameInCluster(facts.members, self_), text)};
+                    .reason = fmt::format("{} {}", MemberDisplayName(facts.members, self_), text)};
   };
   if (facts.shutting_down) return because(Cause::kShutdown, "is stopping");
   if (!facts.remaining.empty()) return because(Cause::kRemoval, "is leaving the cluster");
@@ -221,7 +221,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestVoluntaryTransfer(const 
   // Avoid a member in backoff, unless the alternative has priority 0 and would soon step down.
   const auto key = [&](MemberId id) {
     const Vitals& vitals = facts.vitals.at(id);
-    return std::pair(vitals.settled && vitals.priority > 0, RankOf(id, facts));
+    return std::pair(vitals.backoff_expired && vitals.priority > 0, RankOf(id, facts));
   };
   std::optional<Transfer> best;
   for (const MemberId id : facts.members.voters) {
@@ -237,12 +237,12 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestVoluntaryTransfer(const 
 
 std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransferTo(MemberId to,
                                                                         const Facts& facts) const {
-  const auto name = [&](MemberId id) { return NameInCluster(facts.members, id); };
+  const auto name = [&](MemberId id) { return MemberDisplayName(facts.members, id); };
   Vitals own = facts.vitals.at(self_);
   if (slowness_.outlier) {
     own.slow = slowness_;
     const auto delay = DelayOf(slowness_.cause, to, facts.vitals, facts.members);
-    if (delay && *delay * kMuchWorse <= slowness_.delay) {
+    if (delay && *delay * kOutlierFactor <= slowness_.delay) {
       return Transfer{to, Cause::kSlow,
                       fmt::format("{} has {}", name(self_), DescribeSlowness(own))};
     }
@@ -270,7 +270,7 @@ bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts)
   if (facts.vitals.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;
-  return slow.delay < std::max(kSevereDelay, kMuchWorse * overload_.delay);
+  return slow.delay < std::max(kSevereDelay, kOutlierFactor * overload_.delay);
 }
 
 bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) const {
@@ -288,7 +288,7 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
   // waits out its own backoff, or a fault that follows the leadership would cause endless
   // transfers.
   const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
-  if (!next.settled && !(transfer.cause == Cause::kSlow && waited)) return false;
+  if (!next.backoff_expired && !(transfer.cause == Cause::kSlow && waited)) return false;
   return can_vote_promptly(transfer.to) && raft::IsQuorum(facts.members, can_vote_promptly);
 }
 
@@ -325,7 +325,7 @@ MemberId LeaderPolicy::PreferredSuccessor(const Facts& facts) const {
   return best;
 }
 
-ClusterVitals LeaderPolicy::Conclude(const Facts& facts) const {
+ClusterVitals LeaderPolicy::Summarize(const Facts& facts) const {
   const Vitals& own = facts.vitals.at(self_);
   const bool quorum_is_healthy =
       raft::IsQuorum(facts.members, [&](MemberId id) { return IsHealthy(id, facts); });

@@ -65,7 +65,7 @@ class LeaderPolicy {
   MemberId PreferredSuccessor(const Facts& facts) const;
   // Whether to ask the other members for a test sync, so that idle disks get a fresh measurement.
   bool wants_probes() const { return candidate_rounds_ > 0; }
-  ClusterVitals Conclude(const Facts& facts) const;
+  ClusterVitals Summarize(const Facts& facts) const;
 
  private:
   void ObserveSlowness(Facts& facts);
@@ -114,6 +114,6 @@ class LeaderPolicy {
 };
 
 // Returns the name of a member, or its id if it has none.
-std::string NameInCluster(const raft::Members& members, MemberId id);
+std::string MemberDisplayName(const raft::Members& members, MemberId id);
 
 }  // namespace kv

@@ -132,7 +132,8 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
     // Flush the memtables to free the space of the dropped entries. A flush writes out the
     // remaining entries, so do it only if they are a small part of the memtables.
-    if (Memory().write_buffers >= std::max(kBufferBytesKept, kDroppedPerLeft * bytes_left)) Rest();
+    if (Memory().write_buffers >= std::max(kBufferBytesKept, kDroppedPerLeft * bytes_left))
+      ReleaseBuffers();
   });
 }
 
@@ -151,7 +152,7 @@ void LogWriter::Purge(absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> do
   });
 }
 
-void LogWriter::Rest() {
+void LogWriter::ReleaseBuffers() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     if (!failed_) Succeeded(store_->ReleaseBuffers(), "writing the buffers of the log");

@@ -51,7 +51,7 @@ class LogWriter {
   void ProbeDisk();  // Performs a test sync for the meter to measure. Thread-safe.
 
   // Starts flushing the log store's memtables, to free memory.
-  void Rest();
+  void ReleaseBuffers();
 
   // Syncs all submitted writes and the log watermark, then calls `closed` on the log loop.
   void Close(Index commit, Loop::Task closed);

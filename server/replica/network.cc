@@ -10,11 +10,11 @@ namespace kv {
 
 std::vector<std::string> PeerAddress::AllUrls() const {
   std::vector<std::string> all = urls;
-  all.insert(all.end(), named_urls.begin(), named_urls.end());
+  all.insert(all.end(), handshake_urls.begin(), handshake_urls.end());
   return all;
 }
 
-bool PeerAddress::IsBelievedAt(const std::string& url) const {
+bool PeerAddress::IsTrustedAt(const std::string& url) const {
   return urls.empty() || std::ranges::find(urls, url) != urls.end();
 }
 
@@ -26,7 +26,7 @@ bool HasAddress(const std::vector<std::string>& urls, const std::string& url) {
   return std::ranges::find(urls, without_tls(url), without_tls) != urls.end();
 }
 
-std::string StaleEvidence(const PeerKnowledge& known, Index last_index, uint64_t boot_epoch) {
+std::string StaleEvidence(const PeerObservation& known, Index last_index, uint64_t boot_epoch) {
   if (last_index < known.acknowledged) {
     return fmt::format(
         "its log ends at entry {}, but member {:x} knows that it acknowledged entry {}", last_index,

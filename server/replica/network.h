@@ -34,10 +34,10 @@ struct PeerAddress {
   // Other URLs from the peer's handshake, for example while it moves to a new address. Messages may
   // be sent there, but a known member is trusted only at `urls`, because any process can claim its
   // identity in a handshake.
-  std::vector<std::string> named_urls{};
+  std::vector<std::string> handshake_urls{};
 
   std::vector<std::string> AllUrls() const;  // Returns the URLs in the order in which to try them.
-  bool IsBelievedAt(const std::string& url) const;
+  bool IsTrustedAt(const std::string& url) const;
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
 
@@ -46,14 +46,14 @@ bool HasAddress(const std::vector<std::string>& urls, const std::string& url);
 
 // What member `by` remembers about a peer. StaleEvidence uses it to detect that the peer's disk has
 // lost data, for example because an old copy was restored.
-struct PeerKnowledge {
+struct PeerObservation {
   MemberId by = 0;
   Index acknowledged = 0;          // The peer acknowledged the log through this index.
   uint64_t newest_boot_epoch = 0;  // The peer's highest boot_epoch that `by` has seen.
 };
 // Checks whether a disk with this last index and boot epoch has lost data. Returns the evidence as
 // a clause for an error message, or an empty string if there is none.
-std::string StaleEvidence(const PeerKnowledge& known, Index last_index, uint64_t boot_epoch);
+std::string StaleEvidence(const PeerObservation& known, Index last_index, uint64_t boot_epoch);
 
 // The identity of this process, which every handshake contains. Cluster and member ids are 0 until
 // the process is a member.
@@ -90,7 +90,7 @@ class Network {
     // probably exited, but a firewall looks the same. The report may be repeated.
     std::function<void(MemberId)> peer_down{};
     // A handshake succeeded. `peer` is the identity that the peer claims.
-    std::function<void(LocalIdentity peer)> peer_met;
+    std::function<void(LocalIdentity peer)> peer_identified;
     // Returns the last index of this member's log, for handshakes.
     std::function<Index()> last_index;
     // Returns the last committed index that a peer is known to have acknowledged. If the peer's log
@@ -99,10 +99,10 @@ class Network {
     std::function<Index(MemberId)> acknowledged_by;
     // Called when a peer proves that the local disk has lost data. `evidence` names the peer and
     // the proof. Only a peer that this member has dialed at its configured address is trusted.
-    std::function<void(std::string evidence)> found_stale;
+    std::function<void(std::string evidence)> on_stale_disk;
     // Called each time a process from another cluster is rejected after mistaking this one for a
     // member of its own. `caller` is its claimed identity, which is unverified.
-    std::function<void(LocalIdentity caller)> foreign_call{};
+    std::function<void(LocalIdentity caller)> on_foreign_cluster{};
   };
   // Starts to exchange Raft messages as the member `self`. Call it at most once.
   virtual void Start(const LocalIdentity& self, Handlers handlers) = 0;

@@ -32,7 +32,7 @@ void Pacer::FlushEnds(absl::Duration now) {
   flush_rate_ = static_cast<double>(flush_bytes_) / seconds;
 }
 
-bool Pacer::Admits(uint64_t log_bytes, absl::Duration now) {
+bool Pacer::Allows(uint64_t log_bytes, absl::Duration now) {
   if (!flushing_ || log_bytes >= log_bytes_max_) return true;
   const double expected_seconds = static_cast<double>(flush_bytes_) / flush_rate_;
   // Estimate the flush's remaining seconds. The lower bound covers an overdue flush.

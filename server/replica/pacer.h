@@ -32,9 +32,9 @@ class Pacer {
   absl::Duration flush_began() const { return flush_began_; }
 
   // Whether an entry may be appended now, given the log's current size.
-  bool Admits(uint64_t log_bytes, absl::Duration now);
+  bool Allows(uint64_t log_bytes, absl::Duration now);
   // Charges an appended entry of `bytes` against the rate limit.
-  void Took(uint64_t bytes) { credit_ -= static_cast<double>(bytes); }
+  void Charge(uint64_t bytes) { credit_ -= static_cast<double>(bytes); }
 
  private:
   const uint64_t log_bytes_max_;

@@ -48,7 +48,7 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
     PeerAddress& peer = peers[member];
     if (peer.id == 0) peer = {.id = member, .node_uuid = identity.node_uuid, .urls = {}};
     if (!peer.node_uuid.empty() && peer.node_uuid != identity.node_uuid) continue;
-    std::ranges::copy_if(identity.peer_urls, std::back_inserter(peer.named_urls),
+    std::ranges::copy_if(identity.peer_urls, std::back_inserter(peer.handshake_urls),
                          [&peer](const std::string& url) {
                            return std::ranges::find(peer.urls, url) == peer.urls.end();
                          });
@@ -105,7 +105,7 @@ void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
   if (verifying_removal_) return;
   verifying_removal_ = true;
   const PeerAddress sender = AddressOf(envelope.from);
-  Verify(envelope.from, sender.urls.empty() ? sender.named_urls : sender.urls,
+  Verify(envelope.from, sender.urls.empty() ? sender.handshake_urls : sender.urls,
          [this, envelope](const pb::VerifyResponse& response) {
            if (response.removed()) return core_.Step(envelope);
            spdlog::warn(

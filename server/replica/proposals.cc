@@ -207,7 +207,7 @@ void Proposals::AppendQueued() {
   bool forwarded = false;
   for (Proposal& proposal : queued_) {
     const bool full = bytes >= options_.raft.max_log_bytes;
-    if (full || (!draining_ && !flusher_.pacer().Admits(bytes, now))) {
+    if (full || (!draining_ && !flusher_.pacer().Allows(bytes, now))) {
       pause_ = full ? Pause::kLogFull : Pause::kPaced;
       break;
     }
@@ -219,7 +219,7 @@ void Proposals::AppendQueued() {
     }
     const uint64_t size = proposal.command.size() + sizeof(Entry);
     bytes += size;
-    flusher_.pacer().Took(size);
+    flusher_.pacer().Charge(size);
     forwarded = forwarded || proposal.leader_only;
     commands.push_back(std::move(proposal.command));
   }

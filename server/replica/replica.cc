@@ -141,7 +141,7 @@ void Replica::Start() {
     loop_->AssertCurrent();
     core_.PeerDown(peer);
   });
-  handlers.peer_met = loop_->Bind([this](LocalIdentity peer) {
+  handlers.peer_identified = loop_->Bind([this](LocalIdentity peer) {
     loop_->AssertCurrent();
     // Report a restarted peer as down. After a quick restart, `peer_down` may never be called.
     const LocalIdentity* before = peers_->IdentityOf(peer.member_id);
@@ -162,8 +162,8 @@ void Replica::Start() {
     });
     return acknowledged;
   };
-  handlers.found_stale = parts_.found_stale;
-  handlers.foreign_call = parts_.foreign_call;
+  handlers.on_stale_disk = parts_.on_stale_disk;
+  handlers.on_foreign_cluster = parts_.on_foreign_cluster;
   handlers.last_index = [board = board_] { return board->Get().last.index; };
   ServeCalls();
   parts_.network->Start(self_, std::move(handlers));
@@ -358,7 +358,7 @@ void Replica::TickLater() {
   loop_->PostAfter(options_.tick, [this, due = loop_->Now() + options_.tick] {
     loop_->AssertCurrent();
     core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
-    if (parts_.machine->cluster_version() >= kQuorumVersion) core_.AllowApplyAhead();
+    if (parts_.machine->cluster_version() >= kApplyAheadVersion) core_.AllowApplyAhead();
     vitals_->OnTick(std::max(loop_->Now(), due) - due);
     core_.Tick();
     proposals_->OnTick();
@@ -436,8 +436,8 @@ void Replica::RequestWakeUp() {
 void Replica::HandleOutput(raft::Output&& output) {
   // Exit if this disk has lost entries. The handshake can miss that with data up to a tick old.
   if (output.lost) {
-    const PeerKnowledge observed{.by = output.lost->leader,
-                                 .acknowledged = output.lost->acknowledged};
+    const PeerObservation observed{.by = output.lost->leader,
+                                   .acknowledged = output.lost->acknowledged};
     parts_.fatal(DataLoss(
         "this disk is older than what its member acknowledged: {}; the member must join the "
         "cluster again with an empty data directory",
@@ -484,7 +484,7 @@ void Replica::Write(raft::Write&& write) {
   // Charge a follower's entries to the Pacer. On the leader, Proposals has already done so.
   if (core_.status().role != raft::Role::kLeader) {
     for (const EntryPtr& entry : write.update.entries) {
-      flusher_->pacer().Took(raft::EntryBytes(*entry));
+      flusher_->pacer().Charge(raft::EntryBytes(*entry));
     }
   }
   if (write.update.empty() && core_.persisted() + 1 == write.id) {

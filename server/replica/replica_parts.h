@@ -71,8 +71,9 @@ struct ReplicaParts {
   std::function<Index(MemberId)> acknowledged_in_log;
   // Called on any thread when a peer proves that this disk has lost acknowledged data, for example
   // because an old copy was restored. The member must stop (Network::Handlers). May be empty.
-  std::function<void(std::string evidence)> found_stale;
-  std::function<void(LocalIdentity caller)> foreign_call;  // See Network::Handlers. May be empty.
+  std::function<void(std::string evidence)> on_stale_disk;
+  std::function<void(LocalIdentity caller)>
+      on_foreign_cluster;  // See Network::Handlers. May be empty.
   // Called on the raft loop for every leader change, in order, with 0 if no leader is known.
   // term(), leader() and Status() already return the new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;

@@ -35,7 +35,7 @@ struct Reply {
 // Builds a reply from an etcd response. Sets only the revision in its header; server/api/services
 // fills in the rest.
 template <typename Response>
-Reply RepliedAt(int64_t revision, Response response) {
+Reply ReplyWithRevision(int64_t revision, Response response) {
   response.mutable_header()->set_revision(revision);
   return Reply(response.SerializeAsString());
 }
@@ -54,7 +54,7 @@ inline absl::Status DamagedMemberError() {
 // From this cluster version on, a member applies entries without waiting for its own disk. 0.3.0
 // started every cluster at version 1, where it treats a state machine that is ahead of the log as
 // corrupt, so applying ahead any earlier would break a rollback.
-inline constexpr uint32_t kQuorumVersion = 2;
+inline constexpr uint32_t kApplyAheadVersion = 2;
 
 struct Committed {
   EntryPtr entry;

@@ -57,7 +57,7 @@ Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Member
     for (const MemberId voter : members.voters) {
       if (!all.contains(voter)) continue;
       const std::optional<absl::Duration> other = DelayOf(cause, voter, all, members);
-      if (other && *other * kMuchWorse <= *delay) outlier = true;
+      if (other && *other * kOutlierFactor <= *delay) outlier = true;
     }
     if (outlier) return {cause, *delay, outlier};
     if (!severe && *delay >= kSevereDelay) severe = {cause, *delay};

@@ -20,7 +20,8 @@ inline constexpr uint32_t kLeaderPriorityMax = 1000;
 inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);  // The slow sync threshold.
 // At this delay, a member counts as slow even if no other member is faster.
 inline constexpr absl::Duration kSevereDelay = absl::Milliseconds(500);
-inline constexpr int kMuchWorse = 4;  // An outlier is this many times slower than another voter.
+inline constexpr int kOutlierFactor =
+    4;  // An outlier is this many times slower than another voter.
 
 // The numeric values are part of the wire format.
 enum class SlowCause : uint8_t { kNone, kDisk, kProcessor, kLink, kApply };
@@ -60,7 +61,7 @@ struct Vitals {
 
   // The member's own LeaderPolicy sets the remaining fields.
   Slowness slow{};  // The result of FindSlowness, if it persists and is not a routine stall.
-  bool settled = true;
+  bool backoff_expired = true;
   // Why the member last transferred leadership under load, and the remaining cooldown.
   Slowness overload{};
   absl::Duration cooldown{};

@@ -50,7 +50,7 @@ Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) 
                 .priority = std::min(in.priority(), kLeaderPriorityMax),
                 .available = in.available(),
                 .slow = DecodeSlowness(in.slow()),
-                .settled = in.settled(),
+                .backoff_expired = in.settled(),
                 .overload = DecodeSlowness(in.overload()),
                 .cooldown = absl::Microseconds(in.cooldown())};
   if (in.has_sync_time()) vitals.sync_time = absl::Microseconds(in.sync_time());
@@ -73,7 +73,7 @@ VitalsExchange::VitalsExchange(const ReplicaOptions& options, Parts parts)
       self_(parts.core.self()),
       policy_(self_, options.raft.election_ticks * options.tick, parts.loop.Now()) {
   facts_.members = parts_.core.members();
-  facts_.vitals[self_] = {.priority = options.leader_priority, .settled = false};
+  facts_.vitals[self_] = {.priority = options.leader_priority, .backoff_expired = false};
 }
 
 std::string VitalsExchange::Serve(bool probe_disk) {
@@ -100,7 +100,7 @@ std::string VitalsExchange::Serve(bool probe_disk) {
   out.set_priority(own.priority);
   out.set_available(own.available);
   EncodeSlowness(own.slow, out.mutable_slow());
-  out.set_settled(own.settled);
+  out.set_settled(own.backoff_expired);
   EncodeSlowness(own.overload, out.mutable_overload());
   out.set_cooldown(ToWireMicros(own.cooldown));
   if (parts_.replica.wall_clock)
@@ -171,7 +171,7 @@ void VitalsExchange::Measure() {
 }
 
 void VitalsExchange::Publish() {
-  ClusterVitals vitals = policy_.Conclude(facts_);
+  ClusterVitals vitals = policy_.Summarize(facts_);
   const Index before = applying_;
   applying_ = parts_.replica.machine->applying();
   const raft::Log& log = parts_.core.log();
@@ -309,7 +309,7 @@ void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
     stepping_down_ = !parts_.core.IsDiskHung();
     if (reason.empty()) reason = "a client asked for it with move-leader";
     spdlog::info("raft: handing the leadership over to {}, because {}",
-                 NameInCluster(status.members, successor_), reason);
+                 MemberDisplayName(status.members, successor_), reason);
     parts_.board.PublishTransfer({status.term, successor_, std::move(reason)});
   }
   if (status.leader == self_) {

@@ -176,7 +176,7 @@ void Commands(std::string_view input) {
 
 // The bytes of a connection between members, or one of its messages.
 void Peers(std::string_view input) {
-  for (const std::string_view method : {GrpcStream::kAnswers, std::string_view("/a/b")}) {
+  for (const std::string_view method : {GrpcStream::kCallee, std::string_view("/a/b")}) {
     GrpcStream stream(method, 1 << 10);
     stream.Output(1 << 16);
     if (!stream.Receive(input).ok()) continue;

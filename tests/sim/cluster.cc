@@ -258,7 +258,7 @@ void Cluster::Connect(const Host& host, Process& process) {
     options.env = host.disk->env();
     options.outbox_bytes_max = options_.outbox_bytes_max;
     options.send_failed = [this](MemberId) { ++dropped_envelopes_; };
-    if (options_.wire.bytes_per_second > 0) options.ahead_bytes = 4 << 10;
+    if (options_.wire.bytes_per_second > 0) options.send_buffer_bytes = 4 << 10;
     auto network = std::make_unique<PeerNetwork>(process.runtime.get(), std::move(transport),
                                                  std::move(options));
     KV_CHECK(network->Listen().ok(), "a simulated port is always free");
@@ -790,7 +790,7 @@ void Cluster::Recognize(Process& process) {
 // Until the machine version rises, a member may go back to a release that refuses a state that is
 // ahead of its log.
 void Cluster::CheckOldReleaseCanStart(const Host& host) {
-  if (host.machine().cluster_version() >= kQuorumVersion || DiskOf(host.id) == nullptr) return;
+  if (host.machine().cluster_version() >= kApplyAheadVersion || DiskOf(host.id) == nullptr) return;
   const Index applied = host.machine().applied().index;
   const bool from_snapshot =
       host.damaged || applied > host.core().commit() || applied <= host.core().log().base().index;

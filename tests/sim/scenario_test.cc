@@ -398,8 +398,8 @@ TEST_CASE("a forwarded write succeeds although the leader's response is lost") {
   Story story(3);
   Host& follower = story.Follower();
   story.cluster().Await(
-      "the version to rise", [&] { return follower.machine().cluster_version() >= kQuorumVersion; },
-      30 * kSecond);
+      "the version to rise",
+      [&] { return follower.machine().cluster_version() >= kApplyAheadVersion; }, 30 * kSecond);
   story.wire().options().lost_answer_permille = 1000;
   CHECK(Story::IsDone(story.Put(follower, "k", "v")));
   story.wire().options().lost_answer_permille = 0;
@@ -412,8 +412,8 @@ TEST_CASE("a leader that applies late delays no write of a follower") {
   Host& leader = story.Leader();
   Host& follower = story.Follower();
   story.cluster().Await(
-      "the version to rise", [&] { return follower.machine().cluster_version() >= kQuorumVersion; },
-      30 * kSecond);
+      "the version to rise",
+      [&] { return follower.machine().cluster_version() >= kApplyAheadVersion; }, 30 * kSecond);
   leader.process->runtime->Hold(LoopKind::kApply);
   story.PutMany(follower, 20);
   // The calls have ended. Otherwise they would soon fill the connection.

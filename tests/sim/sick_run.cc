@@ -77,7 +77,7 @@ SickRun::SickRun(uint64_t seed, bool trace, bool trace_wire)
 RunResult SickRun::Execute() {
   cluster_.Found();
   const auto has_risen = [](const Host& host) {
-    return host.machine().cluster_version() >= kQuorumVersion;
+    return host.machine().cluster_version() >= kApplyAheadVersion;
   };
   cluster_.Await(
       "the machine version to rise",

@@ -5,7 +5,7 @@
 #include <algorithm>
 
 #include "base/status.h"
-#include "server/replica/snapshot_transfer.h"
+#include "server/replica/snapshot_receiver.h"
 #include "tests/sim/sim_transport.h"
 
 namespace kv::sim {
@@ -55,7 +55,7 @@ void Wire::Redial(const std::string& from, const std::string& to) {
     const bool refused = Rejects(from, to) || (At(to) == nullptr && !IsCut(to, from));
     if (!refused || caller == nullptr || !caller->handlers_.peer_down) return;
     for (const auto& [id, peer] : std::map(caller->peers_)) {
-      if (peer.IsBelievedAt(to)) caller->handlers_.peer_down(id);
+      if (peer.IsTrustedAt(to)) caller->handlers_.peer_down(id);
     }
   });
 }
@@ -170,7 +170,7 @@ SimNetwork* SimNetwork::Connect(MemberId to) {
 
 bool SimNetwork::Believes(const SimNetwork& peer) const {
   const auto known = peers_.find(peer.self_->member_id);
-  return known != peers_.end() && known->second.IsBelievedAt(peer.url_) && Dial(peer.url_) == &peer;
+  return known != peers_.end() && known->second.IsTrustedAt(peer.url_) && Dial(peer.url_) == &peer;
 }
 
 SimNetwork* SimNetwork::AnswersAt(MemberId to) const {
@@ -212,9 +212,9 @@ bool SimNetwork::TrustsDiskOf(const SimNetwork& peer) const {
     const SimNetwork* const knowing = wire->Alive(by);
     if (network == nullptr || knowing == nullptr) return;
     network->Meet(*self, by);
-    if (network->Believes(*knowing) && network->handlers_.found_stale &&
+    if (network->Believes(*knowing) && network->handlers_.on_stale_disk &&
         !wire->IsCut(network->url_, knowing->url_)) {
-      network->handlers_.found_stale(std::move(evidence));
+      network->handlers_.on_stale_disk(std::move(evidence));
     }
   });
   return false;
@@ -276,7 +276,7 @@ bool SimNetwork::Meet(const LocalIdentity& from, uint64_t sender) {
   session = sender;
   if (uint64_t& met = met_[from.member_id]; met != from.boot_epoch) {
     met = from.boot_epoch;
-    if (handlers_.peer_met) handlers_.peer_met(from);
+    if (handlers_.peer_identified) handlers_.peer_identified(from);
   }
   ForgetFound();
   met_before_.push_back(sender);

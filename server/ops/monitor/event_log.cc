@@ -29,7 +29,7 @@ std::string EventText(std::string_view text) {
 bool EventLog::Observe(Facts facts) {
   if (!facts_) {
     facts_ = Facts{.members = facts.members, .maintenance = facts.maintenance};
-    Record(Event::START, self_, "", NameInCluster(facts.members, self_) + " started",
+    Record(Event::START, self_, "", MemberDisplayName(facts.members, self_) + " started",
            "no earlier run is recorded", facts.now - facts.uptime);
   }
   const Facts before = std::exchange(*facts_, std::move(facts));
@@ -55,7 +55,7 @@ void EventLog::ObserveLeader(const Facts& before) {
   if (leader == 0 || (leader == before.leader && term == before.term)) return;
   const std::string occasion = fmt::format("term-{}", term);
   const std::string summary =
-      fmt::format("{} became leader at term {}", NameInCluster(facts_->members, leader), term);
+      fmt::format("{} became leader at term {}", MemberDisplayName(facts_->members, leader), term);
   if (facts_->transfer.to == leader && facts_->transfer.term + 1 == term) {
     Record(Event::TRANSFER, leader, occasion, summary, facts_->transfer.reason);
   } else if (leader == self_) {
@@ -68,7 +68,7 @@ std::string EventLog::WhyElected() const {
   if (last_leader_ == 0) return "it had seen no leader since its start";
   if (last_leader_ == self_) return "it had lost the leadership, and was elected again";
   if (!facts_->members.IsMember(last_leader_)) return "the previous leader was removed";
-  const std::string name = NameInCluster(facts_->members, last_leader_);
+  const std::string name = MemberDisplayName(facts_->members, last_leader_);
   const Event* stop = Newest(Event::STOP, last_leader_);
   const Event* start = Newest(Event::START, last_leader_);
   if (stop != nullptr && (start == nullptr || start->time_ms() < stop->time_ms())) {
@@ -85,7 +85,7 @@ void EventLog::ObserveMembers(const raft::Members& before) {
   for (const MemberId id : members.All()) {
     const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
     const MemberRecord old = RecordOf(before, id).value_or(record);
-    const std::string& name = names.emplace_back(NameInCluster(members, id));
+    const std::string& name = names.emplace_back(MemberDisplayName(members, id));
     if (!before.IsMember(id)) {
       Record(Event::MEMBERSHIP, id, "added", fmt::format("member {} was added", name),
              record.managed ? "its process asked to join" : kAsked);
@@ -104,7 +104,7 @@ void EventLog::ObserveMembers(const raft::Members& before) {
   }
   for (const MemberId id : before.All()) {
     if (members.IsMember(id) || !members.IsRemoved(id)) continue;
-    const std::string name = NameInCluster(before, id);
+    const std::string name = MemberDisplayName(before, id);
     const bool managed = RecordOf(before, id).value_or(MemberRecord()).managed;
     Record(Event::MEMBERSHIP, id, "removed", fmt::format("member {} was removed", name),
            !managed                              ? kAsked
@@ -118,7 +118,7 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
   const bool space = alarm.type() == etcdserverpb::NOSPACE;
   if (facts_->leader != self_ || (!space && alarm.type() != etcdserverpb::CORRUPT)) return;
   const std::string summary = fmt::format("alarm {} on {} {}", space ? "NOSPACE" : "CORRUPT",
-                                          NameInCluster(facts_->members, alarm.member_id()),
+                                          MemberDisplayName(facts_->members, alarm.member_id()),
                                           raised ? "was raised" : "ended");
   const Event* newest = Newest(Event::ALARM, alarm.member_id());
   if (newest != nullptr && newest->summary() == summary) return;  // The previous leader saw it.
@@ -131,7 +131,7 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
 
 void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
   const kvd::v1::DiskHealth& disk = facts_->disk;
-  const std::string name = NameInCluster(facts_->members, self_);
+  const std::string name = MemberDisplayName(facts_->members, self_);
   if (const int64_t second = disk.last_repair_time(); second != before.last_repair_time()) {
     // The repair's time is stored in whole seconds. Round it up, so that it sorts after the damage.
     Record(Event::REPAIR, self_, fmt::format("repair-{}", second), name + " replaced damaged files",
@@ -144,7 +144,7 @@ void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
 }
 
 void EventLog::RecordStop(absl::Time now) {
-  Record(Event::STOP, self_, "", NameInCluster(facts_->members, self_) + " stopped",
+  Record(Event::STOP, self_, "", MemberDisplayName(facts_->members, self_) + " stopped",
          "an orderly shutdown", now);
 }
 

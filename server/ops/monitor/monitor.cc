@@ -57,7 +57,7 @@ kvd::internal::Report ReportOf(const PeerAnswers& answers, MemberId id) {
 void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) {
   const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
   status.set_id(id);
-  status.set_name(NameInCluster(members, id));
+  status.set_name(MemberDisplayName(members, id));
   status.set_voter(members.IsVoter(id));
   status.set_standby(IsStandby(members, id));
   status.mutable_client_urls()->Assign(record.client_urls.begin(), record.client_urls.end());
@@ -72,7 +72,7 @@ void AddVitals(const Vitals& vitals, const raft::Members& members, absl::Duratio
   if (vitals.processor.throttled) wire.set_processor_throttled(*vitals.processor.throttled);
   for (const auto& [id, time] : vitals.round_trips) {
     kvd::v1::MemberVitals::RoundTrip& trip = *wire.add_round_trips();
-    trip.set_to(NameInCluster(members, id));
+    trip.set_to(MemberDisplayName(members, id));
     trip.set_ms(ms(time));
   }
   std::sort(wire.mutable_round_trips()->begin(), wire.mutable_round_trips()->end(),

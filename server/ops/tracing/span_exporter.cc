@@ -64,7 +64,7 @@ void SpanExporter::Drain() {
 }
 
 void SpanExporter::Tick() {
-  if (connection_ != nullptr && parts_.runtime->Uptime() >= deadline_) connection_->Cut();
+  if (connection_ != nullptr && parts_.runtime->Uptime() >= deadline_) connection_->Abort();
   Export(1);
   loop_->PostAfter(kInterval, [this] { Tick(); });
 }

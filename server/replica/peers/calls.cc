@@ -70,16 +70,16 @@ std::string_view CallLink::Queue(Pending& call, bool* dial) {
 }
 
 void CallLink::Dial() {
-  port_->Begin(target_, kAskMethod, shared_from_this(),
-               [self = shared_from_this()](absl::StatusOr<std::shared_ptr<Connection>> connection) {
-                 if (!connection.ok()) return self->OnEnd(connection.status());
-                 {
-                   MutexLock lock(self->mutex_);
-                   if (self->closed_) return;
-                   self->connection_ = *connection;
-                 }
-                 (*connection)->ReadOn(self->port_->loop_handle());
-               });
+  port_->Dial(target_, kAskMethod, shared_from_this(),
+              [self = shared_from_this()](absl::StatusOr<std::shared_ptr<Connection>> connection) {
+                if (!connection.ok()) return self->OnEnd(connection.status());
+                {
+                  MutexLock lock(self->mutex_);
+                  if (self->closed_) return;
+                  self->connection_ = *connection;
+                }
+                (*connection)->ReadOn(self->port_->loop_handle());
+              });
 }
 
 void CallLink::OnAccepted() {
@@ -173,7 +173,7 @@ void CallLink::Close() {
   {
     MutexLock lock(mutex_);
     closed_ = true;
-    if (connection_ != nullptr) connection_->Cut();
+    if (connection_ != nullptr) connection_->Abort();
   }
   OnEnd(absl::UnavailableError("this process is stopping"));
 }
@@ -194,7 +194,7 @@ class CallTable::Session final : public Connection::Handler {
 
 void CallTable::Session::OnMessage(std::string bytes) {
   pb::Call call;
-  if (!ParseFromPeer(bytes, call)) return connection_.Cut();
+  if (!ParseFromPeer(bytes, call)) return connection_.Abort();
   if (open_->fetch_add(1) + 1 >= kOpenCallsMax) {
     connection_.Pause();
     if (*open_ < kOpenCallsMax) connection_.Resume();  // A call has finished meanwhile.

@@ -25,7 +25,7 @@ Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string
                        const Limits& limits, std::shared_ptr<Handler> handler,
                        std::string_view authority)
     : runtime_(runtime),
-      ahead_bytes_(limits.ahead_bytes),
+      send_buffer_bytes_(limits.send_buffer_bytes),
       begun_(runtime->Uptime()),
       pipe_(std::move(pipe)),
       stream_(method, limits.message_bytes, authority),
@@ -33,14 +33,14 @@ Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string
       handler_(std::move(handler)) {}
 
 Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits,
-                       Answerer answerer, std::shared_ptr<api::MemoryBudget> budget)
+                       HandlerFactory handler_factory, std::shared_ptr<api::MemoryBudget> budget)
     : runtime_(runtime),
-      answerer_(std::move(answerer)),
-      ahead_bytes_(limits.ahead_bytes),
+      handler_factory_(std::move(handler_factory)),
+      send_buffer_bytes_(limits.send_buffer_bytes),
       begun_(runtime->Uptime()),
       pipe_(std::move(pipe)),
       origin_(pipe_->origin()),
-      stream_(GrpcStream::kAnswers, limits.message_bytes),
+      stream_(GrpcStream::kCallee, limits.message_bytes),
       last_input_(begun_),
       budget_(std::move(budget)) {}
 
@@ -51,7 +51,7 @@ Connection::~Connection() {
 bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
   if (budget_ != nullptr && memory_ == nullptr) {
     const auto shed = [self = weak_from_this()](const auto&) {
-      if (const auto connection = self.lock()) connection->Cut();
+      if (const auto connection = self.lock()) connection->Abort();
     };
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
     memory_->SetClient(origin_.number);  // Already authenticated by TLS, if that is enabled.
@@ -125,7 +125,7 @@ std::optional<Connection::Event> Connection::NextEvent(uint64_t generation) {
   if (generation != generation_) return std::nullopt;
   if (!ended_ && stream_.accepted() && !accepted_) {
     accepted_ = true;
-    if (calls()) return Event{.kind = Event::Kind::kAccepted};
+    if (is_caller()) return Event{.kind = Event::Kind::kAccepted};
     return Event{.kind = Event::Kind::kMethod, .message = stream_.method()};
   }
   if (!ended_) {
@@ -136,7 +136,7 @@ std::optional<Connection::Event> Connection::NextEvent(uint64_t generation) {
         return Event{.kind = Event::Kind::kMessage, .message = *std::move(message)};
       }
     }
-    if (wants_room_ && UnsentBytes() < ahead_bytes_) {
+    if (wants_room_ && UnsentBytes() < send_buffer_bytes_) {
       wants_room_ = false;
       return Event{.kind = Event::Kind::kRoom};
     }
@@ -150,7 +150,7 @@ std::optional<Connection::Event> Connection::NextEvent(uint64_t generation) {
 void Connection::Handle(Event event) {
   switch (event.kind) {
     case Event::Kind::kMethod:
-      handler_ = answerer_(*this, event.message);
+      handler_ = handler_factory_(*this, event.message);
       if (handler_ != nullptr) return;
       ended_ = true;
       return Close(
@@ -167,7 +167,7 @@ void Connection::Handle(Event event) {
     case Event::Kind::kEnd:
       ended_ = true;
       if (handler_ != nullptr) std::exchange(handler_, nullptr)->OnEnd(event.why);
-      if (calls()) Cut();
+      if (is_caller()) Abort();
       return;
   }
 }
@@ -186,7 +186,7 @@ void Connection::Close(const absl::Status& status) {
   Flush();
 }
 
-void Connection::Cut() {
+void Connection::Abort() {
   MutexLock lock(mutex_);
   Fail(absl::CancelledError("the call was ended"));
 }
@@ -203,7 +203,7 @@ size_t Connection::UnsentBytes() const {
 
 bool Connection::has_room() const {
   MutexLock lock(mutex_);
-  return UnsentBytes() < ahead_bytes_;
+  return UnsentBytes() < send_buffer_bytes_;
 }
 
 void Connection::Flush() {
@@ -218,7 +218,7 @@ void Connection::Flush() {
     if (*taken == 0) break;
     written_ += *taken;
   }
-  if (UnsentBytes() >= ahead_bytes_) wants_room_ = true;
+  if (UnsentBytes() >= send_buffer_bytes_) wants_room_ = true;
 }
 
 void Connection::Pause() {
@@ -246,22 +246,22 @@ void Connection::Tick() {
   if (error_) return;
   const absl::Duration now = runtime_->Uptime();
   const absl::Duration silence = now - last_input_;
-  const bool awaits_rest_of_message = !calls() && !paused_ && stream_.within_message();
+  const bool awaits_rest_of_message = !is_caller() && !paused_ && stream_.within_message();
   if (!awaits_rest_of_message || stream_.received_bytes() - progress_bytes_ >= kReadBytes) {
     last_progress_ = now;
     progress_bytes_ = stream_.received_bytes();
   }
   if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
     Fail(std::move(trusted));
-  } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
+  } else if (silence >= (is_caller() ? kCalleeSilence : kCallerSilence)) {
     Fail(Unavailable("it has not answered for {}",
                      absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
-  } else if (!calls() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
+  } else if (!is_caller() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
     Fail(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));
   } else if (now - last_progress_ >= kMessageTimeout) {
     Fail(absl::DeadlineExceededError("it sends a message too slowly"));
-  } else if (calls() && silence >= kPingAfter && !pinged_) {
+  } else if (is_caller() && silence >= kPingAfter && !pinged_) {
     pinged_ = true;
     stream_.Ping();
     Flush();

@@ -38,14 +38,14 @@ class Connection final : public std::enable_shared_from_this<Connection> {
     virtual void OnEnd(const absl::Status& why) = 0;
   };
   // Returns the callee's handler for a method, or null if there is no such method.
-  using Answerer =
+  using HandlerFactory =
       std::function<std::shared_ptr<Handler>(Connection& connection, const std::string& method)>;
 
   struct Limits {
     size_t message_bytes = 0;
     // has_room() is true while fewer bytes than this are queued for the socket. Send bulk data only
     // then, so that heartbeats don't queue behind it.
-    size_t ahead_bytes = size_t{128} << 10;
+    size_t send_buffer_bytes = size_t{128} << 10;
   };
 
   // The caller's end.
@@ -53,8 +53,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
              const Limits& limits, std::shared_ptr<Handler> handler,
              std::string_view authority = GrpcStream::kAnyMember);
   // The callee's end. Its memory counts against `budget`, which may close it to free memory.
-  Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
-             std::shared_ptr<api::MemoryBudget> budget);
+  Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits,
+             HandlerFactory handler_factory, std::shared_ptr<api::MemoryBudget> budget);
   ~Connection();
 
   // Starts reading on `loop`, which keeps the connection alive until it ends. The handler may call
@@ -64,7 +64,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   // The remaining public functions are thread-safe.
   void Send(std::string message);          // Drops the message if the connection is lost.
   void Close(const absl::Status& status);  // Half-closes. A callee also sends `status`.
-  void Cut();                              // Closes immediately. OnEnd follows.
+  void Abort();                            // Closes immediately. OnEnd follows.
   bool has_room() const;
   // Pause stops the delivery of messages until Resume. Flow control then blocks the sender.
   void Pause();
@@ -74,7 +74,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   // Whether to reconnect: the connection uses an old peer key, and is at least kTryNewKey old.
   bool outdated() const;
 
-  bool calls() const { return answerer_ == nullptr; }
+  bool is_caller() const { return handler_factory_ == nullptr; }
   const RemoteAddress& origin() const { return origin_; }
 
  private:
@@ -96,8 +96,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Fail(absl::Status why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   Runtime* const runtime_;
-  const Answerer answerer_;  // Null at the caller.
-  const size_t ahead_bytes_;
+  const HandlerFactory handler_factory_;  // Null at the caller.
+  const size_t send_buffer_bytes_;
   const absl::Duration begun_;
 
   mutable Mutex mutex_;

@@ -57,9 +57,9 @@ void Outbox::Send(MemberId to, Connection& connection, const PeerNetworkOptions&
   while (bytes_ > 0 && connection.has_room()) {
     Message message;
     size_t bytes = 0;
-    // Limit the batch to about `ahead_bytes`, because the next heartbeat must wait behind it.
-    FillBatch(high_priority_, options.ahead_bytes, *message.mutable_batch(), bytes);
-    FillBatch(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    // Limit the batch to about `send_buffer_bytes`, because the next heartbeat must wait behind it.
+    FillBatch(high_priority_, options.send_buffer_bytes, *message.mutable_batch(), bytes);
+    FillBatch(appends_, options.send_buffer_bytes, *message.mutable_batch(), bytes);
     bytes_ -= bytes;
     std::string encoded = message.SerializeAsString();
     if (options.sent) options.sent(to, encoded.size());
@@ -117,10 +117,10 @@ void PeerLink::Open() {
     }
     target = *std::move(found);
   }
-  port_->Begin(target, kExchangeMethod, std::make_shared<Stream>(weak_from_this(), attempt),
-               [self = weak_from_this(), attempt](auto connection) {
-                 if (const auto link = self.lock()) link->OnDialed(attempt, std::move(connection));
-               });
+  port_->Dial(target, kExchangeMethod, std::make_shared<Stream>(weak_from_this(), attempt),
+              [self = weak_from_this(), attempt](auto connection) {
+                if (const auto link = self.lock()) link->OnDialed(attempt, std::move(connection));
+              });
 }
 
 void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection) {
@@ -169,7 +169,7 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
     }
     if (replaced) return port_->LinkLost(id_);
     spdlog::info("connected to member {:x} ({})", id_, answer.self().name());
-    return port_->PeerMet(answer.self());
+    return port_->PeerIdentified(answer.self());
   }
   OnRefused();  // For example, the peer has restarted and is not ready yet.
   MutexLock lock(mutex_);
@@ -224,7 +224,7 @@ void PeerLink::Report(const std::string& why) {
   port_->Warn(fmt::format("cannot connect to member {:x} at {}: {}", id_, url_, why));
 }
 
-void PeerLink::Move(const PeerAddress& peer) {
+void PeerLink::UpdateAddress(const PeerAddress& peer) {
   {
     MutexLock lock(mutex_);
     if (peer == peer_) return;
@@ -297,7 +297,7 @@ void PeerLink::SendQueued() {
 void PeerLink::Disconnect() {
   attempt_ = 0;
   accepted_ = false;
-  if (connection_ != nullptr) connection_->Cut();
+  if (connection_ != nullptr) connection_->Abort();
   connection_.reset();
   outbox_ = {};
 }
@@ -309,7 +309,7 @@ class PeerSessions::Session final : public Connection::Handler {
 
   void OnMessage(std::string bytes) override {
     pb::ToPeer message;
-    if (!ParseFromPeer(bytes, message)) return connection_.Cut();
+    if (!ParseFromPeer(bytes, message)) return connection_.Abort();
     if (peer_ == 0) return OnHandshake(message);
     if (message.has_batch()) sessions_->port_->Deliver(peer_, message.batch());
   }
@@ -340,7 +340,7 @@ class PeerSessions::Session final : public Connection::Handler {
     pb::FromPeer reply;
     pb::HandshakeAnswer* answer = reply.mutable_handshake();
     port.FillHandshake(nullptr, answer->mutable_self());
-    port.FillKnowledge(message.handshake(), answer);
+    port.FillObservation(message.handshake(), answer);
     answer->set_refusal(message.has_handshake() ? port.CheckHandshake(message.handshake())
                                                 : "the first message must be a handshake");
     connection_.Send(reply.SerializeAsString());
@@ -356,8 +356,8 @@ class PeerSessions::Session final : public Connection::Handler {
       MutexLock lock(sessions_->mutex_);
       std::swap(older, sessions_->sessions_[peer_]);
     }
-    if (older.connection != nullptr) older.connection->Cut();
-    port.PeerMet(message.handshake());
+    if (older.connection != nullptr) older.connection->Abort();
+    port.PeerIdentified(message.handshake());
     port.ReadForReplica(connection_);
   }
 

@@ -48,7 +48,7 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   void Open();
   void Close();  // A closed link cannot be opened again.
   // Sets the peer's new URLs, but keeps an open connection, because the peer may not have moved.
-  void Move(const PeerAddress& peer);
+  void UpdateAddress(const PeerAddress& peer);
   // Returns false and leaves `envelopes` unchanged if there is no connection.
   bool Send(std::vector<raft::Envelope>& envelopes);
   bool connected() const;

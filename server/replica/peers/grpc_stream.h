@@ -26,7 +26,7 @@ inline constexpr StatusTag kNotHttp2Tag{"kvd/not-http2"};
 class GrpcStream final : private api::Http2Endpoint::Owner {
  public:
   // `method` is /package.Service/Method for the caller's end, or kCallee for the callee's end.
-  static constexpr std::string_view kAnswers = "";
+  static constexpr std::string_view kCallee = "";
   // A caller sends `authority` as the callee's name. Members ignore it, but a proxy routes by it.
   static constexpr std::string_view kAnyMember = "member";
   GrpcStream(std::string_view method, size_t message_bytes_max,

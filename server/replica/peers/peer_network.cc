@@ -98,7 +98,7 @@ void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) {
   }
   for (auto& [member, link] : removed) link->Close();
   for (std::shared_ptr<PeerLink>& link : added) link->Open();
-  for (auto& [link, peer] : kept) link->Move(peer);
+  for (auto& [link, peer] : kept) link->UpdateAddress(peer);
 }
 
 void PeerNetwork::SetReplacedUrls(std::vector<std::string> urls) {

@@ -52,7 +52,7 @@ struct PeerNetworkOptions {
   // The size limit of a message. It must exceed any entry, and raft::Options::max_append_bytes.
   size_t message_bytes_max = size_t{64} << 20;
   // How many bytes may be queued for a peer's socket. A heartbeat cannot overtake them.
-  size_t ahead_bytes = size_t{128} << 10;
+  size_t send_buffer_bytes = size_t{128} << 10;
   // The memory limit for all incoming peer connections. When it is exceeded, the remote address
   // that uses the most memory loses its largest connection.
   size_t memory_bytes_max = size_t{256} << 20;

@@ -49,7 +49,8 @@ PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
       transport_(std::move(transport)),
       process_(runtime->Random()),
       options_(std::move(options)),
-      limits_{.message_bytes = options_.message_bytes_max, .ahead_bytes = options_.ahead_bytes},
+      limits_{.message_bytes = options_.message_bytes_max,
+              .send_buffer_bytes = options_.send_buffer_bytes},
       budget_(std::make_shared<api::MemoryBudget>(options_.memory_bytes_max)),
       loop_(runtime->NewLoop("kvd-peers")),
       disk_(runtime->NewWorkQueue("kvd-snapshot", kDiskThreads)) {
@@ -82,25 +83,26 @@ bool PeerPort::IsReplaced(const std::string& target) const {
 
 void PeerPort::Stop() {
   stopping_ = true;
-  for (const auto& connection : OpenConnections()) connection->Cut();
+  for (const auto& connection : OpenConnections()) connection->Abort();
   loop_handle_->Close();
   disk_->Stop();
   loop_->Stop();
   transport_->StopListening();
 }
 
-absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::Answerer& answerer) {
-  return transport_->Listen(url, *loop_, [this, answerer](std::unique_ptr<Pipe> pipe) {
+absl::StatusOr<int> PeerPort::Listen(const std::string& url,
+                                     const Connection::HandlerFactory& handler_factory) {
+  return transport_->Listen(url, *loop_, [this, handler_factory](std::unique_ptr<Pipe> pipe) {
     EvictIfFull();
     auto connection =
-        std::make_shared<Connection>(runtime_, std::move(pipe), limits_, answerer, budget_);
+        std::make_shared<Connection>(runtime_, std::move(pipe), limits_, handler_factory, budget_);
     Add(connection);
     connection->ReadOn(loop_handle_);
   });
 }
 
-void PeerPort::Begin(const std::string& target, std::string_view method,
-                     std::shared_ptr<Connection::Handler> handler, Dialed done) {
+void PeerPort::Dial(const std::string& target, std::string_view method,
+                    std::shared_ptr<Connection::Handler> handler, Dialed done) {
   if (IsReplaced(target)) {
     return loop_->Post([done = std::move(done)]() mutable {
       std::move(done)(absl::UnavailableError(
@@ -144,14 +146,14 @@ std::vector<std::shared_ptr<Connection>> PeerPort::OpenConnections() {
 // At the connection limit, closes the oldest connection of the host that has the most.
 void PeerPort::EvictIfFull() {
   std::vector<std::shared_ptr<Connection>> accepted = OpenConnections();
-  std::erase_if(accepted, [](const auto& connection) { return connection->calls(); });
+  std::erase_if(accepted, [](const auto& connection) { return connection->is_caller(); });
   if (accepted.size() < kAcceptedMax) return;
   std::map<uint64_t, int> counts;
   for (const auto& connection : accepted) ++counts[connection->origin().number];
   const auto victim = std::ranges::max_element(accepted, {}, [&counts](const auto& connection) {
     return counts[connection->origin().number];
   });
-  (*victim)->Cut();
+  (*victim)->Abort();
   MutexLock lock(mutex_);
   std::erase_if(connections_, [&](const auto& each) { return each.lock() == *victim; });
 }
@@ -287,15 +289,15 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
   const pb::Handshake& theirs = answer.self();
   const LocalIdentity own = self();
   const bool same_cluster = theirs.cluster_id() == own.cluster_id;
-  const bool trusted = same_cluster && dialed.IsBelievedAt(url) &&
-                       theirs.member_id() == dialed.id && theirs.node_uuid() == dialed.node_uuid;
+  const bool trusted = same_cluster && dialed.IsTrustedAt(url) && theirs.member_id() == dialed.id &&
+                       theirs.node_uuid() == dialed.node_uuid;
   if (const auto callbacks = handlers();
-      trusted && callbacks && callbacks->last_index && callbacks->found_stale) {
-    const PeerKnowledge observed{.by = theirs.member_id(),
-                                 .acknowledged = answer.acknowledged_index(),
-                                 .newest_boot_epoch = answer.newest_boot_epoch()};
+      trusted && callbacks && callbacks->last_index && callbacks->on_stale_disk) {
+    const PeerObservation observed{.by = theirs.member_id(),
+                                   .acknowledged = answer.acknowledged_index(),
+                                   .newest_boot_epoch = answer.newest_boot_epoch()};
     const std::string evidence = StaleEvidence(observed, callbacks->last_index(), own.boot_epoch);
-    if (!evidence.empty()) callbacks->found_stale(evidence);
+    if (!evidence.empty()) callbacks->on_stale_disk(evidence);
   }
   if (!answer.refusal().empty()) return answer.refusal();
   if (same_cluster && theirs.member_id() != dialed.id) {
@@ -318,7 +320,7 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
   return {};
 }
 
-void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
+void PeerPort::FillObservation(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
   const auto newest = newest_.find(theirs.member_id());
@@ -348,15 +350,17 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
   }
 }
 
-void PeerPort::PeerMet(const pb::Handshake& theirs) {
+void PeerPort::PeerIdentified(const pb::Handshake& theirs) {
   auto callbacks = handlers();
-  if (callbacks != nullptr && callbacks->peer_met) callbacks->peer_met(IdentityIn(theirs));
+  if (callbacks != nullptr && callbacks->peer_identified)
+    callbacks->peer_identified(IdentityIn(theirs));
 }
 
 void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
   if (theirs.to_member_id() == 0 || theirs.cluster_id() == self().cluster_id) return;
   auto callbacks = handlers();
-  if (callbacks != nullptr && callbacks->foreign_call) callbacks->foreign_call(IdentityIn(theirs));
+  if (callbacks != nullptr && callbacks->on_foreign_cluster)
+    callbacks->on_foreign_cluster(IdentityIn(theirs));
 }
 
 void PeerPort::LinkLost(MemberId peer) {

@@ -37,12 +37,13 @@ class PeerPort {
   bool stopping() const { return stopping_; }
 
   // Accepts calls at `url`. Returns the bound port.
-  absl::StatusOr<int> Listen(const std::string& url, const Connection::Answerer& answerer);
+  absl::StatusOr<int> Listen(const std::string& url,
+                             const Connection::HandlerFactory& handler_factory);
   // Opens a new connection to `target` for the RPC `method`, and passes it or an error to the
   // callback on loop(). Nothing has been sent by then, and nothing is read before ReadOn.
   using Dialed = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
-  void Begin(const std::string& target, std::string_view method,
-             std::shared_ptr<Connection::Handler> handler, Dialed done);
+  void Dial(const std::string& target, std::string_view method,
+            std::shared_ptr<Connection::Handler> handler, Dialed done);
   // Starts reading `connection` on the replica's loop, or on loop() if the replica has none.
   void ReadForReplica(Connection& connection);
 
@@ -56,8 +57,8 @@ class PeerPort {
   // Adds the peer's acknowledged log index and newest boot epoch, so that it can detect a stale
   // disk. Adds nothing while another process of that member is connected: the caller then runs on a
   // copy of the disk, and would wrongly advise the operator to remove a healthy member.
-  void FillKnowledge(const kvd::internal::Handshake& theirs,
-                     kvd::internal::HandshakeAnswer* answer) const;
+  void FillObservation(const kvd::internal::Handshake& theirs,
+                       kvd::internal::HandshakeAnswer* answer) const;
   // Validates a handshake response. Returns the reason to reject it, or "" to accept it, in which
   // case LinkLost must be called when the connection ends. If the peer is trusted at `url`, also
   // records its boot epoch, and calls `on_stale_disk` if the response proves the local disk stale.
@@ -66,7 +67,7 @@ class PeerPort {
 
   // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
   void Deliver(MemberId peer, const kvd::internal::EnvelopeBatch& batch);
-  void PeerMet(const kvd::internal::Handshake& theirs);
+  void PeerIdentified(const kvd::internal::Handshake& theirs);
   // Calls `on_foreign_cluster` if the rejected caller belongs to another cluster.
   void ReportIfForeign(const kvd::internal::Handshake& theirs);
   void PeerLost(MemberId peer);

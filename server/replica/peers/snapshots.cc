@@ -11,7 +11,7 @@
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/peer_codec.h"
-#include "server/replica/snapshot_transfer.h"
+#include "server/replica/snapshot_receiver.h"
 
 namespace kv {
 namespace {
@@ -59,7 +59,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
       if (!piece.ok()) {
         spdlog::error("cannot read the snapshot for member {:x}: {}", to_,
                       Describe(piece.status()));
-        return connection->Cut();
+        return connection->Abort();
       }
       if (piece->empty()) return connection->Close(absl::OkStatus());
       if (port_->options().sent) port_->options().sent(to_, piece->size());
@@ -94,13 +94,13 @@ void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
   EncodeEnvelope(offer, first.mutable_header()->mutable_offer());
   first.mutable_header()->set_manifest(EncodeManifest(snapshot.manifest));
   auto upload = std::make_shared<Upload>(port, to.id, std::move(snapshot), std::move(completion));
-  port->Begin(*target, kSnapshotMethod, upload,
-              [port, to = to.id, upload, header = first.SerializeAsString()](
-                  absl::StatusOr<std::shared_ptr<Connection>> connection) mutable {
-                if (connection.ok()) return upload->Begin(*connection, std::move(header));
-                port->Warn(fmt::format("cannot send a snapshot to member {:x}: {}", to,
-                                       Message(connection.status())));
-              });
+  port->Dial(*target, kSnapshotMethod, upload,
+             [port, to = to.id, upload, header = first.SerializeAsString()](
+                 absl::StatusOr<std::shared_ptr<Connection>> connection) mutable {
+               if (connection.ok()) return upload->Begin(*connection, std::move(header));
+               port->Warn(fmt::format("cannot send a snapshot to member {:x}: {}", to,
+                                      Message(connection.status())));
+             });
 }
 
 // Receives a snapshot. A disk thread writes each piece before the next one is read.

@@ -66,8 +66,8 @@ class HubNetwork final : public Network {
                       envelope = std::move(envelope)]() mutable {
           HubNetwork* network = hub->Reach(from, to);
           if (network == nullptr) return;
-          if (network->self_.cluster_id != self.cluster_id && network->handlers_.foreign_call)
-            network->handlers_.foreign_call(self);
+          if (network->self_.cluster_id != self.cluster_id && network->handlers_.on_foreign_cluster)
+            network->handlers_.on_foreign_cluster(self);
           if (network->self_.member_id != envelope.to) return;
           if (network->handlers_.receive) network->handlers_.receive(std::move(envelope));
         });
@@ -95,7 +95,7 @@ class HubNetwork final : public Network {
         });
   }
   // Delivers a handshake that nobody has to back up.
-  void ForgeCall(const LocalIdentity& caller) const { handlers_.foreign_call(caller); }
+  void ForgeCall(const LocalIdentity& caller) const { handlers_.on_foreign_cluster(caller); }
   void Handle(const std::string& method, Serve serve) override {
     serves_[method] = std::move(serve);
   }

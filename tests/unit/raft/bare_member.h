@@ -35,7 +35,7 @@ struct BareDisk {
   bool MayLack(Position position) const {
     return position.index > last_index() && TermAt(last_index()) == position.term;
   }
-  // Returns the state for a start, by the same rule as server/replica/recovery.h.
+  // Returns the state for a start, by the same rule as server/replica/stored_state.h.
   StoredState Recover() const;
 };
 

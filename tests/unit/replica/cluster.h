@@ -13,8 +13,8 @@
 
 #include "base/status.h"
 #include "server/replica/forward.h"
-#include "server/replica/recovery.h"
 #include "server/replica/replica.h"
+#include "server/replica/stored_state.h"
 #include "tests/support/fake_runtime.h"
 #include "tests/support/temporary_directory.h"
 #include "tests/unit/replica/fake_network.h"
@@ -89,7 +89,7 @@ class Cluster {
     auto floor = Floor::Open(rocksdb::Env::Default(), FloorPath(member), OwnerOf(id), *contents);
     KV_CHECK(floor.ok(), Describe(floor.status()));
     absl::StatusOr<raft::StoredState> found =
-        Recover(id, *std::move(contents), *store, **floor, *member.machine);
+        LoadStoredState(id, *std::move(contents), *store, **floor, *member.machine);
     KV_CHECK(found.ok(), Describe(found.status()));
     member.network = std::make_unique<FakeNetwork>(&board, id, member.directory);
     Replica::Parts parts;

@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "server/replica/network.h"
-#include "server/replica/snapshot_transfer.h"
+#include "server/replica/snapshot_receiver.h"
 #include "storage/disk/files.h"
 #include "tests/support/fake_runtime.h"
 

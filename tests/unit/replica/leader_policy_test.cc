@@ -52,7 +52,7 @@ struct Policies {
     }
     return transfers;
   }
-  bool Ready(MemberId id) const { return policies.at(id).Conclude(facts).falls_behind.empty(); }
+  bool Ready(MemberId id) const { return policies.at(id).Summarize(facts).falls_behind.empty(); }
 
   static Fault Disks(std::set<MemberId> ids, int ms = 300) {
     return [=](MemberId id, Vitals& vitals) {

@@ -42,8 +42,8 @@ Outcome Run(uint64_t disk, uint64_t load, bool paced) {
       pacer.FlushBegins(flushing, now);
     }
     for (uint64_t room = load / 1000; room >= kProposal && unflushed < kLogMax; room -= kProposal) {
-      if (paced && !pacer.Admits(unflushed, now)) break;
-      pacer.Took(kProposal);
+      if (paced && !pacer.Allows(unflushed, now)) break;
+      pacer.Charge(kProposal);
       unflushed += kProposal;
       longest = std::max(longest, now - waiting.front());
       if (now > absl::Seconds(1)) longest_later = std::max(longest_later, now - waiting.front());

@@ -21,7 +21,7 @@ struct ProposingTrio : test::Cluster {
     return options;
   }
   explicit ProposingTrio(const ReplicaOptions& options = SmallLog()) : Cluster({1, 2, 3}, options) {
-    for (auto& [id, member] : members) member.machine->SetClusterVersion(kQuorumVersion);
+    for (auto& [id, member] : members) member.machine->SetClusterVersion(kApplyAheadVersion);
     runtime.RunFor(absl::Seconds(1));
   }
   // Proposes the command, and lets the member send it. A call takes `delay` to reach the leader.

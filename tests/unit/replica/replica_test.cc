@@ -608,7 +608,7 @@ TEST_CASE("the leader raises the cluster's version when all members have announc
   for (MemberId from : kAll) {
     for (MemberId to : kAll) {
       if (from == to) continue;
-      cluster.members.at(to).network->handlers().peer_met(
+      cluster.members.at(to).network->handlers().peer_identified(
           {.member_id = from,
            .node_uuid = "uuid" + std::to_string(from),
            .machine_version = from == 2 ? 5U : 6U});
@@ -687,7 +687,7 @@ TEST_CASE("a member that has not moved to its new address yet is reached at the 
   const MemberId follower = cluster.FollowerOf(leader);
   const std::string url = test::Switchboard::AddressOf(leader);
   Network::Handlers& handlers = cluster.members.at(follower).network->handlers();
-  handlers.peer_met(
+  handlers.peer_identified(
       {.member_id = leader, .node_uuid = "uuid" + std::to_string(leader), .peer_urls = {url}});
   raft::MemberChange move;
   move.targets.push_back(
@@ -710,14 +710,14 @@ TEST_CASE("a member that has not moved to its new address yet is reached at the 
     return PeerAddress();
   };
   CHECK(address_of(leader).AllUrls() == std::vector<std::string>{"member:99", url});
-  CHECK(address_of(leader).IsBelievedAt("member:99"));
-  CHECK_FALSE(address_of(leader).IsBelievedAt(url));
+  CHECK(address_of(leader).IsTrustedAt("member:99"));
+  CHECK_FALSE(address_of(leader).IsTrustedAt(url));
   // A member that joined later than the log here ends.
-  handlers.peer_met({.member_id = 7, .node_uuid = "uuid7", .peer_urls = {"member:7"}});
+  handlers.peer_identified({.member_id = 7, .node_uuid = "uuid7", .peer_urls = {"member:7"}});
   cluster.runtime.RunFor(absl::Seconds(1));
   CHECK(address_of(7) ==
-        PeerAddress{.id = 7, .node_uuid = "uuid7", .urls = {}, .named_urls = {"member:7"}});
-  CHECK(address_of(7).IsBelievedAt("member:7"));
+        PeerAddress{.id = 7, .node_uuid = "uuid7", .urls = {}, .handshake_urls = {"member:7"}});
+  CHECK(address_of(7).IsTrustedAt("member:7"));
 }
 
 TEST_CASE("the address of a removed member is kept until another member uses it") {

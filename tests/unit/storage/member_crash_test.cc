@@ -18,7 +18,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/kv_machine.h"
-#include "server/replica/recovery.h"
+#include "server/replica/stored_state.h"
 #include "storage/disk/files.h"
 #include "tests/support/crash.h"
 #include "tests/support/fault_disk.h"
@@ -211,8 +211,8 @@ absl::StatusOr<Member> OpenMember(FaultDisk& disk, std::atomic<bool>* broken = n
     contents.hard_state = *begin.hard_state;
     contents.base = kFounding;
   }
-  ASSIGN_OR_RETURN(member.found, Recover(kOwner.member_id, std::move(contents), *member.store,
-                                         *member.floor, **member.machine));
+  ASSIGN_OR_RETURN(member.found, LoadStoredState(kOwner.member_id, std::move(contents),
+                                                 *member.store, *member.floor, **member.machine));
   return member;
 }
 
@@ -478,7 +478,7 @@ TEST_CASE("a member whose state overtakes its log recovers after a power cut at 
   FaultDisk disk;
   Member member = OpenMember(disk).value();
   kvd::internal::ClusterVersion raise;
-  raise.set_version(kQuorumVersion);
+  raise.set_version(kApplyAheadVersion);
   std::map<Index, std::string> states = {{1, Describe(**member.machine)}};
   std::map<size_t, Index> durable = {{0, 1}};  // The key is a number of disk operations.
   LogUpdate unsynced;

@@ -223,7 +223,8 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
   if constexpr (std::is_same_v<Request, TxnRequest>) {
     return ReadTxn(parts, view, request, call.response_bytes_max, wanted);
   } else {
-    return Encoded<Response>{parts.context.WithHeader(RepliedAt(view.revision(), Response()).body)};
+    return Encoded<Response>{
+        parts.context.WithHeader(ReplyWithRevision(view.revision(), Response()).body)};
   }
 }
 

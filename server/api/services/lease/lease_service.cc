@@ -368,8 +368,8 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
     if (response.status() == LeaseHasMoreError()) continue;
     if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
     if (response.status() == ToStatus(Error::kLeaseNotFound)) {  // The leader has deleted the rest.
-      const Reply revoked =
-          RepliedAt(parts_.store.applied_state().revision, etcdserverpb::LeaseRevokeResponse());
+      const Reply revoked = ReplyWithRevision(parts_.store.applied_state().revision,
+                                              etcdserverpb::LeaseRevokeResponse());
       co_return Encoded<etcdserverpb::LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
     }
     // Return Unknown, because an earlier iteration has already deleted some keys.

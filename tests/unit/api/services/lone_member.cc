@@ -13,7 +13,7 @@
 #include "server/member/node.h"
 #include "server/ops/monitor/monitor.h"
 #include "server/replica/forward.h"
-#include "server/replica/recovery.h"
+#include "server/replica/stored_state.h"
 #include "storage/db/database.h"
 #include "tests/unit/replica/no_network.h"
 
@@ -96,7 +96,8 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   LogStore::Contents contents = Must(log->Load());
   auto floor = OpenFloor(log_path, contents);
   machine_ = Must(KvMachine::Open(std::move(machine)));
-  raft::StoredState found = Must(Recover(kId, std::move(contents), *log, *floor, *machine_));
+  raft::StoredState found =
+      Must(LoadStoredState(kId, std::move(contents), *log, *floor, *machine_));
 
   Replica::Parts parts;
   parts.runtime = &runtime_;

@@ -42,7 +42,7 @@ struct Call {
 
   raft::SplitMix64 chance;
   GrpcStream caller{kMethod, kMessageMax};
-  GrpcStream callee{GrpcStream::kAnswers, kMessageMax};
+  GrpcStream callee{GrpcStream::kCallee, kMessageMax};
   std::vector<std::string> at_callee;
   std::vector<std::string> at_caller;
   bool takes = true;
@@ -108,7 +108,7 @@ TEST_CASE("pings are answered during a call") {
 
 TEST_CASE("the method of a call is known only when all its headers are valid") {
   GrpcStream caller(kMethod, kMessageMax);
-  GrpcStream callee(GrpcStream::kAnswers, kMessageMax);
+  GrpcStream callee(GrpcStream::kCallee, kMessageMax);
   const std::string bytes = caller.Output(1000);  // They end with the headers.
   REQUIRE(callee.Receive(bytes.substr(0, bytes.size() - 1)).ok());
   CHECK(callee.method().empty());
@@ -118,12 +118,12 @@ TEST_CASE("the method of a call is known only when all its headers are valid") {
 
 TEST_CASE("a message that is too long, and bytes that are no HTTP/2, end the connection") {
   GrpcStream caller(kMethod, kMessageMax);
-  GrpcStream callee(GrpcStream::kAnswers, 1000);
+  GrpcStream callee(GrpcStream::kCallee, 1000);
   caller.Send(std::string(1001, 'x'));
   CHECK(callee.Receive(caller.Output(100'000)).message() ==
         "grpc: received message larger than max (1001 vs. 1000)");
 
-  GrpcStream other(GrpcStream::kAnswers, kMessageMax);
+  GrpcStream other(GrpcStream::kCallee, kMessageMax);
   CHECK(!other.Receive("GET / HTTP/1.1\r\nHost: somebody\r\n\r\n").ok());
   GrpcStream third(kMethod, kMessageMax);
   third.Receive("HTTP/1.1 400 Bad Request\r\n\r\n").IgnoreError();
@@ -150,7 +150,7 @@ TEST_CASE("random and damaged bytes never end the process") {
     for (uint64_t damage = chance.Below(4); damage > 0; --damage) {
       bytes[24 + chance.Below(bytes.size() - 24)] = static_cast<char>(chance.Below(256));
     }
-    GrpcStream callee(GrpcStream::kAnswers, kMessageMax);
+    GrpcStream callee(GrpcStream::kCallee, kMessageMax);
     callee.Receive(bytes).IgnoreError();
     while (callee.Take()) {
     }

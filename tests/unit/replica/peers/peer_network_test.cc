@@ -101,7 +101,7 @@ struct Peer {
                                    auto done) { std::move(done)(!verifies || verifies(from)); },
          .peer_lost = [this](MemberId peer) { lost.Add(peer); },
          .peer_down = [this](MemberId peer) { down.Add(peer); },
-         .peer_met =
+         .peer_identified =
              [this](const LocalIdentity& peer) {
                if (on_met) on_met(peer);
                met.Add(peer.member_id);
@@ -112,7 +112,8 @@ struct Peer {
                const auto at = acknowledged.find(peer);
                return at == acknowledged.end() ? Index{0} : at->second;
              },
-         .found_stale = [this](std::string evidence) { found_stale.Add(std::move(evidence)); }});
+         .on_stale_disk =
+             [this](std::string evidence) { on_stale_disk.Add(std::move(evidence)); }});
   }
   PeerAddress Address() const {
     return {.id = id,
@@ -133,7 +134,7 @@ struct Peer {
   std::function<void(const LocalIdentity&)> on_met;  // Set before Start.
   std::function<bool(MemberId)> verifies;            // Set before Start.
   std::map<MemberId, Index> acknowledged;            // Set before Start.
-  Arrivals<std::string> found_stale;
+  Arrivals<std::string> on_stale_disk;
   std::unique_ptr<PeerNetwork> network;
 };
 
@@ -371,9 +372,9 @@ TEST_CASE("an older start of a member is refused once a newer one was seen") {
   newer.network->Send({Numbered(1, 2, 7)});
   CHECK(NumberOf(b.received.Await(1)[0]) == 7);
   // A stale disk advises removing its member, so the verdict waits until that is disconnected.
-  CHECK(older.found_stale.Now().empty());
+  CHECK(older.on_stale_disk.Now().empty());
   newer.network->Stop();
-  CHECK(older.found_stale.Await(1)[0] == "this is its start 4, but member 2 has seen start 5");
+  CHECK(older.on_stale_disk.Await(1)[0] == "this is its start 4, but member 2 has seen start 5");
 }
 
 TEST_CASE("a member whose log lacks acknowledged entries is refused and told so") {
@@ -387,14 +388,14 @@ TEST_CASE("a member whose log lacks acknowledged entries is refused and told so"
     for (const Peer* other : {&knowing, &old, &sound}) others.push_back(other->Address());
     peer->network->SetPeers(std::move(others));
   }
-  CHECK(old.found_stale.Await(2)[1] ==
+  CHECK(old.on_stale_disk.Await(2)[1] ==
         "its log ends at entry 3, but member 1 knows that it acknowledged entry 4");
   // The old member can connect only to the one that does not know what it acknowledged.
   AwaitPath(knowing, sound);
   while (old.network->Connected() != std::vector<MemberId>{3}) std::this_thread::yield();
   CHECK(knowing.network->Connected() == std::vector<MemberId>{3});
-  CHECK(sound.found_stale.Now().empty());
-  CHECK(knowing.found_stale.Now().empty());
+  CHECK(sound.on_stale_disk.Now().empty());
+  CHECK(knowing.on_stale_disk.Now().empty());
 }
 
 TEST_CASE("a member with an old disk calls a peer that connects back, and learns it there") {
@@ -405,14 +406,14 @@ TEST_CASE("a member with an old disk calls a peer that connects back, and learns
     old.network->SetPeers({{.id = peer.member_id,
                             .node_uuid = peer.node_uuid,
                             .urls = {},
-                            .named_urls = peer.peer_urls}});
+                            .handshake_urls = peer.peer_urls}});
   };
   knowing.Start();
   old.Start();
   knowing.network->SetPeers({old.Address()});
-  CHECK(old.found_stale.Await(1)[0] ==
+  CHECK(old.on_stale_disk.Await(1)[0] ==
         "its log ends at entry 3, but member 1 knows that it acknowledged entry 4");
-  CHECK(knowing.found_stale.Now().empty());
+  CHECK(knowing.on_stale_disk.Now().empty());
 }
 
 TEST_CASE("whoever connects in a member's name cannot stop that member") {
@@ -437,8 +438,8 @@ TEST_CASE("whoever connects in a member's name cannot stop that member") {
   real.network->SetPeers({});
   real.network->SetPeers({b.Address()});
   while (real.network->Connected().empty()) std::this_thread::yield();
-  CHECK(real.found_stale.Now().empty());
-  CHECK(b.found_stale.Now().empty());
+  CHECK(real.on_stale_disk.Now().empty());
+  CHECK(b.on_stale_disk.Now().empty());
 }
 
 TEST_CASE("a member that moves stays connected until it answers at its new address") {
@@ -451,7 +452,7 @@ TEST_CASE("a member that moves stays connected until it answers at its new addre
   AwaitPath(a, *b);
   Peer other(2);  // Where it will start again.
   PeerAddress moving = other.Address();
-  moving.named_urls = old.urls;
+  moving.handshake_urls = old.urls;
   a.network->SetPeers({moving});
   a.network->Send({Numbered(1, 2, 5)});
   CHECK(NumberOf(b->received.Await(1)[0]) == 5);

@@ -1,4 +1,4 @@
-#include "server/replica/snapshot_transfer.h"
+#include "server/replica/snapshot_receiver.h"
 
 #include <rocksdb/env.h>
 

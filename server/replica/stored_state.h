@@ -19,7 +19,7 @@ namespace kv {
 // If the state machine is ahead for one of the two reasons above, durably resets the log to its
 // position. Otherwise returns DataLoss. Call it before the loops start, with `contents` read from
 // `store` and checked by LogWatermark::Open.
-absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents contents,
+absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Contents contents,
                                           LogStore& store, Floor& floor,
                                           const StateMachine& machine);
 

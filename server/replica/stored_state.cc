@@ -1,4 +1,4 @@
-#include "server/replica/recovery.h"
+#include "server/replica/stored_state.h"
 
 #include <optional>
 #include <utility>
@@ -13,15 +13,15 @@ namespace {
 // Whether RULE 107 explains why the state machine is ahead of a log that ends at `last`.
 bool WasAppliedAhead(MemberId self, Position last, const StateMachine& machine) {
   const Position applied = machine.applied();
-  return machine.cluster_version() >= kQuorumVersion && applied.index > last.index &&
+  return machine.cluster_version() >= kApplyAheadVersion && applied.index > last.index &&
          applied.term == last.term && raft::HasQuorumWithout(machine.members(), self);
 }
 
 }  // namespace
 
-absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents contents,
-                                          LogStore& store, Floor& floor,
-                                          const StateMachine& machine) {
+absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Contents contents,
+                                                  LogStore& store, Floor& floor,
+                                                  const StateMachine& machine) {
   Position applied = machine.applied();
   if (contents.hard_state.term < applied.term) {
     return DataLoss(

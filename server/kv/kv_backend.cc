@@ -237,10 +237,10 @@ absl::StatusOr<KvBackend::Copied> KvBackend::AddManifest(const View& view,
                    StateMetadata::Read(view, options_.machine_version));
   absl::StatusOr<Snapshot> snapshot = WriteManifest(
       options_.env, path, view.applied_state().applied, raft::Encode(metadata.members));
-  CheckOriginals(snapshot.status());
+  CheckSourceFiles(snapshot.status());
   RETURN_IF_ERROR(snapshot.status());
   snapshot->on_read_error = [weak = std::weak_ptr(mvcc())](const absl::Status& error) {
-    if (const auto original = weak.lock()) original->CheckOriginals(error);
+    if (const auto original = weak.lock()) original->CheckSourceFiles(error);
   };
   return Copied{.snapshot = *std::move(snapshot),
                 .head = view.applied_state(),

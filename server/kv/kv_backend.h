@@ -69,7 +69,7 @@ class KvBackend {
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
   // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.
-  void CheckOriginals(const absl::Status& error) const { mvcc()->CheckOriginals(error); }
+  void CheckSourceFiles(const absl::Status& error) const { mvcc()->CheckSourceFiles(error); }
 
   // Hashes, for comparing the members.
 

@@ -425,7 +425,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
 absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command) const {
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
   const auto find = [&batch](int64_t lease, std::string_view from) -> std::optional<std::string> {
-    std::vector<std::string> keys = batch.Attached(lease, 1, from);
+    std::vector<std::string> keys = batch.AttachedKeys(lease, 1, from);
     if (keys.empty()) return std::nullopt;
     return std::move(keys.front());
   };

@@ -28,7 +28,8 @@ constexpr uint32_t kLeaseOwnerVersion = 2;
 // budget runs out, returns false and keeps the lease with its other keys. `lease` is its new state.
 bool End(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
   // Asks for one key more than `budget` can allow, to see whether keys remain.
-  for (const std::string& key : batch.Attached(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
+  for (const std::string& key :
+       batch.AttachedKeys(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
     if (budget == 0) {
       lease.remaining = version < kEndedLeaseVersion ? 1 : Lease::kEnded;
       batch.SetLease(lease);

@@ -21,7 +21,7 @@ absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_vi
       quota.prefix);
 }
 
-absl::Status BytesError(const Quotas::Entry& quota, const QuotaUse& use, int64_t more) {
+absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& use, int64_t more) {
   const std::string share =
       quota.measured ? fmt::format("{} % of the use is history",
                                    100 * use.history_bytes / std::max<int64_t>(use.bytes(), 1))
@@ -35,8 +35,8 @@ absl::Status BytesError(const Quotas::Entry& quota, const QuotaUse& use, int64_t
                     step, "--bytes");
 }
 
-absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUse& use, const ReadSource& source,
-                         const Writes& writes, int64_t bytes) {
+absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& use,
+                         const ReadSource& source, const Writes& writes, int64_t bytes) {
   int64_t keys = 0;
   std::set<std::string_view> seen;
   for (const PutView& put : writes.puts) {
@@ -76,7 +76,7 @@ QuotaDemands DemandsOf(const Quotas& quotas, const Writes& writes) {
 }
 
 bool SurelyFits(const Quotas& quotas, const QuotaDemand& demand) {
-  const QuotaUse& use = quotas.use(demand.quota);
+  const QuotaUsage& use = quotas.use(demand.quota);
   return !demand.keeps_values && !Passes(use.bytes() + demand.bytes, quotas[demand.quota].bytes) &&
          !Passes(use.keys + demand.puts, quotas[demand.quota].keys);
 }

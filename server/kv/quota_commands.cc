@@ -25,10 +25,10 @@ absl::Status SetQuota(Batch& batch, const CommandView& command, Index stamp) {
   std::optional<size_t> index = quotas.FindPrefix(request.prefix());
   if (!index) {
     index = quotas.Insert(request.prefix());
-    quotas.Change(*index).stamp = stamp;
+    quotas.MutableEntry(*index).correction_index = stamp;
     quotas.use(*index).keys = batch.Count(RangeOfPrefix(request.prefix()), batch.revision());
   }
-  Quotas::Entry& entry = quotas.Change(*index);
+  Quotas::Entry& entry = quotas.MutableEntry(*index);
   RETURN_IF_ERROR(CheckMayChange(entry, command));
   entry.declared = !command.user;
   if (request.has_bytes()) entry.bytes = request.bytes();
@@ -57,9 +57,10 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index stamp
   for (const auto& difference : correction.differences()) {
     const std::optional<size_t> index = quotas.FindPrefix(difference.prefix());
     if (!index) continue;
-    Quotas::Entry& entry = quotas.Change(*index);
-    if (entry.stamp != difference.stamp()) continue;
-    entry.stamp = std::max(stamp, entry.stamp + 1);  // After a restore, the indexes begin again.
+    Quotas::Entry& entry = quotas.MutableEntry(*index);
+    if (entry.correction_index != difference.stamp()) continue;
+    entry.correction_index =
+        std::max(stamp, entry.correction_index + 1);  // After a restore, the indexes begin again.
     entry.measured = correction.compacted();
     quotas.use(*index).live_bytes += difference.live_bytes();
     quotas.use(*index).history_bytes += difference.history_bytes();

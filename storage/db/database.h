@@ -213,7 +213,7 @@ class Database {
       const std::string& path) = 0;
   // Call it when reading a checkpoint fails. If the error is DataLoss, it verifies this database's
   // own files and calls on_corruption if one is corrupt too. Blocks on the disk. Thread-safe.
-  virtual void CheckOriginals(const absl::Status& /*error*/) const {}
+  virtual void CheckSourceFiles(const absl::Status& /*error*/) const {}
   // Frees the disk space of deleted rows: flushes, then compacts in the background, one level
   // further down at each call. May wait for the compaction of one file per family. Does nothing and
   // returns false if a compaction is running. The database must have no write-ahead log.
@@ -235,7 +235,7 @@ class Database {
   virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.
   // Starts a background compaction once cursor seeks have cost more than compacting would. Skips
   // the history column family. Call it about once a second. May block while one file is compacted.
-  virtual absl::Status MergeForReads() { return absl::OkStatus(); }
+  virtual absl::Status CompactForReads() { return absl::OkStatus(); }
 };
 
 struct DatabaseOptions {

@@ -55,7 +55,7 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
     const std::string_view added = data.ToStringView();
     const uint32_t crc32c = Crc32c(added, *written_.crc32c);
     const MutexLock lock(ledger_.mutex_);
-    written_.was_cut |= cut;
+    written_.was_truncated |= cut;
     written_.bytes += added.size();
     written_.crc32c = crc32c;
     written_.tail = added.substr(added.size() - std::min(added.size(), kLedgerTailBytes));

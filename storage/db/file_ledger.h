@@ -21,7 +21,8 @@ namespace kv {
 struct LiveFile : WrittenFile {
   uint64_t serial = 0;    // Distinguishes files that have had the same name.
   std::string tail = {};  // The file's last bytes, used to detect that it was replaced.
-  bool was_cut = false;   // Whether the file was found truncated before a write extended it again.
+  bool was_truncated =
+      false;  // Whether the file was found truncated before a write extended it again.
 };
 
 class FileLedger final : public rocksdb::FileSystemWrapper {

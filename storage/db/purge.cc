@@ -25,8 +25,8 @@ absl::Status CheckRoomToCopy(uint64_t bytes, uint64_t spare_bytes) {
 
 class RocksPurge final : public PurgePass {
  public:
-  explicit RocksPurge(PurgeParts parts)
-      : parts_(std::move(parts)), db_(parts_.db), sequence_(db_.GetLatestSequenceNumber()) {}
+  explicit RocksPurge(RocksPurgeOptions config)
+      : config_(std::move(config)), db_(config_.db), sequence_(db_.GetLatestSequenceNumber()) {}
 
   absl::StatusOr<PurgeStep> Step(uint64_t spare_bytes) override {
     spare_bytes_ = spare_bytes;
@@ -44,7 +44,7 @@ class RocksPurge final : public PurgePass {
 
   Result Flush() {
     RETURN_IF_ERROR(CheckRoomToCopy(0, spare_bytes_));
-    RETURN_IF_ERROR(parts_.convert(db_.Flush(rocksdb::FlushOptions(), parts_.families)));
+    RETURN_IF_ERROR(config_.convert(db_.Flush(rocksdb::FlushOptions(), config_.families)));
     return Enter(&RocksPurge::AwaitOldReaders);
   }
 
@@ -68,7 +68,7 @@ class RocksPurge final : public PurgePass {
       if (table.smallest_seqno > sequence_) continue;
       if (table.level > 0 && std::ranges::none_of(tables, is_below)) continue;
       RETURN_IF_ERROR(CheckRoomToCopy(table.size, spare_bytes_));
-      RETURN_IF_ERROR(parts_.start_compaction(FamilyOf(table)));
+      RETURN_IF_ERROR(config_.start_compaction(FamilyOf(table)));
       return AwaitsCompactions();
     }
     // A table whose sequence numbers are all 0 has one version of each key, and no tombstone.
@@ -119,10 +119,10 @@ class RocksPurge final : public PurgePass {
 
   // RocksDB deletes a replaced file in the background, and only after its last reader has ended.
   Result ListFiles() {
-    if (parts_.write_ahead_log) {
+    if (config_.write_ahead_log) {
       // Re-enabling deletions makes RocksDB rescan its directory and find unused WAL files.
-      RETURN_IF_ERROR(parts_.convert(db_.DisableFileDeletions()));
-      RETURN_IF_ERROR(parts_.convert(db_.EnableFileDeletions()));
+      RETURN_IF_ERROR(config_.convert(db_.DisableFileDeletions()));
+      RETURN_IF_ERROR(config_.convert(db_.EnableFileDeletions()));
     }
     ASSIGN_OR_RETURN(files_, ReplacedFiles());
     return Enter(&RocksPurge::AwaitDeletions);
@@ -145,7 +145,7 @@ class RocksPurge final : public PurgePass {
     std::set<std::string> replaced;
     for (const std::string& name : names) {
       const uint64_t number = std::strtoull(name.c_str(), nullptr, 10);
-      const bool is_log = parts_.write_ahead_log && name.ends_with(".log");
+      const bool is_log = config_.write_ahead_log && name.ends_with(".log");
       const bool is_obsolete =
           is_log ? number < first_log : IsDataFile(name) && !live.contains(number);
       if (is_obsolete) replaced.insert(name);
@@ -160,12 +160,12 @@ class RocksPurge final : public PurgePass {
         db_.CompactFiles(options, FamilyOf(table), {table.name}, table.level);
     // These two errors mean that an automatic compaction has taken the file.
     if (status.IsAborted() || status.IsInvalidArgument()) return AwaitsCompactions();
-    RETURN_IF_ERROR(parts_.convert(status));
+    RETURN_IF_ERROR(config_.convert(status));
     return PurgeStep{.bytes_left = bytes_left};
   }
 
   absl::Status SetBlobGcCutoff(double share) {
-    return parts_.convert(
+    return config_.convert(
         db_.SetOptions({{"enable_blob_garbage_collection", fmt::to_string(share > 0)},
                         {"blob_garbage_collection_age_cutoff", fmt::to_string(share)}}));
   }
@@ -181,7 +181,7 @@ class RocksPurge final : public PurgePass {
     return std::move(family.blob_files);
   }
   rocksdb::ColumnFamilyHandle* FamilyOf(const Table& table) const {
-    return *std::ranges::find(parts_.families, table.column_family_name,
+    return *std::ranges::find(config_.families, table.column_family_name,
                               &rocksdb::ColumnFamilyHandle::GetName);
   }
   uint64_t Property(const std::string& name) const {
@@ -192,7 +192,7 @@ class RocksPurge final : public PurgePass {
     return Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0;
   }
 
-  const PurgeParts parts_;
+  const RocksPurgeOptions config_;
   rocksdb::DB& db_;
   Result (RocksPurge::*phase_)() = &RocksPurge::Flush;
   rocksdb::SequenceNumber sequence_;  // The pass handles the rows up to this one.
@@ -203,8 +203,8 @@ class RocksPurge final : public PurgePass {
 
 }  // namespace
 
-std::unique_ptr<PurgePass> NewRocksPurge(PurgeParts parts) {
-  return std::make_unique<RocksPurge>(std::move(parts));
+std::unique_ptr<PurgePass> NewRocksPurge(RocksPurgeOptions config) {
+  return std::make_unique<RocksPurge>(std::move(config));
 }
 
 }  // namespace kv

@@ -12,7 +12,7 @@
 
 namespace kv {
 
-struct PurgeParts {
+struct RocksPurgeOptions {
   rocksdb::DB& db;
   const std::vector<rocksdb::ColumnFamilyHandle*>& families;  // Only the first has blob files.
   bool write_ahead_log = false;
@@ -22,6 +22,6 @@ struct PurgeParts {
   std::function<absl::Status(const rocksdb::Status&)> convert;
 };
 
-std::unique_ptr<PurgePass> NewRocksPurge(PurgeParts parts);
+std::unique_ptr<PurgePass> NewRocksPurge(RocksPurgeOptions config);
 
 }  // namespace kv

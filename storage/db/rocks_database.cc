@@ -331,7 +331,7 @@ struct OpenDatabase {
     }
     return absl::OkStatus();
   }
-  void CheckOriginals(const absl::Status& error) {
+  void CheckSourceFiles(const absl::Status& error) {
     if (!absl::IsDataLoss(error)) return;
     const auto mentions = [&](const auto& name) {
       return absl::StrContains(error.message(), name);
@@ -818,14 +818,16 @@ class RocksDatabase : public Database {
     options.write_ahead_log = false;
     options.read_only = true;
     options.on_damage = [weak = std::weak_ptr(open_)](const absl::Status& error) {
-      if (const auto original = weak.lock()) original->CheckOriginals(error);
+      if (const auto original = weak.lock()) original->CheckSourceFiles(error);
     };
     auto copy = std::make_shared<OpenDatabase>(env_, path, options);
     RETURN_IF_ERROR(copy->ConvertStatus(Open(*copy), "open"));
     return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
   }
 
-  void CheckOriginals(const absl::Status& error) const override { open_->CheckOriginals(error); }
+  void CheckSourceFiles(const absl::Status& error) const override {
+    open_->CheckSourceFiles(error);
+  }
 
   absl::StatusOr<bool> Reclaim() override {
     if (!CanCompact()) return false;
@@ -847,7 +849,7 @@ class RocksDatabase : public Database {
          }});
   }
 
-  absl::Status MergeForReads() override {
+  absl::Status CompactForReads() override {
     if (open_->seeks == 0) return absl::OkStatus();
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(open_->families.front(), &files);
@@ -921,7 +923,7 @@ class RocksDatabase : public Database {
     CheckedFile reader(env_, open_->path, file);
     ASSIGN_OR_RETURN(const std::string tail,
                      reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
-    if (tail == file.tail && !file.was_cut) return absl::OkStatus();
+    if (tail == file.tail && !file.was_truncated) return absl::OkStatus();
     return DamagedFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
   }
 

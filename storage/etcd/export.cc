@@ -91,7 +91,7 @@ class EtcdPages {
       RecordView record;
       if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
       RETURN_IF_ERROR(values.Add(key, record));
-      bytes += old_->value().size() + record.apart.bytes;
+      bytes += old_->value().size() + record.out_of_line.bytes;
       revision_ = record.mod;
     }
     return values.Flush();

@@ -49,7 +49,7 @@ template <typename Change>
 void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
   size_t large = 0;
   for (const Change& change : changes) {
-    large += change.record->apart.bytes;
+    large += change.record->out_of_line.bytes;
     if (!change.record->tombstone || change.previous == nullptr) continue;
     large += KeyBytesInRows(change.key->first, change.previous->lease) +
              EncodedBytes(ViewOf(*change.previous));
@@ -63,7 +63,7 @@ void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
 // value are also in the pending change and in its event. An out-of-line value is not copied.
 uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
   constexpr uint64_t kOverheadBytes = 1300;
-  const uint64_t value = record.value_bytes() < kApartBytesMin ? record.value_bytes() : 0;
+  const uint64_t value = record.value_bytes() < kOutOfLineBytesMin ? record.value_bytes() : 0;
   return kOverheadBytes + 3 * (KeyBytesInRows(key, record.lease) + value) +
          2 * (key.size() + value);
 }
@@ -92,7 +92,7 @@ KeyRecordPtr Batch::Get(std::string_view key) {
   if (auto found = store_.cache_.Find(key)) return std::move(found->record);
   KeyRecordPtr record = ReadBase(key);
   if (record != nullptr && record->has_value()) {
-    store_.cache_.Offer(key, record, base_revision_, RecordCache::By::kWriter);
+    store_.cache_.Offer(key, record, base_revision_, RecordCache::Origin::kWriter);
   } else {
     // Keep the record, so that the put that usually follows a comparison need not read it again.
     pending_.emplace(std::string(key), PendingKey{.base = record, .versions = {}});
@@ -109,7 +109,7 @@ KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
 PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
   const auto at = pending_.lower_bound(key);
   if (at != pending_.end() && at->first == key) return *at;
-  std::optional<RecordCache::Found> found = store_.cache_.Find(key);
+  std::optional<RecordCache::Hit> found = store_.cache_.Find(key);
   KeyRecordPtr base = found ? std::move(found->record) : ReadBase(key);
   return *pending_.emplace_hint(at, std::string(key),
                                 PendingKey{.base = std::move(base), .versions = {}});
@@ -127,26 +127,26 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   if (at < base_revision_) {
     KeyIterator iterator = NewIterator(range, Direction::kAscending, at);
     while (iterator.Next()) ++count;
-    const bool limited = !meter_.Take(0);
+    const bool limited = !meter_.Charge(0);
     if (!limited) Require(iterator.status());
     return count;
   }
-  Counts::Sum sum;
+  KeyCounts::Sum sum;
   {
     const MutexLock lock(store_.state_mutex_);
     sum = store_.counts_.SumOf(range);
   }
   count = sum.whole;
   // Charge for the buckets that SumOf visited.
-  meter_.Take(static_cast<uint64_t>(count / (2 * Counts::kBucketKeysMax)));
-  const auto charge = [this](std::string_view key) { meter_.Take(RowMeter::RowsOf(key)); };
-  for (const Counts::Part& end : sum.ends) {
+  meter_.Charge(static_cast<uint64_t>(count / (2 * KeyCounts::kBucketKeysMax)));
+  const auto charge = [this](std::string_view key) { meter_.Charge(RowMeter::RowsOf(key)); };
+  for (const KeyCounts::Part& end : sum.ends) {
     const absl::StatusOr<int64_t> counted = CountPart(*base_, end, charge);
     if (Require(counted.status())) count += *counted;
   }
   const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
   for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
-    meter_.Take(1);
+    meter_.Charge(1);
     if (VersionAt(key->second, at) != nullptr) ++count;
     if (key->second.base != nullptr) --count;
   }
@@ -228,8 +228,8 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
   state_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
   cost_ += kChangeCost + key.first.size() + record->value.size() +
            (old == nullptr ? 0 : old->value_bytes());
-  if (const std::string& value = record->value; value.size() >= kApartBytesMin) {
-    record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
+  if (const std::string& value = record->value; value.size() >= kOutOfLineBytesMin) {
+    record->out_of_line = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
   }
   if (const auto quota = quotas_ ? quotas_->Find(key.first) : std::nullopt) {
     quotas_->use(*quota).Add({.was_live = old != nullptr,
@@ -275,8 +275,8 @@ void Batch::EraseLease(int64_t id) {
   leases_.insert_or_assign(id, std::nullopt);
 }
 
-std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_view from,
-                                         size_t bytes_max) const {
+std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::string_view from,
+                                             size_t bytes_max) const {
   std::vector<std::string> keys;
   const auto has_lease = [lease](const PendingKey& key) {
     const KeyRecordPtr newest = NewestOf(key);
@@ -286,7 +286,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
   const auto rows = base_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
   for (size_t bytes = 0; rows->Valid(); rows->Next()) {
     const std::string_view key = KeyOfAttached(rows->key());
-    meter_.Take(RowMeter::RowsOf(key));
+    meter_.Charge(RowMeter::RowsOf(key));
     if (const auto at = pending_.find(key); at != pending_.end() && !has_lease(at->second))
       continue;
     keys.emplace_back(key);
@@ -344,7 +344,7 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
 }
 
 // Whether `change` gets a milestone row. Only a key's first IsMilestone change in a revision gets
-// one, because PastReader walks back from there to the version before the revision.
+// one, because HistoryReader walks back from there to the version before the revision.
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   // An import may split a revision across batches, so check for a milestone in the database too.
@@ -434,14 +434,14 @@ void Batch::EncodeChanges(Rows& rows) const {
   }
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
-    if (record.apart) rows.Put(ValueKey(record.mod, record.sub), record.value);
+    if (record.out_of_line) rows.Put(ValueKey(record.mod, record.sub), record.value);
   }
   for (const Change& change : changes_) {
     // This change has no history row, so no compaction would delete the value that it replaced.
-    if (change.in_history || change.previous == nullptr || !change.previous->apart) continue;
+    if (change.in_history || change.previous == nullptr || !change.previous->out_of_line) continue;
     row = ValueKey(change.previous->mod, change.previous->sub);
     rows.writes.Delete(row);
-    rows.Replace(row.size() + change.previous->apart.bytes);
+    rows.Replace(row.size() + change.previous->out_of_line.bytes);
   }
 }
 

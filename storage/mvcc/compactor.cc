@@ -24,14 +24,14 @@ struct Deletions {
   }
   // Deletes the large value of `replaced`, if any. Only the current history row refers to it.
   void DeleteValueOf(const RecordView& replaced) {
-    if (!replaced.apart) return;
-    Delete(ValueKey(replaced.mod, replaced.sub), replaced.apart.bytes);
+    if (!replaced.out_of_line) return;
+    Delete(ValueKey(replaced.mod, replaced.sub), replaced.out_of_line.bytes);
   }
   // Rewrites the row at the cursor without the value of the replaced version.
   void StripValue(const Cursor& history, HistoryRow row) {
     DeleteValueOf(row.previous);
     row.previous.value = {};
-    row.previous.apart = {};
+    row.previous.out_of_line = {};
     std::string bytes;
     AppendHistoryRow(bytes, row);
     writes.Put(history.key(), bytes);

@@ -12,20 +12,20 @@ namespace {
 
 // Two neighbouring buckets are merged when they have fewer keys than this together. It is far below
 // the limit for a split, so that a few changes do not split and merge a bucket repeatedly.
-constexpr int64_t kMergedKeysMax = Counts::kBucketKeysMax / 2;
+constexpr int64_t kMergedKeysMax = KeyCounts::kBucketKeysMax / 2;
 
 }  // namespace
 
-Counts::Counts() {
+KeyCounts::KeyCounts() {
   buckets_.emplace("", 0);
   dirty_.insert("");
 }
 
-Counts::Buckets::iterator Counts::BucketOf(std::string_view key) {
+KeyCounts::Buckets::iterator KeyCounts::BucketOf(std::string_view key) {
   return std::prev(buckets_.upper_bound(key));
 }
 
-bool Counts::Add(std::string_view key, int64_t delta) {
+bool KeyCounts::Add(std::string_view key, int64_t delta) {
   if (key.size() >= kLongKeyBytes) NoteLongKey();
   const Buckets::iterator bucket = BucketOf(key);
   if (bucket->second + delta < 0) return false;
@@ -37,7 +37,7 @@ bool Counts::Add(std::string_view key, int64_t delta) {
   return true;
 }
 
-void Counts::MergeAround(Buckets::iterator bucket) {
+void KeyCounts::MergeAround(Buckets::iterator bucket) {
   if (const auto next = std::next(bucket);
       next != buckets_.end() && bucket->second + next->second < kMergedKeysMax) {
     bucket->second += next->second;
@@ -54,7 +54,7 @@ void Counts::MergeAround(Buckets::iterator bucket) {
   buckets_.erase(bucket);
 }
 
-std::vector<Counts::Stratum> Counts::Strata(const KeyRange& range, int64_t most) const {
+std::vector<KeyCounts::Stratum> KeyCounts::Strata(const KeyRange& range, int64_t most) const {
   const int64_t keys_min = (SumOf(range).whole + kBucketKeysMax) / most + 1;
   auto bucket = buckets_.upper_bound(range.first);
   const auto end = range.unbounded() ? buckets_.end() : buckets_.lower_bound(range.end);
@@ -66,7 +66,7 @@ std::vector<Counts::Stratum> Counts::Strata(const KeyRange& range, int64_t most)
   return strata;
 }
 
-Counts::Sum Counts::SumOf(const KeyRange& range) const {
+KeyCounts::Sum KeyCounts::SumOf(const KeyRange& range) const {
   Sum sum;
   if (range.empty()) return sum;
   if (range.first.empty() && range.unbounded()) return {.whole = keys_, .ends = {}};
@@ -94,7 +94,7 @@ Counts::Sum Counts::SumOf(const KeyRange& range) const {
   return sum;
 }
 
-absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part,
+absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const KeyCounts::Part& part,
                                   absl::FunctionRef<void(std::string_view)> on_key) {
   const auto open = [&data](const KeyRange& range) {
     return data.Scan(CurrentLower(range), CurrentUpper(range));
@@ -118,7 +118,7 @@ absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& 
   }
 }
 
-std::optional<Counts::Oversized> Counts::FindOversized() const {
+std::optional<KeyCounts::Oversized> KeyCounts::FindOversized() const {
   for (const std::string& first : oversized_) {
     const auto bucket = buckets_.find(first);
     if (bucket == buckets_.end() || bucket->second <= kBucketKeysMax) continue;
@@ -129,7 +129,7 @@ std::optional<Counts::Oversized> Counts::FindOversized() const {
   return std::nullopt;
 }
 
-void Counts::Split(const std::string& first, std::string middle, int64_t right) {
+void KeyCounts::Split(const std::string& first, std::string middle, int64_t right) {
   const auto bucket = buckets_.find(first);
   KV_CHECK(bucket != buckets_.end() && right > 0 && right < bucket->second,
            "no such bucket to split");
@@ -141,7 +141,7 @@ void Counts::Split(const std::string& first, std::string middle, int64_t right) 
   buckets_.emplace(std::move(middle), right);
 }
 
-void Counts::Persist(WriteSet& writes) {
+void KeyCounts::Persist(WriteSet& writes) {
   for (const std::string& first : dirty_) {
     const auto bucket = buckets_.find(first);
     if (bucket == buckets_.end()) {
@@ -154,7 +154,7 @@ void Counts::Persist(WriteSet& writes) {
   if (had_long_key_) writes.Put(MetadataKey(kLongKeysRow), {});
 }
 
-bool Counts::Load(std::string_view row_key, std::string_view row_value) {
+bool KeyCounts::Load(std::string_view row_key, std::string_view row_value) {
   ByteReader reader(row_value);
   const uint64_t keys = reader.U64();
   if (row_key.empty() || !reader.AtEnd()) return false;
@@ -166,11 +166,11 @@ bool Counts::Load(std::string_view row_key, std::string_view row_value) {
   return true;
 }
 
-void Counts::Forget(std::string_view row_key) {
+void KeyCounts::Forget(std::string_view row_key) {
   if (!row_key.empty()) dirty_.insert(std::string(row_key.substr(1)));
 }
 
-void Counts::Append(std::string_view key) {
+void KeyCounts::Append(std::string_view key) {
   if (key.size() >= kLongKeyBytes) NoteLongKey();
   auto bucket = std::prev(buckets_.end());
   if (bucket->second >= kBucketKeysMax / 2) {

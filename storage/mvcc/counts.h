@@ -23,12 +23,12 @@ namespace kv {
 // This metadata row exists if the store has ever had a long key (kLongKeyBytes).
 inline constexpr std::string_view kLongKeysRow = "long-keys";
 
-class Counts {
+class KeyCounts {
  public:
   static constexpr int64_t kBucketKeysMax = 512;
 
   // Starts with one empty bucket that covers all keys.
-  Counts();
+  KeyCounts();
 
   int64_t keys() const { return keys_; }
 
@@ -94,7 +94,7 @@ class Counts {
 // Scans the part and the rest of its bucket in lockstep until either ends, and calls `on_key` for
 // each key that it reads in the part.
 absl::StatusOr<int64_t> CountPart(
-    const DatabaseView& data, const Counts::Part& part,
+    const DatabaseView& data, const KeyCounts::Part& part,
     absl::FunctionRef<void(std::string_view)> on_key = [](std::string_view) {});
 
 // Caches recent range counts at old revisions, for paginated lists. Every page counts the rest of

@@ -3,8 +3,8 @@
 #include <utility>
 
 #include "base/status.h"
+#include "storage/mvcc/history_reader.h"
 #include "storage/mvcc/mvcc.h"
-#include "storage/mvcc/past.h"
 #include "storage/mvcc/values.h"
 
 namespace kv {
@@ -18,7 +18,7 @@ constexpr uint64_t kSearchedBytesPerRow = 64;
 
 }  // namespace
 
-bool RowMeter::Take(uint64_t more) {
+bool RowMeter::Charge(uint64_t more) {
   rows += more;
   if (left == nullptr) return true;
   *left -= std::min(*left, more);
@@ -139,7 +139,7 @@ bool KeyIterator::FindKey() {
 
 bool KeyIterator::ReadValue() {
   if (record_.has_value()) return true;
-  if (!ChargeRows(record_.apart.bytes / RowMeter::kBytesPerRow)) return false;
+  if (!ChargeRows(record_.out_of_line.bytes / RowMeter::kBytesPerRow)) return false;
   absl::StatusOr<std::string> value = kv::ReadValue(*view_, record_);
   if (!value.ok()) {
     status_ = value.status();
@@ -153,7 +153,7 @@ bool KeyIterator::ReadValue() {
 // Charges `rows` to the row limit. Returns false if the limit is reached, or after an error.
 bool KeyIterator::ChargeRows(uint64_t rows) {
   if (!status_.ok()) return false;
-  if (meter_ == nullptr || meter_->Take(rows)) return true;
+  if (meter_ == nullptr || meter_->Charge(rows)) return true;
   status_ = ResourceExhausted("the read passes too many rows");
   return false;
 }

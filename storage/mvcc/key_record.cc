@@ -42,14 +42,14 @@ bool TakeVarint(std::string_view& bytes, uint32_t& value) {
 }
 
 template <typename To, typename From>
-VersionOf<To> Convert(const VersionOf<From>& from) {
+BasicKeyRecord<To> Convert(const BasicKeyRecord<From>& from) {
   return {.create = from.create,
           .mod = from.mod,
           .sub = from.sub,
           .version = from.version,
           .lease = from.lease,
           .tombstone = from.tombstone,
-          .apart = from.apart,
+          .out_of_line = from.out_of_line,
           .value = To(from.value)};
 }
 
@@ -66,21 +66,21 @@ void AppendKeyRecord(std::string& out, const RecordView& record) {
   PutVarint(out, static_cast<uint64_t>(record.mod));
   PutVarint(out, record.sub);
   PutVarint(out, static_cast<uint64_t>(record.create));
-  if (record.apart) PutVarint(out, 0);
+  if (record.out_of_line) PutVarint(out, 0);
   PutVarint(out, static_cast<uint64_t>(record.version));
   PutVarint(out, static_cast<uint64_t>(record.lease));
-  if (record.apart) {
-    PutVarint(out, record.apart.bytes);
-    PutVarint(out, record.apart.checksum);
+  if (record.out_of_line) {
+    PutVarint(out, record.out_of_line.bytes);
+    PutVarint(out, record.out_of_line.checksum);
   } else {
     out.append(record.value);
   }
 }
 
 size_t EncodedBytes(const RecordView& record) {
-  const size_t value =
-      record.apart ? 1 + VarintBytes(record.apart.bytes) + VarintBytes(record.apart.checksum)
-                   : record.value.size();
+  const size_t value = record.out_of_line ? 1 + VarintBytes(record.out_of_line.bytes) +
+                                                VarintBytes(record.out_of_line.checksum)
+                                          : record.value.size();
   return VarintBytes(static_cast<uint64_t>(record.mod)) + VarintBytes(record.sub) +
          VarintBytes(static_cast<uint64_t>(record.create)) +
          VarintBytes(static_cast<uint64_t>(record.version)) +
@@ -93,15 +93,16 @@ bool DecodeKeyRecord(std::string_view bytes, RecordView& record) {
       !TakeVarint(bytes, record.create) || !TakeVarint(bytes, record.version)) {
     return false;
   }
-  const bool apart = record.version == 0;
-  if (apart && !TakeVarint(bytes, record.version)) return false;
+  const bool out_of_line = record.version == 0;
+  if (out_of_line && !TakeVarint(bytes, record.version)) return false;
   if (!TakeVarint(bytes, record.lease)) return false;
-  if (!apart) {
+  if (!out_of_line) {
     record.value = bytes;
     return true;
   }
-  return TakeVarint(bytes, record.apart.bytes) && TakeVarint(bytes, record.apart.checksum) &&
-         bytes.empty() && record.apart.bytes > 0;
+  return TakeVarint(bytes, record.out_of_line.bytes) &&
+         TakeVarint(bytes, record.out_of_line.checksum) && bytes.empty() &&
+         record.out_of_line.bytes > 0;
 }
 
 std::string EncodeLease(const Lease& lease) {

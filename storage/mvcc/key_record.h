@@ -13,10 +13,10 @@ namespace kv {
 
 // A value of at least this size is stored out of line, in its own row of table `w`, and the record
 // only refers to it. This way, neither updating the key nor a RocksDB compaction copies the value.
-inline constexpr size_t kApartBytesMin = 1024;
+inline constexpr size_t kOutOfLineBytesMin = 1024;
 
 // A reference to an out-of-line value. Both fields are 0 for an inline value.
-struct ApartValue {
+struct OutOfLineValue {
   uint32_t bytes = 0;
   uint32_t checksum = 0;  // The CRC-32C of the value.
   explicit operator bool() const { return bytes > 0; }
@@ -24,23 +24,23 @@ struct ApartValue {
 
 // One version of a key: the result of a put or a delete.
 template <typename Value>
-struct VersionOf {
+struct BasicKeyRecord {
   Revision create = 0;  // Revision of the put that created the key.
   Revision mod = 0;     // Revision that wrote this version.
   uint32_t sub = 0;     // Position of the change within that revision.
   int64_t version = 0;  // Number of puts since the key was created; 0 in a tombstone.
   int64_t lease = 0;    // The attached lease, or 0 if there is none.
   bool tombstone = false;
-  ApartValue apart = {};
+  OutOfLineValue out_of_line = {};
   Value value = {};  // Empty if the value is out of line and has not been loaded.
 
-  uint64_t value_bytes() const { return apart ? apart.bytes : value.size(); }
+  uint64_t value_bytes() const { return out_of_line ? out_of_line.bytes : value.size(); }
   bool has_value() const { return value.size() == value_bytes(); }
 };
-using KeyRecord = VersionOf<std::string>;
+using KeyRecord = BasicKeyRecord<std::string>;
 using KeyRecordPtr = std::shared_ptr<const KeyRecord>;
 // A KeyRecord that does not own its value. It is valid as long as the bytes it was decoded from.
-using RecordView = VersionOf<std::string_view>;
+using RecordView = BasicKeyRecord<std::string_view>;
 
 RecordView ViewOf(const KeyRecord& record);
 // Encodes a live version. An out-of-line value is encoded as its size and checksum.

@@ -3,7 +3,7 @@
 //
 //     k <key>            the current record of a live key
 //     h <rev> <sub>      history: each change of a revision, with the version that it replaced
-//     v <key> <~rev>     milestones: some changes of each key, newest first; see past.h
+//     v <key> <~rev>     milestones: some changes of each key, newest first; see history_reader.h
 //     w <rev> <sub>      the value that a change wrote, if it is large; see key_record.h
 //     l <lease>          a lease
 //     a <lease> <key>    a live key that is attached to a lease

@@ -12,7 +12,8 @@ absl::StatusOr<uint64_t> LiveBytes(const View& view, size_t leases) {
   while (iterator.Next()) {
     const RecordView& record = iterator.record();
     bytes += CurrentKey(iterator.key()).size() + EncodedBytes(record);
-    if (record.apart) bytes += ValueKey(record.mod, record.sub).size() + record.apart.bytes;
+    if (record.out_of_line)
+      bytes += ValueKey(record.mod, record.sub).size() + record.out_of_line.bytes;
     if (record.lease != 0) bytes += AttachedKey(record.lease, iterator.key()).size();
   }
   RETURN_IF_ERROR(iterator.status());

@@ -8,8 +8,8 @@
 #include "base/status.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
+#include "storage/mvcc/history_reader.h"
 #include "storage/mvcc/live_bytes.h"
-#include "storage/mvcc/past.h"
 
 namespace kv {
 namespace {
@@ -178,7 +178,7 @@ absl::StatusOr<bool> Mvcc::LoadCounts(LoadedState& loaded) {
 }
 
 absl::Status Mvcc::RebuildCounts(LoadedState& loaded) {
-  Counts counts;
+  KeyCounts counts;
   const auto rows = loaded.data->Scan(BucketLower(), BucketUpper());
   for (; rows->Valid(); rows->Next()) counts.Forget(rows->key());
   RETURN_IF_ERROR(rows->status());
@@ -239,7 +239,7 @@ absl::StatusOr<Footprint> Mvcc::Measure(const KeyRange& range) const {
   Footprint size;
   ASSIGN_OR_RETURN(size.keys, view.Count(range));
   size.estimated = size.keys > kRowsMax;
-  std::vector<Counts::Stratum> strata = {{range.first, size.keys}};
+  std::vector<KeyCounts::Stratum> strata = {{range.first, size.keys}};
   if (size.estimated) {
     const MutexLock lock(state_mutex_);
     strata = counts_.Strata(range, kStrataMax);
@@ -430,7 +430,7 @@ void Mvcc::Publish(const Batch& batch) {
 // Halves each oversized bucket. write_mutex_ keeps the counts consistent with the scanned rows.
 absl::Status Mvcc::SplitOversized() {
   while (can_split_) {
-    std::optional<Counts::Oversized> bucket;
+    std::optional<KeyCounts::Oversized> bucket;
     std::shared_ptr<const DatabaseView> data;
     {
       const MutexLock lock(state_mutex_);

@@ -25,9 +25,9 @@
 #include "base/mutex.h"
 #include "storage/db/database.h"
 #include "storage/mvcc/counts.h"
+#include "storage/mvcc/history_reader.h"
 #include "storage/mvcc/key_record.h"
 #include "storage/mvcc/keys.h"
-#include "storage/mvcc/past.h"
 #include "storage/mvcc/quotas.h"
 #include "storage/mvcc/record_cache.h"
 #include "storage/mvcc/values.h"
@@ -76,7 +76,7 @@ using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 struct RowMeter {
   static constexpr uint64_t kBytesPerRow = 256;  // Long keys and large values count as more rows.
   static uint64_t RowsOf(std::string_view key) { return 1 + key.size() / kBytesPerRow; }
-  bool Take(uint64_t more);  // Returns false if `left` is used up.
+  bool Charge(uint64_t more);  // Returns false if `left` is used up.
 
   uint64_t rows = 0;
   uint64_t* left = nullptr;  // See Batch::LimitRows.
@@ -135,8 +135,8 @@ class KeyIterator {
   bool in_milestones_ = false;
   const PendingKey* in_pending_ = nullptr;
   RecordView record_;
-  PastReader past_;    // Backs record_ if it is an old version.
-  std::string value_;  // Backs record_.value if ReadValue had to load it.
+  HistoryReader past_;  // Backs record_ if it is an old version.
+  std::string value_;   // Backs record_.value if ReadValue had to load it.
   absl::Status status_;
 };
 
@@ -170,7 +170,7 @@ class View {
   // Returns a view of the same snapshot at an earlier revision, which must not be compacted.
   View AtRevision(Revision revision) const;
   // Returns a copy with a scan cache (storage/db/scan_cache.h). The copy is not thread-safe.
-  View ForManyRanges() const;
+  View WithCachedScans() const;
   // Returns a copy whose long reads can be cancelled. They poll `wanted` every few thousand rows
   // and fail with Cancelled if it returns false. An empty function never cancels.
   View WithCancel(std::function<bool()> wanted) const;
@@ -255,7 +255,7 @@ class View {
   // The bucket sums for `range`, captured with the view, so that Count needs no full scan.
   struct PreparedCount {
     KeyRange range;
-    Counts::Sum sum;
+    KeyCounts::Sum sum;
   };
 
   std::shared_ptr<const Mvcc> store_;
@@ -327,8 +327,8 @@ class Batch {
   void EraseLease(int64_t id);
   // Returns up to `max` keys that are attached to the lease at read_revision(), in order, starting
   // at `from`. May stop early once the keys, not counting the last one, exceed `bytes_max`.
-  std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {},
-                                    size_t bytes_max = SIZE_MAX) const;
+  std::vector<std::string> AttachedKeys(int64_t lease, size_t max, std::string_view from = {},
+                                        size_t bytes_max = SIZE_MAX) const;
 
   // The quotas with all changes so far. Null if there are none.
   const Quotas* quotas() const { return quotas_.get(); }
@@ -467,7 +467,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Copies the database to the new directory `path` and returns a view of the copy. The copy
   // includes all earlier Commit calls. Does not block Commit.
   absl::StatusOr<View> Checkpoint(const std::string& path);
-  void CheckOriginals(const absl::Status& error) const { database_->CheckOriginals(error); }
+  void CheckSourceFiles(const absl::Status& error) const { database_->CheckSourceFiles(error); }
   // The logical size of all keys, values, old versions and leases, without RocksDB's overhead. It
   // is equal on members with the same applied index and compaction progress.
   uint64_t data_bytes() const;
@@ -509,7 +509,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
     std::shared_ptr<const DatabaseView> data;
     AppliedState state;
     Compaction compaction;
-    Counts counts;
+    KeyCounts counts;
     std::shared_ptr<const Quotas> quotas;
     std::map<int64_t, Lease> leases;
     uint64_t row_bytes = 0;
@@ -557,7 +557,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
   AppliedState state_ ABSL_GUARDED_BY(state_mutex_);
-  Counts counts_ ABSL_GUARDED_BY(state_mutex_);
+  KeyCounts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::shared_ptr<const Quotas> quotas_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
   std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Per owner.

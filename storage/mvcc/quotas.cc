@@ -6,8 +6,8 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "storage/disk/files.h"
+#include "storage/mvcc/history_reader.h"
 #include "storage/mvcc/mvcc.h"
-#include "storage/mvcc/past.h"
 
 namespace kv {
 namespace {
@@ -20,7 +20,7 @@ absl::Status CountHistory(const DatabaseView& data, Revision after, Revision las
 
 }  // namespace
 
-void QuotaUse::Add(const HistoryRow& change) {
+void QuotaUsage::Add(const HistoryRow& change) {
   if (change.was_live) {
     const int64_t replaced = VersionBytes(change.key, change.previous.value_bytes());
     --keys;
@@ -85,7 +85,7 @@ std::string Quotas::Encode(Revision revision) const {
     PutBytes(row, entry.prefix);
     PutU8(row, entry.declared ? 1 : 0);
     PutU8(row, entry.measured ? 1 : 0);
-    PutU64(row, entry.stamp);
+    PutU64(row, entry.correction_index);
     for (const int64_t number :
          {entry.measured.value_or(0), entry.bytes, entry.keys, entry.writes_per_second,
           use_[i].keys, use_[i].live_bytes, use_[i].history_bytes, use_[i].writes}) {
@@ -108,11 +108,11 @@ absl::StatusOr<std::shared_ptr<Quotas>> ReadQuotas(const DatabaseView& data, Rev
   auto quotas = std::make_shared<Quotas>();
   while (reader.ok() && !reader.AtEnd()) {
     const size_t index = quotas->Insert(std::string(reader.Bytes()));
-    Quotas::Entry& entry = quotas->Change(index);
-    QuotaUse& use = quotas->use(index);
+    Quotas::Entry& entry = quotas->MutableEntry(index);
+    QuotaUsage& use = quotas->use(index);
     entry.declared = reader.U8() != 0;
     const bool is_measured = reader.U8() != 0;
-    entry.stamp = reader.U64();
+    entry.correction_index = reader.U64();
     for (int64_t* number :
          {&entry.measured.emplace(), &entry.bytes, &entry.keys, &entry.writes_per_second, &use.keys,
           &use.live_bytes, &use.history_bytes, &use.writes}) {
@@ -131,7 +131,7 @@ absl::StatusOr<Quotas> View::MeasureQuotas() const {
   RETURN_IF_ERROR(CountHistory(*data_, state_.compacted, revision_, replayed));
   Quotas measured = *quotas_;
   for (size_t i = 0; i < measured.size(); ++i) {
-    QuotaUse& use = measured.use(i);
+    QuotaUsage& use = measured.use(i);
     use.history_bytes = replayed.use(i).history_bytes;
     if (measured[i].measured) continue;  // A compaction changes no live key.
     use.live_bytes = 0;

@@ -41,7 +41,7 @@ struct Quota {
   friend bool operator==(const Quota&, const Quota&) = default;
 };
 
-struct QuotaUse {
+struct QuotaUsage {
   int64_t keys = 0;
   // Until the first measurement, these two fields count only changes since the quota was created.
   // Their sum is then a lower bound, and live_bytes may be negative.
@@ -51,7 +51,7 @@ struct QuotaUse {
 
   int64_t bytes() const { return live_bytes + history_bytes; }
   void Add(const HistoryRow& change);
-  friend bool operator==(const QuotaUse&, const QuotaUse&) = default;
+  friend bool operator==(const QuotaUsage&, const QuotaUsage&) = default;
 };
 
 // A table of quotas, sorted by prefix. Prefixes never nest. The entries rarely change and are
@@ -61,15 +61,15 @@ class Quotas {
   struct Entry : Quota {
     bool declared = false;  // The quota comes from the member configuration, not from the API.
     // The log index of the creation or last correction. Keeps a correction from applying twice.
-    uint64_t stamp = 0;
+    uint64_t correction_index = 0;
     // The compacted revision at the last measurement. Unset before the first one.
     std::optional<Revision> measured = {};
   };
 
   size_t size() const { return use_.size(); }
   const Entry& operator[](size_t index) const { return (*entries_)[index]; }
-  const QuotaUse& use(size_t index) const { return use_[index]; }
-  QuotaUse& use(size_t index) { return use_[index]; }
+  const QuotaUsage& use(size_t index) const { return use_[index]; }
+  QuotaUsage& use(size_t index) { return use_[index]; }
 
   // These return the index of the quota that covers `key`, the quota with exactly this `prefix`,
   // and the first quota that overlaps `range`.
@@ -77,7 +77,7 @@ class Quotas {
   std::optional<size_t> FindPrefix(std::string_view prefix) const;
   std::optional<size_t> FindOverlap(const KeyRange& range) const;
 
-  Entry& Change(size_t index) { return OwnEntries()[index]; }  // Don't change the prefix.
+  Entry& MutableEntry(size_t index) { return OwnEntries()[index]; }  // Don't change the prefix.
   size_t Insert(std::string prefix);  // Returns the index. Prefixes must not overlap.
   void Erase(size_t index);
 
@@ -89,7 +89,7 @@ class Quotas {
   std::vector<Entry>& OwnEntries();
 
   std::shared_ptr<std::vector<Entry>> entries_ = std::make_shared<std::vector<Entry>>();
-  std::vector<QuotaUse> use_;
+  std::vector<QuotaUsage> use_;
 };
 
 KeyRange RangeOfPrefix(const std::string& prefix);

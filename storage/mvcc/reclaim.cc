@@ -28,7 +28,7 @@ constexpr uint64_t kMovedBetweenRounds = uint64_t{512} << 20;
 
 absl::Status Mvcc::Reclaim(Space space) {
   const MutexLock cleaning(cleanup_mutex_);
-  if (space == Space::kEnough) RETURN_IF_ERROR(database_->MergeForReads());
+  if (space == Space::kEnough) RETURN_IF_ERROR(database_->CompactForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
   // Stop if the overhead is acceptable. When space is short, the factor is 1.25 = 50% / 40%: a

@@ -21,7 +21,7 @@ class RecordCache::Entry {
   static std::unique_ptr<Entry> Make(std::string_view key, KeyRecordPtr record, Revision since) {
     thread_local std::string encoded;  // Keeps its memory from call to call.
     encoded.clear();
-    if (record != nullptr && record->value_bytes() < kApartBytesMin) {
+    if (record != nullptr && record->value_bytes() < kOutOfLineBytesMin) {
       AppendKeyRecord(encoded, ViewOf(*record));
       record = nullptr;
     }
@@ -38,7 +38,7 @@ class RecordCache::Entry {
 
   std::string_view key() const { return {reinterpret_cast<const char*>(this + 1), key_bytes_}; }
 
-  Found Read() const {
+  Hit Read() const {
     if (record_bytes_ == 0) return {.record = large_, .since = since_};
     RecordView record;
     const std::string_view encoded(key().data() + key_bytes_, record_bytes_);
@@ -97,7 +97,7 @@ void RecordCache::Resize(Shard& shard, size_t slots) {
   }
 }
 
-std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
+std::optional<RecordCache::Hit> RecordCache::Find(std::string_view key) {
   const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
@@ -134,16 +134,16 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   const MutexLock lock(shard.mutex);
   shard.changed = since;
   const size_t place = FindSlot(shard, hash, key);
-  By by = By::kWriter;
+  Origin origin = Origin::kWriter;
   if (shard.slots[place].entry == nullptr) {
     // Don't let deletions and large values that nobody reads evict useful entries.
-    if (record == nullptr || record->apart) return;
-    if (record->version == 1) by = By::kCreator;
+    if (record == nullptr || record->out_of_line) return;
+    if (record->version == 1) origin = Origin::kCreator;
   }
-  Store(shard, hash, place, Entry::Make(key, std::move(record), since), by);
+  Store(shard, hash, place, Entry::Make(key, std::move(record), since), origin);
 }
 
-void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
+void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, Origin origin) {
   const uint64_t hash = hash_(key);
   const Revision since = record == nullptr ? as_of : record->mod;
   std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
@@ -153,14 +153,14 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
   // since then, and the offer would bring back a stale record.
   if (shard.changed > as_of) return;
   const size_t place = FindSlot(shard, hash, key);
-  if (shard.slots[place].entry == nullptr) Store(shard, hash, place, std::move(entry), by);
+  if (shard.slots[place].entry == nullptr) Store(shard, hash, place, std::move(entry), origin);
 }
 
 void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
-                        By by) {
+                        Origin origin) {
   size_t share = shard.bytes_max;
-  if (by == By::kWriter) share /= 2;
-  if (by == By::kCreator) share /= 8;
+  if (origin == Origin::kWriter) share /= 2;
+  if (origin == Origin::kCreator) share /= 8;
   const size_t limit = std::max(shard.bytes, share);
   if (Slot& old = shard.slots[place]; old.entry != nullptr) {
     const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
@@ -178,7 +178,7 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
   if (2 * shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
   shard.bytes += entry->cost();
   Slot& slot = shard.slots[FindSlot(shard, hash, entry->key())];
-  const bool used = by != By::kCreator;
+  const bool used = origin != Origin::kCreator;
   slot = {.hash = static_cast<uint32_t>(hash), .used = used, .entry = std::move(entry)};
 }
 

@@ -34,11 +34,11 @@ class RecordCache {
   explicit RecordCache(size_t bytes_max, KeyedHash hash = KeyedHash());
   ~RecordCache();
 
-  struct Found {
+  struct Hit {
     KeyRecordPtr record;  // Null if the key does not exist.
     Revision since = 0;   // The record is valid from this revision on.
   };
-  std::optional<Found> Find(std::string_view key);
+  std::optional<Hit> Find(std::string_view key);
   // Loads the entries for these keys into the CPU cache. Does not change the record cache.
   void Prefetch(std::span<const std::string_view> keys) const;
 
@@ -46,9 +46,10 @@ class RecordCache {
   // revision order. A record that is too big to cache only removes the key's old entry. A deletion
   // or a record with an out-of-line value is stored only if the key is already cached.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
-  enum class By { kReader, kWriter, kCreator };  // Determines how far the cache may grow.
+  enum class Origin { kReader, kWriter, kCreator };  // Determines how far the cache may grow.
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
-  void Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by = By::kReader);
+  void Offer(std::string_view key, KeyRecordPtr record, Revision as_of,
+             Origin origin = Origin::kReader);
 
   size_t bytes() const;
   void SetLimit(size_t bytes_max);  // Evicts the excess entries at once.
@@ -81,8 +82,8 @@ class RecordCache {
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
   // Inserts or replaces `entry`, evicting others as needed. `place` is FindSlot for its key.
-  static void Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry, By by)
-      ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
+  static void Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
+                    Origin origin) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void Erase(Shard& shard, size_t place) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
 

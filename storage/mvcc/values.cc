@@ -12,7 +12,8 @@ constexpr size_t kValuesAtOnce = 32;  // RocksDB splits a larger MultiGet.
 
 absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view> value,
                         const RecordView& record) {
-  if (value && value->size() == record.apart.bytes && Crc32c(*value) == record.apart.checksum) {
+  if (value && value->size() == record.out_of_line.bytes &&
+      Crc32c(*value) == record.out_of_line.checksum) {
     return absl::OkStatus();
   }
   absl::Status error =
@@ -67,7 +68,7 @@ absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr re
 absl::StatusOr<KeyRecordPtr> WithPreviousValue(const DatabaseView& data, KeyRecordPtr record,
                                                uint64_t& bytes) {
   if (record == nullptr || bytes >= kPreviousBytesMax) return record;
-  bytes += record->apart.bytes;
+  bytes += record->out_of_line.bytes;
   return WithValue(data, std::move(record));
 }
 

@@ -7,9 +7,9 @@
 #include "storage/db/scan_cache.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
+#include "storage/mvcc/history_reader.h"
 #include "storage/mvcc/key_search.h"
 #include "storage/mvcc/mvcc.h"
-#include "storage/mvcc/past.h"
 #include "storage/mvcc/users.h"
 #include "storage/mvcc/values.h"
 
@@ -162,7 +162,7 @@ View View::WithCancel(std::function<bool()> wanted) const {
   return view;
 }
 
-View View::ForManyRanges() const {
+View View::WithCachedScans() const {
   // Smaller than a batch's scan cache, because many reads run concurrently.
   constexpr size_t kScanCacheBytes = size_t{1} << 20;
   View view = *this;
@@ -190,7 +190,7 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
   if (revision_ < state_.revision && (record == nullptr || record->mod > revision_)) {
     std::optional<ChangeId> latest;
     if (record != nullptr) latest = {.revision = record->mod, .sub = record->sub};
-    PastReader past(*data_, revision_);
+    HistoryReader past(*data_, revision_);
     ASSIGN_OR_RETURN(const std::optional<RecordView> found, past.Read(key, latest));
     record = found ? CopyKeyRecord(*found) : nullptr;
   }
@@ -253,7 +253,7 @@ absl::StatusOr<int64_t> View::CountUncached(const KeyRange& range) const {
     return CountByIteration(range);
   }
   int64_t count = prepared_->sum.whole;
-  for (const Counts::Part& end : prepared_->sum.ends) {
+  for (const KeyCounts::Part& end : prepared_->sum.ends) {
     ASSIGN_OR_RETURN(const int64_t counted, CountPart(*data_, end));
     count += counted;
   }
@@ -425,14 +425,14 @@ absl::Status View::CheckValues(Values which) const {
   const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
   absl::Status status = values->status();
   const auto check = [&](const RecordView& record) {
-    if (status.ok() && record.apart && record.mod > after)
+    if (status.ok() && record.out_of_line && record.mod > after)
       status = ReadValue(*data_, record).status();
   };
   // The history tells which keys changed since the last check, unless it has been compacted.
   const bool scans_keys = after == 0 || after < state_.compacted;
   const auto check_change = [&](ChangeId at, const HistoryRow& row) {
     check(row.previous);
-    if (scans_keys || row.value_bytes < kApartBytesMin) return;
+    if (scans_keys || row.value_bytes < kOutOfLineBytesMin) return;
     const absl::StatusOr<KeyRecordPtr> current = ReadRecord(*data_, CurrentKey(row.key));
     status.Update(current.status());
     if (current.value_or(nullptr) && (*current)->mod == at.revision) check(ViewOf(**current));

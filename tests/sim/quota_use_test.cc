@@ -17,7 +17,7 @@ std::string CountedUse(const View& view) {
   std::string text = fmt::format("revision {}", view.revision());
   for (size_t i = 0; view.quotas() != nullptr && i < view.quotas()->size(); ++i) {
     const Quotas::Entry& quota = (*view.quotas())[i];
-    const QuotaUse& use = view.quotas()->use(i);
+    const QuotaUsage& use = view.quotas()->use(i);
     text += TrueUse{use.keys, use.bytes(), quota.measured ? use.history_bytes : 0, use.writes}.Text(
         quota.prefix);
   }

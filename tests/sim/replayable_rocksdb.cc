@@ -47,7 +47,9 @@ class ReplayableDatabase final : public Database {
   absl::StatusOr<bool> Reclaim() override { return real_->Reclaim(); }
   absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override { return real_->Scrub(); }
   absl::Status CheckFilesExist() const override { return real_->CheckFilesExist(); }
-  void CheckOriginals(const absl::Status& error) const override { real_->CheckOriginals(error); }
+  void CheckSourceFiles(const absl::Status& error) const override {
+    real_->CheckSourceFiles(error);
+  }
   uint64_t SizeOnDisk() const override { return real_->SizeOnDisk(); }
   DatabaseMemory Memory() const override { return {}; }
   void SetCacheSize(CacheSize size) override { real_->SetCacheSize(size); }

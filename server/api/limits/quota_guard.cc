@@ -18,7 +18,7 @@ std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
   std::vector<kvd::v1::QuotaStatus> all(quotas == nullptr ? 0 : quotas->size());
   for (size_t i = 0; i < all.size(); ++i) {
     const Quotas::Entry& quota = (*quotas)[i];
-    const QuotaUse& use = quotas->use(i);
+    const QuotaUsage& use = quotas->use(i);
     kvd::v1::QuotaStatus& status = all[i];
     *status.mutable_quota() = QuotaMessage(quota);
     status.set_declared(quota.declared);

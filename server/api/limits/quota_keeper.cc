@@ -108,7 +108,7 @@ void QuotaKeeper::Measure() {
     if (counted[i].measured == correction.compacted()) continue;
     auto& difference = *correction.add_differences();
     difference.set_prefix(counted[i].prefix);
-    difference.set_stamp(counted[i].stamp);
+    difference.set_stamp(counted[i].correction_index);
     difference.set_live_bytes(measured->use(i).live_bytes - counted.use(i).live_bytes);
     difference.set_history_bytes(measured->use(i).history_bytes - counted.use(i).history_bytes);
   }

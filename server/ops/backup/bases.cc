@@ -288,7 +288,7 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
 absl::Status Bases::ContinueBase() {
   if (!upload_wanted_()) return Failed("cannot make a base", NoSpaceError());
   const absl::StatusOr<bool> complete = upload_->Step();
-  parts_.backend.CheckOriginals(complete.status());
+  parts_.backend.CheckSourceFiles(complete.status());
   if (!complete.value_or(false)) return Failed("cannot make a base", complete.status());
   spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),

@@ -636,7 +636,7 @@ TEST_CASE("Durable() advances with a flush") {
 
 TEST_CASE("RangeAtOnce answers only from memory") {
   MachineFixture fixture;
-  const std::string large(kApartBytesMin, 'v');
+  const std::string large(kOutOfLineBytesMin, 'v');
   fixture.Do(PUT, PutOf("k", large));
   etcdserverpb::RangeRequest get;
   get.set_key("k");

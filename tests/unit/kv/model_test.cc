@@ -43,7 +43,7 @@ class Workload {
   }
   // Some are so large that they may be stored apart from their keys.
   std::string Value() {
-    const uint64_t base = dice_.OneIn(6) ? kApartBytesMin - 2 : 0;
+    const uint64_t base = dice_.OneIn(6) ? kOutOfLineBytesMin - 2 : 0;
     return std::string(base + dice_.Below(6), static_cast<char>('p' + dice_.Below(4)));
   }
   int64_t Revision(int64_t current) {

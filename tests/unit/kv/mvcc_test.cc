@@ -13,7 +13,7 @@
 
 #include "base/status.h"
 #include "storage/disk/files.h"
-#include "storage/mvcc/past.h"
+#include "storage/mvcc/history_reader.h"
 #include "tests/support/rounds.h"
 #include "tests/support/seed.h"
 #include "tests/unit/kv/machine_fixture.h"
@@ -194,7 +194,7 @@ std::string PutLargeValues(Mvcc& store, uint64_t keys, size_t bytes) {
 }
 
 TEST_CASE("a compaction frees the values that the compacted revision deleted") {
-  const size_t value_bytes = GENERATE(kApartBytesMin - 8, size_t{100'000});
+  const size_t value_bytes = GENERATE(kOutOfLineBytesMin - 8, size_t{100'000});
   // With the larger memtable, there are so few files that the database has never merged them.
   const size_t memtable_bytes = GENERATE(size_t{1} << 20, size_t{16} << 20);
   CAPTURE(value_bytes, memtable_bytes);
@@ -643,7 +643,7 @@ TEST_CASE("reading an old version takes few steps, even after many changes and d
     INFO("at revision " << at);
     if (current != nullptr && current->mod <= static_cast<Revision>(at)) continue;
     data.reads = data.searches = 0;
-    PastReader past(data, static_cast<Revision>(at));
+    HistoryReader past(data, static_cast<Revision>(at));
     const absl::StatusOr<std::optional<RecordView>> found = past.Read(key, change);
     REQUIRE(found.ok());
     REQUIRE(found->value_or(RecordView()).value == values[at]);
@@ -726,7 +726,7 @@ TEST_CASE("writes fill half of the cache, and reads fill all of it") {
   const KeyRecordPtr record = RecordAt(1, 100);
   RecordCache cache(kBytes);
   for (uint64_t key = 0; key < 10'000; ++key) {
-    cache.Offer(Key(key), nullptr, 1, RecordCache::By::kWriter);
+    cache.Offer(Key(key), nullptr, 1, RecordCache::Origin::kWriter);
     cache.Set(Key(key), record, 1);
   }
   CHECK(cache.bytes() <= kBytes / 2);
@@ -784,8 +784,8 @@ TEST_CASE("a record from an old view never replaces a newer one in the cache") {
 
 TEST_CASE("a large value enters the cache when it is read, or replaces its key's entry") {
   const auto large = [](Revision mod) {
-    auto made = RecordAt(mod, kApartBytesMin);
-    made->apart.bytes = kApartBytesMin;
+    auto made = RecordAt(mod, kOutOfLineBytesMin);
+    made->out_of_line.bytes = kOutOfLineBytesMin;
     return made;
   };
   RecordCache cache(size_t{1} << 20);

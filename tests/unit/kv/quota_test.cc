@@ -73,7 +73,7 @@ TEST_CASE_METHOD(QuotaFixture, "quota: a correction that two leaders propose cou
   kvd::internal::QuotaCorrection correction;
   auto& difference = *correction.add_differences();
   difference.set_prefix("a");
-  difference.set_stamp((*store().quotas())[0].stamp);
+  difference.set_stamp((*store().quotas())[0].correction_index);
   difference.set_live_bytes(100);
   const std::string command =
       EncodeCommand(kvd::internal::QUOTA_CORRECTION, correction.SerializeAsString(), kQuotaVersion);

@@ -318,7 +318,7 @@ TEST_CASE("damage does not leave a database, whenever it happens") {
       return Save(snapshot, victim.directory.path("backup"));
     }();
     CheckNames(status, name);
-    victim.database->CheckOriginals(status);
+    victim.database->CheckSourceFiles(status);
     CHECK((victim.reports > 0) == (step == 0 || IsDataFile(name)));  // These are hard links.
   }
 }

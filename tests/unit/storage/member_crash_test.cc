@@ -48,7 +48,7 @@ std::string Command(kvd::internal::Kind kind, const google::protobuf::MessageLit
 EntryPtr SomeEntry(Index index, Term term, Dice& dice) {
   const auto key = [&dice] { return fmt::format("key{:02}", dice.Below(30)); };
   const auto value = [&dice] {
-    return std::string(dice.Below(2 * kApartBytesMin), static_cast<char>('a' + dice.Below(26)));
+    return std::string(dice.Below(2 * kOutOfLineBytesMin), static_cast<char>('a' + dice.Below(26)));
   };
   std::string data;
   const uint64_t draw = dice.Below(10);

@@ -126,7 +126,7 @@ absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
                                                   size_t response_bytes_max,
                                                   const ShouldContinue& wanted) {
-  return ReadTxn(parts, parts.store.Latest().ForManyRanges().WithCancel(wanted), request,
+  return ReadTxn(parts, parts.store.Latest().WithCachedScans().WithCancel(wanted), request,
                  response_bytes_max, wanted);
 }
 
@@ -213,7 +213,7 @@ template <typename Response, typename Request>
 absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
     const KvService::Parts& parts, const Call& call, const Request& request,
     const ShouldContinue& wanted) {
-  const View view = parts.store.Latest().ForManyRanges().WithCancel(wanted);
+  const View view = parts.store.Latest().WithCachedScans().WithCancel(wanted);
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   RETURN_IF_ERROR(permissions.Check(request));
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();

@@ -107,7 +107,8 @@ std::string MaintenanceService::SnapshotWarning() const {
   // The sorted copy has no large value. A quarter more gives the operator time to act.
   const auto keys = static_cast<uint64_t>(parts_.store.applied_state().keys);
   const DiskSpace disk = parts_.space.disk();
-  const uint64_t bytes = std::min({parts_.store.data_bytes(), disk.used, keys * kApartBytesMin});
+  const uint64_t bytes =
+      std::min({parts_.store.data_bytes(), disk.used, keys * kOutOfLineBytesMin});
   if (parts_.options.snapshot_format != SnapshotFormat::kEtcd || bytes < kSortedInMemory) return {};
   const absl::Status room = CheckRoomToExport(disk, parts_.replica.backlog_bytes(), bytes / 4 * 5);
   return room.ok() ? "" : fmt::format("`snapshot save` may fail: {}", Message(room));

@@ -21,9 +21,9 @@ namespace kv {
 
 // Reads keys at the revision `at`, which must not be compacted. `data` must outlive the reader.
 // Not thread-safe.
-class PastReader {
+class HistoryReader {
  public:
-  PastReader(const DatabaseView& data, Revision at) : data_(&data), at_(at) {}
+  HistoryReader(const DatabaseView& data, Revision at) : data_(&data), at_(at) {}
 
   // Returns the record that `key` had at revision `at`, if it existed. The result is valid until
   // the next call. `later` is any change to the key after `at`, where the walk starts. It may be

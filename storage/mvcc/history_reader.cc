@@ -1,4 +1,4 @@
-#include "storage/mvcc/past.h"
+#include "storage/mvcc/history_reader.h"
 
 #include "base/status.h"
 #include "storage/mvcc/mvcc.h"
@@ -35,8 +35,8 @@ absl::StatusOr<std::optional<ChangeId>> FindMilestone(const DatabaseView& data,
 
 }  // namespace
 
-absl::StatusOr<std::optional<RecordView>> PastReader::Read(std::string_view key,
-                                                           std::optional<ChangeId> later) {
+absl::StatusOr<std::optional<RecordView>> HistoryReader::Read(std::string_view key,
+                                                              std::optional<ChangeId> later) {
   bool tried_milestone = false;
   reads_ = 0;
   for (int steps = 0;; ++steps) {
@@ -59,14 +59,14 @@ absl::StatusOr<std::optional<RecordView>> PastReader::Read(std::string_view key,
   }
 }
 
-absl::StatusOr<std::string_view> PastReader::GetRow(ChangeId change) {
+absl::StatusOr<std::string_view> HistoryReader::GetRow(ChangeId change) {
   ASSIGN_OR_RETURN(auto row, data_->Get(HistoryKey(change.revision, change.sub)));
   row_ = std::move(row).value_or("");
   return row_;
 }
 
 // Like GetRow, but uses a cursor when successive reads start at consecutive changes.
-absl::StatusOr<std::string_view> PastReader::GetFirstRow(ChangeId change) {
+absl::StatusOr<std::string_view> HistoryReader::GetFirstRow(ChangeId change) {
   const bool starts_next_revision = change.sub == 0 && change.revision == last_.revision + 1;
   const bool continues_revision =
       change.sub != 0 && change.revision == last_.revision && change.sub == last_.sub + 1;

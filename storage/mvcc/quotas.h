@@ -3,7 +3,7 @@
 //
 // A Batch updates the usage on every key change. Counting the data that predates a quota, or the
 // history that a compaction frees, would take too long there, so the leader measures both in a View
-// and proposes a correction (server/api/limits/quota_keeper.h).
+// and proposes a correction (server/api/limits/quota_reconciler.h).
 //
 // kQuotasRow stores the usage as of some uncompacted revision, and ReadQuotas replays the later
 // changes from the history. A put therefore doesn't have to write a quota row.

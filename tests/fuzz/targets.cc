@@ -266,7 +266,7 @@ void Credentials(std::string_view input) {
   const std::string text(input);
   ParsePeerSecret(text).IgnoreError();
   auth::JwtKeys::FromKeySet(text).IgnoreError();
-  auth::Tokens::RevisionOf(text);
+  auth::TokenProvider::RevisionOf(text);
   KV_CHECK(!keys.Verify(text), "a forged token was accepted");
   tls::Stream stream(context, {});
   KV_CHECK(!stream.Handshake(input).ok() || !stream.established(), "a stranger was accepted");

@@ -77,7 +77,7 @@ void SimCall::Write(std::string message) {
 
 void SimCall::SetReading(bool reading) {
   reading_ = reading;
-  memory_.connection->SetReads(reading);
+  memory_.connection->SetKeepsReading(reading);
   Flush();
 }
 
@@ -87,7 +87,7 @@ void SimCall::Cancel() {
   Close();
 }
 
-void SimCall::Send(api::Outgoing outgoing) {
+void SimCall::Send(api::ResponsePart outgoing) {
   KV_CHECK(running_, "a service responded after its status");
   running_ = !outgoing.status;
   if (!running_) {
@@ -114,7 +114,7 @@ void SimCall::Read(Next next) {
   closed_ ? Close() : PassMessage();
 }
 
-void SimCall::OnGone(Task task) {
+void SimCall::OnCancel(Task task) {
   if (running_) gone_ = std::move(task);
   if (closed_) Close();
 }
@@ -127,7 +127,7 @@ void SimCall::Post(Task task) {
 void SimCall::Flush() {
   Recount();
   if (!reading_ || (!out_.message && !out_.status)) return;
-  api::Outgoing taken = std::exchange(out_, {});
+  api::ResponsePart taken = std::exchange(out_, {});
   if (taken.ready) Post([ready = std::move(taken.ready)]() mutable { std::move(ready)(true); });
   if (taken.tail) *taken.message += taken.tail->bytes();
   Tell(std::move(taken.message), std::move(taken.status));
@@ -161,7 +161,7 @@ void SimCall::CheckQueueIsCounted() {
   int64_t queued = 0;
   reading_ = false;
   while (out_.ready && running_) {
-    api::Outgoing taken = std::exchange(out_, {});
+    api::ResponsePart taken = std::exchange(out_, {});
     std::move(taken.ready)(true);
     if (out_.message) queued += static_cast<int64_t>(out_.message->size());
   }
@@ -176,7 +176,7 @@ void SimCall::Close() {
   const std::shared_ptr<SimCall> self = shared_from_this();
   closed_ = true;
   memory_.connection->Close();
-  api::Outgoing lost = std::exchange(out_, {});
+  api::ResponsePart lost = std::exchange(out_, {});
   if (lost.ready) Post([ready = std::move(lost.ready)]() mutable { std::move(ready)(false); });
   if (next_) {
     Post([next = std::exchange(next_, nullptr)]() mutable { std::move(next)(std::nullopt); });

@@ -68,10 +68,10 @@ class SimCall final : public api::RpcCall, public std::enable_shared_from_this<S
   void SetReading(bool reading);
   void Cancel();  // The receiver gets nothing more.
 
-  void Send(api::Outgoing outgoing) override;
+  void Send(api::ResponsePart outgoing) override;
   void Fail(absl::Status status) override;
   void Read(Next next) override;
-  void OnGone(Task task) override;
+  void OnCancel(Task task) override;
   void Post(Task task) override;
 
  private:
@@ -98,7 +98,7 @@ class SimCall final : public api::RpcCall, public std::enable_shared_from_this<S
   bool running_ = true;  // The service has not sent its status.
   bool reading_ = true;
   bool shed_ = false;  // The budget has chosen it, and it closes soon.
-  api::Outgoing out_;
+  api::ResponsePart out_;
   std::deque<std::string> in_;
   Next next_;
   Task gone_;

@@ -306,7 +306,7 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
                 backup.verify_interval_seconds());
 }
 
-void AddClients(const HttpCounts& port, const RefusalCounts& refusals, MetricsPage& page) {
+void AddClients(const HttpStats& port, const RefusalCounts& refusals, MetricsPage& page) {
   page.AddGauge("kvd_client_connections", "Open connections of the client port.",
                 port.connections.load());
   std::map<std::string, uint64_t> reasons = {{"memory", port.shed.load()},
@@ -522,7 +522,7 @@ struct Metrics::State {
   Counter& health_good = NewCounter("etcd_server_health_success", "Successful /health requests.");
   Counter& health_bad = NewCounter("etcd_server_health_failures", "Failed /health requests.");
 
-  const std::shared_ptr<HttpCounts> client_port = std::make_shared<HttpCounts>();
+  const std::shared_ptr<HttpStats> client_port = std::make_shared<HttpStats>();
   RefusalCounts refusals{};
 
   Mutex rpcs_mutex;
@@ -655,7 +655,7 @@ LeaseMetrics Metrics::ForLeases() {
           .expired = [state] { state->leases_expired.Increment(); }};
 }
 
-const std::shared_ptr<HttpCounts>& Metrics::ForClientPort() { return state_->client_port; }
+const std::shared_ptr<HttpStats>& Metrics::ForClientPort() { return state_->client_port; }
 
 void Metrics::PeerSent(MemberId to, size_t bytes) {
   state_->peer_sent.Of(to).Increment(static_cast<double>(bytes));

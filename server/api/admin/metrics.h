@@ -81,7 +81,7 @@ class Metrics {
   // The hooks for Replica::Parts::metrics. This object must outlive the returned functions.
   ReplicaMetrics ForReplica();
   LeaseMetrics ForLeases();
-  const std::shared_ptr<HttpCounts>& ForClientPort();
+  const std::shared_ptr<HttpStats>& ForClientPort();
   // The peer network reports its events through these functions.
   void PeerSent(MemberId to, size_t bytes);
   void PeerReceived(MemberId from, size_t bytes);

@@ -199,7 +199,7 @@ struct JwtKeys::Key {
   bool Verify(std::string_view text, std::string signature) const {
     if (method.starts_with("HS")) {
       const std::optional<std::string> expected = Sign(text);
-      return expected && SameSecret(*expected, signature);
+      return expected && ConstantTimeEquals(*expected, signature);
     }
     const bool is_ecdsa = method.starts_with("ES");
     if (signature.size() != (is_ecdsa ? 2 : 1) * bytes()) return false;

@@ -53,29 +53,29 @@ absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
                          cost_max, kPasswordHashPrefix);
 }
 
-Passwords::Passwords(Runtime* runtime, int cost, int threads, Sources sources)
+PasswordHasher::PasswordHasher(Runtime* runtime, int cost, int threads, Sources sources)
     : cost_(cost),
       sources_(std::move(sources)),
       threads_(runtime->NewWorkQueue("bcrypt", threads)) {}
 
-absl::Status Passwords::CheckHash(const std::string& hash) const {
+absl::Status PasswordHasher::CheckHash(const std::string& hash) const {
   const int cost_max = std::max(cost_, kImportedCostMax);
   if (IsBcryptHash(hash, cost_max)) return absl::OkStatus();
   return InvalidArgument(
       "hashedPassword must be a bcrypt hash in base64, with a cost of at most {}", cost_max);
 }
 
-absl::StatusOr<PasswordFile> Passwords::ReadRootPassword(const std::string& path) const {
+absl::StatusOr<PasswordFile> PasswordHasher::ReadRootPassword(const std::string& path) const {
   return ReadPasswordFile(path, cost_);
 }
 
-void Passwords::Hash(const api::Call& call, std::string password, Done done) {
+void PasswordHasher::Hash(const api::Call& call, std::string password, Done done) {
   if (absl::Status valid = CheckPassword(password); !valid.ok()) return std::move(done)(valid);
   Add(call.connection, {std::move(password), {}, call.client_waits, std::move(done)});
 }
 
-void Passwords::Verify(const api::Call& call, std::string_view user, std::string password,
-                       std::string hash, Done done) {
+void PasswordHasher::Verify(const api::Call& call, std::string_view user, std::string password,
+                            std::string hash, Done done) {
   // Truncate as bcrypt does, so that longer passwords set under etcd 3.4 still work, as in etcd.
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
@@ -85,12 +85,13 @@ void Passwords::Verify(const api::Call& call, std::string_view user, std::string
                         std::hash<std::string_view>()(user)});
 }
 
-bool Passwords::MatchesCache(const Job& job) const {
+bool PasswordHasher::MatchesCache(const Job& job) const {
   const auto cached = cache_.find(job.hash);
-  return cached != cache_.end() && SameSecret(cached->second, Hmac(key_, job.hash + job.password));
+  return cached != cache_.end() &&
+         ConstantTimeEquals(cached->second, Hmac(key_, job.hash + job.password));
 }
 
-void Passwords::Add(const ConnectionId& from, Job job) {
+void PasswordHasher::Add(const ConnectionId& from, Job job) {
   {
     const MutexLock lock(mutex_);
     const bool uses_cache =
@@ -114,7 +115,7 @@ void Passwords::Add(const ConnectionId& from, Job job) {
 
 // A client's penalty is the number of hashes computed for it, plus its queued jobs unless it has
 // sent a correct password before. This lets a legitimate client overtake a burst of guesses.
-void Passwords::UpdatePenalty(uint64_t client) {
+void PasswordHasher::UpdatePenalty(uint64_t client) {
   size_t work = trusted_.contains(client) ? 0 : queue_.SizeOf(client);
   if (const auto computed = computed_.find(client); computed != computed_.end()) {
     work += computed->second;
@@ -122,12 +123,12 @@ void Passwords::UpdatePenalty(uint64_t client) {
   queue_.SetPenalty(client, work);
 }
 
-void Passwords::Trust(uint64_t client) {
+void PasswordHasher::Trust(uint64_t client) {
   if (trusted_.size() >= kRememberedMax) trusted_.clear();
   trusted_.insert(client);
 }
 
-void Passwords::RunNext() {
+void PasswordHasher::RunNext() {
   Job job;
   uint64_t client = 0;
   {
@@ -154,7 +155,7 @@ void Passwords::RunNext() {
   for (Job& each : abandoned) std::move(each.done)(ClientLeft());
 }
 
-absl::StatusOr<std::string> Passwords::Run(uint64_t client, const Job& job) {
+absl::StatusOr<std::string> PasswordHasher::Run(uint64_t client, const Job& job) {
   if (!job.client_waits()) return ClientLeft();
   {
     const MutexLock lock(mutex_);
@@ -163,7 +164,7 @@ absl::StatusOr<std::string> Passwords::Run(uint64_t client, const Job& job) {
   }
   std::string hash =
       Bcrypt(job.password, job.hash.empty() ? NewBcryptSalt(cost_, sources_.secret()) : job.hash);
-  if (!job.hash.empty() && !SameSecret(hash, job.hash)) return WrongPassword();
+  if (!job.hash.empty() && !ConstantTimeEquals(hash, job.hash)) return WrongPassword();
   const MutexLock lock(mutex_);
   if (cache_.size() >= kRememberedMax) cache_.clear();
   cache_[hash] = Hmac(key_, hash + job.password);

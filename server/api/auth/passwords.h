@@ -38,10 +38,10 @@ struct PasswordFile {
 absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
                                               const Sources& sources = {});
 
-class Passwords {
+class PasswordHasher {
  public:
-  Passwords(Runtime* runtime, int cost, int threads, Sources sources = {});
-  ~Passwords() { threads_->Stop(); }
+  PasswordHasher(Runtime* runtime, int cost, int threads, Sources sources = {});
+  ~PasswordHasher() { threads_->Stop(); }
 
   // Rejects anything but a bcrypt hash, and hashes whose cost is far too high.
   absl::Status CheckHash(const std::string& hash) const;

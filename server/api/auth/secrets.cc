@@ -34,7 +34,7 @@ absl::Time CoarseNow() {
   return absl::TimeFromTimespec(now);
 }
 
-bool SameSecret(std::string_view a, std::string_view b) {
+bool ConstantTimeEquals(std::string_view a, std::string_view b) {
   return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
 }
 

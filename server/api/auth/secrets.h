@@ -28,7 +28,7 @@ struct Sources {
 };
 
 // Compares in constant time, so the duration does not reveal where the secrets differ.
-bool SameSecret(std::string_view a, std::string_view b);
+bool ConstantTimeEquals(std::string_view a, std::string_view b);
 
 // Decodes base64url without padding (RFC 7515 §2). Rejects non-canonical encodings.
 std::optional<std::string> DecodeBase64Url(const std::string& text);

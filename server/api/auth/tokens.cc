@@ -67,12 +67,12 @@ uint64_t SumOfRemoved(const raft::Members& members) {
 
 }  // namespace
 
-absl::Time Tokens::Now() const {
+absl::Time TokenProvider::Now() const {
   const std::optional<absl::Time> time = parts_.cluster_time();
   return time ? *time : parts_.sources.now();
 }
 
-std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
+std::optional<std::string> TokenProvider::KeyCommand(absl::Time now) const {
   const std::shared_ptr<const Users> users = parts_.store->users();
   const raft::Members members = parts_.store->members();
   // Only a current member creates a key: a leader that has removed itself must not know it.
@@ -93,19 +93,19 @@ std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
   return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString());
 }
 
-TokenId Tokens::IdOf(const std::string& token) const {
+TokenId TokenProvider::IdOf(const std::string& token) const {
   const std::string hash = Hmac(ClusterClaim(parts_.cluster_id), token);
   ByteReader in(hash);
   return {in.U64(), in.U64()};
 }
 
 // Returns now + TTL + 1 to 2 periods. The margin means that short-lived clients need no extension.
-absl::Time Tokens::ExpiryAfterUse(absl::Time now) const {
+absl::Time TokenProvider::ExpiryAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
 }
 
-std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
+std::string TokenProvider::IssueOwn(const Principal& principal, absl::Time now) {
   const int64_t end = absl::ToUnixMillis(ExpiryAfterUse(now));
   std::string body;
   PutU64(body, principal.revision);
@@ -122,11 +122,11 @@ std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
   return token;
 }
 
-bool Tokens::NeedsRecord(const std::string& token) const {
+bool TokenProvider::NeedsRecord(const std::string& token) const {
   return parts_.jwt == nullptr && !parts_.store->token_ends()->contains(IdOf(token));
 }
 
-absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time now) {
+absl::StatusOr<std::string> TokenProvider::Issue(const Principal& principal, absl::Time now) {
   if (parts_.jwt == nullptr) return IssueOwn(principal, now);
   const std::pair cache_key(principal.user, principal.revision);
   {
@@ -146,7 +146,7 @@ absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time
   return token;
 }
 
-absl::StatusOr<Principal> Tokens::Use(const std::string& token, absl::Time now) {
+absl::StatusOr<Principal> TokenProvider::Use(const std::string& token, absl::Time now) {
   {
     const MutexLock lock(mutex_);
     const auto cached = cache_.find(token);
@@ -170,7 +170,7 @@ absl::StatusOr<Principal> Tokens::Use(const std::string& token, absl::Time now) 
   return Extend(cached, now);
 }
 
-Principal Tokens::Extend(VerifiedToken& cached, absl::Time now) {
+Principal TokenProvider::Extend(VerifiedToken& cached, absl::Time now) {
   if (cached.id && cached.end < now + settings_.token_ttl) {
     cached.end = ExpiryAfterUse(now);
     unreplicated_[*cached.id] = absl::ToUnixMillis(cached.end);
@@ -178,7 +178,7 @@ Principal Tokens::Extend(VerifiedToken& cached, absl::Time now) {
   return cached.principal;
 }
 
-std::optional<Tokens::VerifiedToken> Tokens::FindRecorded(const std::string& token) {
+std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const std::string& token) {
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr) return std::nullopt;
   const TokenId id = IdOf(token);
@@ -196,7 +196,7 @@ std::optional<Tokens::VerifiedToken> Tokens::FindRecorded(const std::string& tok
 }
 
 // Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
-Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
+Principal TokenProvider::VerifySignature(const std::string& token, absl::Time now) const {
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr || now >= parts->initial_expiry) return Principal::Invalid();
   const std::shared_ptr<const Users> users = parts_.store->users();
@@ -204,7 +204,7 @@ Principal Tokens::VerifySignature(const std::string& token, absl::Time now) cons
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
   // Reject a future revision, because the token would survive the next password change. Also reject
   // if a member was removed after the signing key was created, because that member knows the key.
-  if (!signature || !SameSecret(parts->signature, *signature) ||
+  if (!signature || !ConstantTimeEquals(parts->signature, *signature) ||
       parts->principal.revision > users->revision ||
       users->signing_key.removed_members != SumOfRemoved(parts_.store->members())) {
     return Principal::Invalid();
@@ -212,8 +212,8 @@ Principal Tokens::VerifySignature(const std::string& token, absl::Time now) cons
   return {std::move(parts->principal.user), parts->principal.revision, /*expires_with_token=*/true};
 }
 
-absl::StatusOr<std::optional<Tokens::VerifiedToken>> Tokens::VerifyJwt(const std::string& token,
-                                                                       absl::Time now) const {
+absl::StatusOr<std::optional<TokenProvider::VerifiedToken>> TokenProvider::VerifyJwt(
+    const std::string& token, absl::Time now) const {
   const std::optional<Claims> claims = PeekClaims(token);
   if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockAhead) {
     return std::nullopt;
@@ -234,16 +234,16 @@ absl::StatusOr<std::optional<Tokens::VerifiedToken>> Tokens::VerifyJwt(const std
                        std::min(claims->expires, now + kServiceAccountCacheTime)};
 }
 
-uint64_t Tokens::RevisionOf(const std::string& token) {
+uint64_t TokenProvider::RevisionOf(const std::string& token) {
   if (IsJwt(token)) return PeekClaims(token).value_or(Claims()).revision;
   return Split(token).value_or(OwnToken()).principal.revision;
 }
 
-std::string Tokens::UserOf(const std::string& token) {
+std::string TokenProvider::UserOf(const std::string& token) {
   return Split(token).value_or(OwnToken()).principal.user;
 }
 
-std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
+std::optional<std::string> TokenProvider::RecordCommand(absl::Time now) {
   const std::shared_ptr<const TokenEnds> replicated = parts_.store->token_ends();
   const int64_t milliseconds = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);

@@ -49,7 +49,7 @@ class KvStore;
 
 namespace kv::auth {
 
-class Tokens {
+class TokenProvider {
  public:
   struct Parts {  // Dependencies. They must outlive this object.
     const KvStore* store = nullptr;
@@ -60,7 +60,8 @@ class Tokens {
     Sources sources = {};
     std::function<std::optional<absl::Time>()> cluster_time = [] { return std::nullopt; };
   };
-  Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
+  TokenProvider(Settings settings, const Parts& parts)
+      : settings_(std::move(settings)), parts_(parts) {}
 
   // The value to pass as `now` below: the cluster time, or the wall clock until that is available.
   absl::Time Now() const;

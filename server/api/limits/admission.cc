@@ -143,14 +143,14 @@ std::string RateChargesOf(const Cost& cost, const Quotas& quotas, QuotaDemands d
 }  // namespace
 
 template <typename Request>
-std::optional<AdmittedWrite> WriteAdmission<Request>::AtOnce(const Quotas* quotas,
-                                                             const Throttle& throttle) const {
+std::optional<AdmittedWrite> WriteAdmission<Request>::AdmitFast(const Quotas* quotas,
+                                                                const Throttle& throttle) const {
   Cost cost;
   AddCost(store, request, cost);
   if (cost.deletes_range || cost.deletions > kPointOpsMax) return std::nullopt;
   if (MayReturnTooMuch(cost, request_bytes_max, reply_bytes_max)) return std::nullopt;
   // While the throttle has headroom, an overestimate delays nobody, so there is no need to measure.
-  if (cost.bytes > 0 && !throttle.HasPlenty(cost.bytes)) return std::nullopt;
+  if (cost.bytes > 0 && !throttle.HasHeadroom(cost.bytes)) return std::nullopt;
   AdmittedWrite admitted{.cost = cost.bytes};
   if (cost.bytes > 0) admitted.limits = {.deletion_bytes = deletion_bytes_max};
   if (quotas == nullptr) return admitted;
@@ -162,8 +162,8 @@ std::optional<AdmittedWrite> WriteAdmission<Request>::AtOnce(const Quotas* quota
 }
 
 template <typename Request>
-absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view, bool is_root,
-                                                               Runtime& clock) const {
+absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View& view, bool is_root,
+                                                                     Runtime& clock) const {
   Cost assumed;
   AddCost(store, request, assumed);
   const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest> &&

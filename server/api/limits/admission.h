@@ -39,9 +39,9 @@ struct AdmittedWrite {
 template <typename Request>
 struct WriteAdmission {
   // Returns nullopt if the write needs a dry run. `quotas` may be null. Never blocks on the disk.
-  std::optional<AdmittedWrite> AtOnce(const Quotas* quotas, const Throttle& throttle) const;
+  std::optional<AdmittedWrite> AdmitFast(const Quotas* quotas, const Throttle& throttle) const;
   // Fails if the write exceeds a limit or a quota. May block on the disk.
-  absl::StatusOr<AdmittedWrite> ByTrial(const View& view, bool is_root, Runtime& clock) const;
+  absl::StatusOr<AdmittedWrite> AdmitByDryRun(const View& view, bool is_root, Runtime& clock) const;
 
   const KvStore& store;
   const Request& request;

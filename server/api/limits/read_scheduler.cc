@@ -29,7 +29,7 @@ struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
 
   // Whether the budget would be under pressure once the read holds `bytes`.
   bool CausesMemoryPressure() const {
-    return held.crowded(static_cast<int64_t>(bytes) - static_cast<int64_t>(held.bytes()));
+    return held.under_pressure(static_cast<int64_t>(bytes) - static_cast<int64_t>(held.bytes()));
   }
 
   const Request request;

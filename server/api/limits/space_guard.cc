@@ -219,7 +219,7 @@ void SpaceGuard::LogRejection(int64_t bytes) {
       bytes, DataBytes(), disk_limit_.load());
 }
 
-void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done) {
+void SpaceGuard::RejectWrite(int64_t bytes, absl::Duration timeout, OnRejected done) {
   auto reject = [done = std::move(done)](const ProposalResult&) mutable {
     std::move(done)(ToStatus(Error::kNoSpace));
   };
@@ -235,7 +235,7 @@ void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused do
                           std::move(reject));
 }
 
-void SpaceGuard::KeepAlarm() {
+void SpaceGuard::UpdateAlarm() {
   const KvStore& store = *parts_.store;
   if (*proposing_) return;
   const MemberId self = parts_.replica->id();

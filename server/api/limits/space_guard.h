@@ -69,12 +69,12 @@ class SpaceGuard {
 
   // Logs why a write of `bytes` has no room, and passes etcd's error to `done`. Like etcd, it first
   // raises this member's alarm if rule 1 applies.
-  using OnRefused = absl::AnyInvocable<void(absl::Status) &&>;
-  void RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done);
+  using OnRejected = absl::AnyInvocable<void(absl::Status) &&>;
+  void RejectWrite(int64_t bytes, absl::Duration timeout, OnRejected done);
   // Raises this member's NOSPACE alarm by rule 1, and clears alarms that no quota explains: its own
   // if it has no quota, those of removed members, and those that 0.3.0 raised for full disks. Call
   // it often and from one thread, because other members keep writing until the alarm is raised.
-  void KeepAlarm();
+  void UpdateAlarm();
   // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
   // second, always from the same thread.
   void Measure();
@@ -107,7 +107,7 @@ class SpaceGuard {
     uint64_t reserve = 0;  // The free space that rule 3 must leave untouched.
   };
   std::map<MemberId, VoterDisk> voter_disks_;
-  // True while KeepAlarm's proposal is pending. Shared, because its callback may outlive `this`.
+  // True while UpdateAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 
   // The state of ClearDiskAlarms.

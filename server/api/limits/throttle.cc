@@ -19,7 +19,7 @@ void Throttle::Acquire(const Call& call, uint64_t cost, Begin begin) {
   Dispatch();
 }
 
-bool Throttle::HasPlenty(uint64_t cost) const {
+bool Throttle::HasHeadroom(uint64_t cost) const {
   const MutexLock lock(mutex_);
   return queue_.empty() && running_cost_ + cost <= kCostMax / 2;
 }

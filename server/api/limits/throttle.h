@@ -33,7 +33,7 @@ class Throttle {
   void Acquire(const Call& call, uint64_t cost, Begin begin);
 
   // Whether work of this cost could begin now, and would leave half of kCostMax for others.
-  bool HasPlenty(uint64_t cost) const;
+  bool HasHeadroom(uint64_t cost) const;
 
  private:
   struct Waiting {

@@ -42,7 +42,7 @@ RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function,
                    trace = std::move(trace)](absl::StatusOr<Response> response) {
       const absl::Duration took = runtime->Uptime() - began;
       metrics->Handled(response.status(), took);
-      Outgoing outgoing = OnlyStatus(response.status());
+      ResponsePart outgoing = OnlyStatus(response.status());
       std::string_view message;
       if (response.ok()) {
         message = outgoing.message.emplace(BytesOf(*std::move(response)));
@@ -83,7 +83,8 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
   }
 
   void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) override {
-    Outgoing outgoing{.message = std::nullopt, .ready = std::move(ready), .status = std::nullopt};
+    ResponsePart outgoing{
+        .message = std::nullopt, .ready = std::move(ready), .status = std::nullopt};
     if constexpr (requires { response.tail; }) {
       metrics_->Sent(response.size());
       outgoing.message = std::move(response.bytes);
@@ -105,7 +106,7 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
     call_->Send(OnlyStatus(std::move(status)));
   }
 
-  void OnGone(absl::AnyInvocable<void() &&> gone) override { call_->OnGone(std::move(gone)); }
+  void OnCancel(absl::AnyInvocable<void() &&> gone) override { call_->OnCancel(std::move(gone)); }
 
  private:
   Runtime* const runtime_;

@@ -54,7 +54,7 @@ class Writer {
   virtual void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) = 0;
   virtual void Finish(absl::Status status) = 0;
   // Calls `gone` if the client leaves before Finish. Streams that rarely write need this.
-  virtual void OnGone(absl::AnyInvocable<void() &&> gone) = 0;
+  virtual void OnCancel(absl::AnyInvocable<void() &&> gone) = 0;
 };
 
 // Receives a stream's requests one at a time. `next` gets the next message, or nullopt if the

@@ -162,7 +162,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
     });
   }
 
-  void Send(Outgoing outgoing) override {
+  void Send(ResponsePart outgoing) override {
     if (outgoing.status) finished_ = true;
     if (const auto tail = std::move(outgoing.tail)) *outgoing.message += tail->bytes();
     auto held = std::make_unique<HeldMemory>(
@@ -183,8 +183,8 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
     });
   }
 
-  void OnGone(Task task) override {
-    client_->OnGone([self = shared_from_this(), task = std::move(task)]() mutable {
+  void OnCancel(Task task) override {
+    client_->OnCancel([self = shared_from_this(), task = std::move(task)]() mutable {
       if (!self->finished_) std::move(task)();
     });
   }
@@ -231,7 +231,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
     if (!finished_) std::exchange(next_, nullptr)(std::move(request));
   }
 
-  void Forward(Outgoing outgoing) {
+  void Forward(ResponsePart outgoing) {
     if (outgoing.status) next_ = nullptr;
     if (!outgoing.message && converting_) {
       late_status_ = std::move(outgoing.status);

@@ -190,7 +190,7 @@ void ServiceSet::Refresh() {
 // Updates the NOSPACE alarm, watch permissions and gRPC health, and ends calls that need a lost
 // leader. Runs on the services loop.
 void ServiceSet::FollowReplica() {
-  space_.KeepAlarm();
+  space_.UpdateAlarm();
   if (auto users = parts_.store->users(); users != users_) {
     users_ = std::move(users);
     hub_.CheckPermissions();

@@ -8,7 +8,7 @@
 #include <string>
 
 #include "base/runtime/loop_handle.h"
-#include "server/api/limits/quota_keeper.h"
+#include "server/api/limits/quota_reconciler.h"
 #include "server/api/services/auth/auth_service.h"
 #include "server/api/services/cluster/cluster_service.h"
 #include "server/api/services/grpc/health_service.h"
@@ -42,8 +42,8 @@ class ServiceSet {
 
   ServiceContext& context() { return context_; }
   SpaceGuard& space() { return space_; }
-  QuotaGuard& quota_guard() { return quota_guard_; }
-  QuotaKeeper& quota_keeper() { return quota_keeper_; }
+  QuotaReporter& quota_guard() { return quota_guard_; }
+  QuotaReconciler& quota_keeper() { return quota_keeper_; }
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
   const AuthService& auth_service() const { return auth_; }
@@ -68,22 +68,22 @@ class ServiceSet {
   SpaceGuard space_{
       {parts_.runtime, parts_.replica, parts_.store, parts_.backend, options_.measure_disk},
       options_.quota_bytes};
-  QuotaGuard quota_guard_{parts_.store};
-  QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.store}, options_.quotas};
+  QuotaReporter quota_guard_{parts_.store};
+  QuotaReconciler quota_keeper_{{parts_.runtime, parts_.replica, parts_.store}, options_.quotas};
   ActivityRecorder& activity_ = *parts_.activity;
   WaitingCalls waiting_;
   ServiceContext context_;
   WatchHub hub_;
   AutoCompactor compactor_;             // Only the services loop uses it.
   std::shared_ptr<const Users> users_;  // The users that FollowReplica saw last.
-  auth::Tokens tokens_{options_.auth,
-                       {.store = parts_.store,
-                        .cluster_id = parts_.replica->cluster_id(),
-                        .member_id = parts_.replica->id(),
-                        .jwt = parts_.jwt,
-                        .service_accounts = parts_.service_accounts,
-                        .sources = parts_.sources,
-                        .cluster_time = [this] { return parts_.replica->ClusterTime(); }}};
+  auth::TokenProvider tokens_{options_.auth,
+                              {.store = parts_.store,
+                               .cluster_id = parts_.replica->cluster_id(),
+                               .member_id = parts_.replica->id(),
+                               .jwt = parts_.jwt,
+                               .service_accounts = parts_.service_accounts,
+                               .sources = parts_.sources,
+                               .cluster_time = [this] { return parts_.replica->ClusterTime(); }}};
   AuditLog audit_{parts_.runtime, options_.audit};
   RequestTracer tracer_{
       {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},

@@ -35,7 +35,7 @@ constexpr size_t kReceiveOverhead = size_t{512} << 10;
 
 HttpOptions ClientPortOptions(const Options& options) {
   HttpOptions front = options.http;
-  front.loops = FrontLoops(options.processors);
+  front.loops = ClientLoopCount(options.processors);
   front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
   front.message_fields_max =
       std::max(front.message_fields_max, kFieldsPerTxnOp * options.txn_ops_max);

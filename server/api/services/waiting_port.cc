@@ -55,7 +55,7 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
     if (!hash.ok() && !absl::IsUnauthenticated(hash.status()))
       return std::move(done)(hash.status());
     const bool is_root = given.first == kRoot;
-    if (is_root && (root.is_hash ? hash.ok() : auth::SameSecret(given.second, root.text))) {
+    if (is_root && (root.is_hash ? hash.ok() : auth::ConstantTimeEquals(given.second, root.text))) {
       return std::move(done)(absl::OkStatus());
     }
     audit_.LoginFailed(

@@ -53,7 +53,7 @@ class WaitingPort {
   AdminService admin_;
   const std::function<std::string()> reason_;
   const std::string root_password_file_;
-  std::optional<auth::Passwords> passwords_;  // Set only with --auth-root-password-file.
+  std::optional<auth::PasswordHasher> passwords_;  // Set only with --auth-root-password-file.
   HttpServer server_;
 };
 

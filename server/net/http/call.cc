@@ -15,7 +15,7 @@ constexpr size_t kPlainCallBytes = 1 << 10;
 constexpr size_t kProgressBytes = 64 << 10;
 
 // Returns the message size, or 0 below 1 KiB, so that small messages skip the shared counters.
-int64_t LargeBytes(const Outgoing& outgoing) {
+int64_t LargeBytes(const ResponsePart& outgoing) {
   constexpr size_t kLargeBytes = 1 << 10;
   const size_t bytes = outgoing.message ? outgoing.message->size() : 0;
   return bytes < kLargeBytes ? 0 : static_cast<int64_t>(bytes);
@@ -44,7 +44,7 @@ bool HttpCall::within_message() const {
   return plain_ == nullptr ? in_.within_message() : plain_->splitter.bytes() > 0;
 }
 
-void HttpCall::Send(Outgoing outgoing) {
+void HttpCall::Send(ResponsePart outgoing) {
   if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
   CountQueued(0, LargeBytes(outgoing));
   if (outgoing.status) {
@@ -65,7 +65,7 @@ void HttpCall::CountQueued(int64_t before, int64_t after) {
   memory_.connection->Add(after - before);
 }
 
-void HttpCall::DeliverQueued(Outgoing outgoing) {
+void HttpCall::DeliverQueued(ResponsePart outgoing) {
   CountQueued(LargeBytes(outgoing), 0);
   Deliver(std::move(outgoing));
 }
@@ -94,23 +94,23 @@ void HttpCall::Fail(absl::Status status) {
   });
 }
 
-void HttpCall::OnGone(Task task) {
+void HttpCall::OnCancel(Task task) {
   RunOnLoop([self = shared_from_this(), task = std::move(task)]() mutable {
     if (!self->running_) return;
     if (self->open_ && !self->ended_) {
-      self->on_gone_ = std::move(task);
+      self->on_cancel_ = std::move(task);
     } else {
       self->loop_->Defer(std::move(task));
     }
   });
 }
 
-void HttpCall::Deliver(Outgoing outgoing) {
+void HttpCall::Deliver(ResponsePart outgoing) {
   const bool ends = outgoing.status.has_value();
   if (ends) {
     running_ = false;
     next_ = nullptr;
-    on_gone_ = nullptr;
+    on_cancel_ = nullptr;
     loop_->CallEnded();
   }
   if (session_ != nullptr) return session_->Deliver(*this, std::move(outgoing));

@@ -68,14 +68,14 @@ inline constexpr std::string_view kAnyPath = "*";
 using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equal_to<>>;
 
 // The next part of a call's response: a message, the final status, or both in this order.
-struct Outgoing {
+struct ResponsePart {
   std::optional<std::string> message;
   absl::AnyInvocable<void(bool) &&> ready;  // Gets true once sent, or false if the client left.
   std::optional<absl::Status> status;
   std::unique_ptr<SharedTail> tail = nullptr;  // The rest of `message`. Only for gRPC.
 };
 
-inline Outgoing OnlyStatus(absl::Status status) {
+inline ResponsePart OnlyStatus(absl::Status status) {
   return {std::nullopt, nullptr, std::move(status)};
 }
 
@@ -96,13 +96,13 @@ class RpcCall {
   // Change the result only on the connection's loop, before the service starts.
   Call& call() { return call_; }
 
-  virtual void Send(Outgoing outgoing) = 0;
+  virtual void Send(ResponsePart outgoing) = 0;
   // Ends the call for the client. The service must still send its own status, which is dropped.
   virtual void Fail(absl::Status status) = 0;
   // Calls `next` with the next message, or with nullopt once the client has finished or is gone.
   virtual void Read(Next next) = 0;
   // Runs `task` if the call is cancelled or the client disconnects before the status is sent.
-  virtual void OnGone(Task task) = 0;
+  virtual void OnCancel(Task task) = 0;
   // Runs `task` on the connection's loop. After the call's status, the task may be dropped.
   virtual void Post(Task task) = 0;
 
@@ -118,10 +118,10 @@ class HttpCall final : public RpcCall,
   HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<ConnectionMemory> memory);
   ~HttpCall() override;
 
-  void Send(Outgoing outgoing) override;
+  void Send(ResponsePart outgoing) override;
   void Fail(absl::Status status) override;
   void Read(Next next) override;
-  void OnGone(Task task) override;
+  void OnCancel(Task task) override;
   void Post(Task task) override;
 
  private:
@@ -134,9 +134,9 @@ class HttpCall final : public RpcCall,
   static Verb ParseVerb(std::string_view method);
 
   void RunOnLoop(Task task);
-  void Deliver(Outgoing outgoing);
+  void Deliver(ResponsePart outgoing);
   void CountQueued(int64_t before, int64_t after);
-  void DeliverQueued(Outgoing outgoing);
+  void DeliverQueued(ResponsePart outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
   // Records that the client has sent or received `bytes` more bytes.
   void Progress(size_t bytes);
@@ -151,7 +151,7 @@ class HttpCall final : public RpcCall,
 
   std::atomic<bool> cancelled_ = false;  // Set by the loop when it drops the response.
   CallMemory memory_;
-  Outgoing last_;  // The final part of the response, while it is posted to the loop.
+  ResponsePart last_;  // The final part of the response, while it is posted to the loop.
 
   // Only the loop's thread uses the fields below.
   CallSession* session_;                       // Null once the session has dropped the call.
@@ -167,7 +167,7 @@ class HttpCall final : public RpcCall,
   bool is_grpc_ = false;
   bool from_etcd_client_ = false;  // Has `client-api-version`, as etcd's Go client sends.
   bool resumable_ = false;         // If reset, the client should reopen the stream.
-  absl::Status refusal_;           // If not OK, why the call is rejected.
+  absl::Status rejection_;         // If not OK, why the call is rejected.
   size_t held_bytes_ = 0;          // The memory that the loop counts for this call.
   int64_t large_out_bytes_ = 0;    // The size of `out_`, as reported to ResizeResponse.
   size_t request_bytes_ = 0;       // The size of the message that the service works on.
@@ -179,10 +179,10 @@ class HttpCall final : public RpcCall,
   MessageDeframer in_;
   bool in_closed_ = false;  // The client has closed its side of the stream.
   Next next_;
-  Task on_gone_;
+  Task on_cancel_;
 
   bool headers_sent_ = false;  // The response headers are sent or queued.
-  Outgoing out_;
+  ResponsePart out_;
   absl::Duration out_since_;  // When `out_` got its message.
 };
 

@@ -88,13 +88,14 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
       call.call_.timeout = *timeout;
       call.deadline_at_ = call.loop_->now() + *timeout;
     } else {
-      call.refusal_ = InternalError("malformed grpc-timeout: {}", value.substr(0, kQuotedBytesMax));
+      call.rejection_ =
+          InternalError("malformed grpc-timeout: {}", value.substr(0, kQuotedBytesMax));
     }
   } else if (name == "grpc-encoding") {
     if (value == "gzip") {
       call.in_.AcceptGzip();
     } else if (value != "identity") {
-      call.refusal_ = Unimplemented(
+      call.rejection_ = Unimplemented(
           "this server cannot decompress messages with grpc-encoding {}; it accepts {}",
           value.substr(0, kQuotedBytesMax), kGrpcEncodings);
     }
@@ -151,7 +152,7 @@ void CallSession::OnPath(HttpCall& call, std::string_view path) {
 
 void CallSession::OnTarget(HttpCall& call, std::string_view target) {
   if (target.size() > kAnonymousBytesMax) {
-    call.refusal_ = InvalidArgument("the URL is longer than {} bytes", kAnonymousBytesMax);
+    call.rejection_ = InvalidArgument("the URL is longer than {} bytes", kAnonymousBytesMax);
   }
   call.plain_->target = target.substr(0, kAnonymousBytesMax);
   call.kept_header_bytes_ += call.plain_->target.size();
@@ -201,8 +202,8 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
     return Respond(call, {403, R"({"message":)" + QuoteJson(text) + "}\n", "application/json"});
   }
   plain.AddCors(options.allowed_origins);
-  if (!call.refusal_.ok()) {
-    return Fail(call, absl::InvalidArgumentError(call.refusal_.message()));
+  if (!call.rejection_.ok()) {
+    return Fail(call, absl::InvalidArgumentError(call.rejection_.message()));
   }
   const RpcMethods& methods = loop_->methods();
   const std::string path = ParseTarget(plain.target).path;
@@ -211,7 +212,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
     method = FindMethod(methods, path.substr(0, path.find('/', 1) + 1));
     if (method == nullptr) method = FindMethod(methods, kAnyPath);
   } else if (call.verb_ != HttpCall::Verb::kPost) {
-    call.refusal_ = absl::UnimplementedError("Method Not Allowed");
+    call.rejection_ = absl::UnimplementedError("Method Not Allowed");
     method = nullptr;
   }
   call.method_ = call.verb_ == HttpCall::Verb::kOptions ? nullptr : method;
@@ -225,7 +226,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
 
 void CallSession::Route(HttpCall& call) {
   if (call.verb_ == HttpCall::Verb::kOptions) return Respond(call, {200, ""});
-  if (!call.refusal_.ok()) return Fail(call, call.refusal_);
+  if (!call.rejection_.ok()) return Fail(call, call.rejection_);
   HttpRequest request = ParseTarget(call.plain_->target);
   request.call = &call.call_;
   const HttpRoutes& routes = loop_->routes();
@@ -315,7 +316,7 @@ void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
     return Fail(call, status);
   } else {
     // Many HTTP clients don't read until they have sent the whole body, so let Route respond then.
-    call.refusal_ = status;
+    call.rejection_ = status;
     call.method_ = nullptr;
     DropInput(call);
   }
@@ -388,7 +389,7 @@ void CallSession::Read(HttpCall& call, HttpCall::Next next) {
   }
 }
 
-void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
+void CallSession::Deliver(HttpCall& call, ResponsePart outgoing) {
   loop_->Responded();
   const bool ends = outgoing.status.has_value();
   if (ends) --running_calls_;
@@ -488,7 +489,7 @@ void CallSession::Cancel(HttpCall& call) {
   call.out_ = {};
   DropInput(call);
   if (call.next_) call.loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
-  if (call.on_gone_) call.loop_->Defer(std::exchange(call.on_gone_, nullptr));
+  if (call.on_cancel_) call.loop_->Defer(std::exchange(call.on_cancel_, nullptr));
 }
 
 void CallSession::OnStreamClose(HttpCall& call) {

@@ -48,7 +48,7 @@ class CallSession {
   std::string_view user() const;      // The user of any authenticated call, or empty.
 
   // The next three functions are called by HttpCall.
-  void Deliver(HttpCall& call, Outgoing outgoing);
+  void Deliver(HttpCall& call, ResponsePart outgoing);
   void Read(HttpCall& call, HttpCall::Next next);
   // Sends `status` to the client. The status that the service sends later is dropped.
   void Fail(HttpCall& call, const absl::Status& status);

@@ -44,7 +44,7 @@ class MemoryBudget {
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
   bool has_many_responses() const { return response_bytes() > bytes_max_ / 16; }
   // Whether more than half of the budget is in use, or would be with `more` bytes.
-  bool crowded(int64_t more = 0) const { return held_bytes() + more > bytes_max_ / 2; }
+  bool under_pressure(int64_t more = 0) const { return held_bytes() + more > bytes_max_ / 2; }
 
  private:
   friend class ConnectionMemory;
@@ -95,7 +95,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
                       std::memory_order_relaxed);
   }
   // Records whether the client reads its responses at the minimum rate.
-  void SetReads(bool value) { keeps_reading_.store(value, std::memory_order_relaxed); }
+  void SetKeepsReading(bool value) { keeps_reading_.store(value, std::memory_order_relaxed); }
   void OnShed() { budget_->AddCandidate(this); }
   // Removes the connection from the candidates for shedding. Running calls may still hold memory.
   void Close() {
@@ -118,7 +118,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   bool TakeWaited() { return waited_.exchange(false); }
   // Whether a response of this size should wait until the client has read its earlier responses.
   bool IsBusy(size_t bytes) const;
-  bool crowded(int64_t more) const { return budget_->crowded(more); }
+  bool under_pressure(int64_t more) const { return budget_->under_pressure(more); }
   Reason reason() const { return reason_; }  // Why Shed was last called.
 
   bool anonymous() const { return anonymous_; }
@@ -187,7 +187,9 @@ class HeldMemory {
   bool MayRespond(size_t bytes) const {
     return call_ == nullptr || (!call_->connection->IsBusy(bytes) && HasRoom(bytes));
   }
-  bool crowded(int64_t more) const { return call_ != nullptr && call_->connection->crowded(more); }
+  bool under_pressure(int64_t more) const {
+    return call_ != nullptr && call_->connection->under_pressure(more);
+  }
 
  private:
   const std::shared_ptr<CallMemory> call_;  // Null for calls that did not come from the network.

@@ -252,9 +252,9 @@ void HttpConnection::Tick() {
   ticked_at_ = loop_->now();
   slow_for_ += elapsed;
   starved_for_ = memory_->TakeWaited() ? starved_for_ + elapsed : absl::ZeroDuration();
-  if (starved_for_ >= Refusals::kLongWait) {
+  if (starved_for_ >= RecentRejections::kLongWait) {
     starved_for_ = absl::ZeroDuration();
-    Report(Refusals::Kind::kDelayed, "client memory");
+    Report(RecentRejections::Kind::kDelayed, "client memory");
   }
   const CallSession::Unsent unsent = session_->Tick();
   const bool has_unread_output = unsent.any || unread_bytes_ > 0;
@@ -264,13 +264,13 @@ void HttpConnection::Tick() {
     slow_for_ = absl::ZeroDuration();
   }
   // Also count a client as a slow reader if it reads some responses but leaves most bytes stalled.
-  memory_->SetReads(slow_for_ < kReadingPause &&
-                    unsent.stalled_bytes <= memory_->response_bytes() / 2);
+  memory_->SetKeepsReading(slow_for_ < kReadingPause &&
+                           unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }
 
-void HttpConnection::Report(Refusals::Kind kind, std::string_view limit) const {
+void HttpConnection::Report(RecentRejections::Kind kind, std::string_view limit) const {
   const ClientName client{peer_.text, peer_.port, session_ == nullptr ? "" : session_->user()};
-  loop_->options().counts->refusals.Add(kind, limit, client, loop_->now());
+  loop_->options().counts->rejections.Add(kind, limit, client, loop_->now());
 }
 
 void HttpConnection::Shed() {
@@ -278,13 +278,13 @@ void HttpConnection::Shed() {
   const ConnectionMemory::Reason reason = memory_->reason();
   // Meanwhile the client may have authenticated, or enough memory may have been freed.
   if (reason == kAnonymous && !memory_->anonymous()) return memory_->OnShed();
-  if (reason == kLargestHolder && !loop_->budget()->crowded()) return memory_->OnShed();
+  if (reason == kLargestHolder && !loop_->budget()->under_pressure()) return memory_->OnShed();
   ++loop_->options().counts->shed;
   if (reason != kLargestHolder) {
-    ReportRefusal(reason == kSlowReader ? "slow readers" : "unauthenticated clients");
+    ReportRejection(reason == kSlowReader ? "slow readers" : "unauthenticated clients");
     return Abort();  // All clients resume or retry after a connection reset.
   }
-  ReportRefusal("client memory");
+  ReportRejection("client memory");
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
   const bool socket_holds_much = buffered >= memory_->bytes() / kHeavyPart;
   if (socket_holds_much || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {

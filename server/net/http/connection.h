@@ -37,7 +37,9 @@ class HttpConnection {
   void Drain();  // Closes after the last response.
   void Close();  // Closes immediately, but the kernel still sends its buffered output.
   void Abort();  // Closes at once, and drops the output that the client has not received.
-  void ReportRefusal(std::string_view limit) const { Report(Refusals::Kind::kRefused, limit); }
+  void ReportRejection(std::string_view limit) const {
+    Report(RecentRejections::Kind::kRejected, limit);
+  }
 
   // Makes the loop call Send at the end of this batch.
   void SendSoon();
@@ -64,7 +66,7 @@ class HttpConnection {
   bool WantsInput() const;
   void CheckSocket();  // Asks the kernel how much its buffers hold.
   void Recount();      // Updates the memory that is counted for the connection itself.
-  void Report(Refusals::Kind kind, std::string_view limit) const;
+  void Report(RecentRejections::Kind kind, std::string_view limit) const;
   void Shed();
 
   HttpLoop* const loop_;

@@ -76,7 +76,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
       } else {
         used += TakeLine(input.substr(used));
       }
-      if (error_code_ != 0) listener_->OnRequestRefused(error_code_, error_reason_);
+      if (error_code_ != 0) listener_->OnRequestRejected(error_code_, error_reason_);
     }
     return used;
   }

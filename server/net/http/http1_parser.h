@@ -35,7 +35,7 @@ class Http1Parser {
     virtual void OnRequestData(std::string_view bytes) = 0;
     virtual void OnRequestEnd() = 0;
     // Ends an invalid request, at any time after OnRequestBegin. `code` is an HTTP status code.
-    virtual void OnRequestRefused(int code, std::string_view reason) = 0;
+    virtual void OnRequestRejected(int code, std::string_view reason) = 0;
   };
 
   static std::unique_ptr<Http1Parser> Make(Listener* listener);

@@ -93,7 +93,7 @@ void Http1Session::OnRequestEnd() {
   if (frames_ == nullptr) OnEndOfStream(*call_);
 }
 
-void Http1Session::OnRequestRefused(int code, std::string_view reason) {
+void Http1Session::OnRequestRejected(int code, std::string_view reason) {
   draining_ = true;  // Close afterwards, because the start of the next request is unknown.
   const std::string text = fmt::format("invalid HTTP/1 request: {}", reason);
   if (call_->running_) return Fail(*call_, absl::InvalidArgumentError(text));
@@ -102,7 +102,7 @@ void Http1Session::OnRequestRefused(int code, std::string_view reason) {
 
 void Http1Session::Upgrade() {
   draining_ = true;
-  if (auto rejection = handshake_.Refusal()) return Respond(*call_, *std::move(rejection));
+  if (auto rejection = handshake_.Rejection()) return Respond(*call_, *std::move(rejection));
   // Any web page may open a WebSocket, so the request must pass all checks of a POST.
   call_->verb_ = HttpCall::Verb::kPost;
   OnPlainHeaders(*call_);

@@ -42,7 +42,7 @@ class Http1Session final : public CallSession,
   void OnRequestHead(const Http1Parser::Head& head) override;
   void OnRequestData(std::string_view bytes) override { OnData(*call_, bytes); }
   void OnRequestEnd() override;
-  void OnRequestRefused(int code, std::string_view reason) override;
+  void OnRequestRejected(int code, std::string_view reason) override;
 
   void Upgrade();
   void OnMessageData(std::string_view bytes) override;

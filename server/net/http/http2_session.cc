@@ -56,7 +56,7 @@ void Http2Session::Drain() {
 }
 
 void Http2Session::OnFlood(std::string_view reason) {
-  if (reason != kHoldsTheMost) connection_->ReportRefusal("pings, resets and similar frames");
+  if (reason != kHoldsTheMost) connection_->ReportRejection("pings, resets and similar frames");
   draining_ = true;
   connection_->CloseAt(loop_->now() + kFloodClosingTime);
   OnClose();
@@ -107,7 +107,7 @@ void Http2Session::OnHeaders(Http2Stream& stream, const absl::Status& error) {
     if (const auto any = loop_->methods().find(kAnyPath); any != loop_->methods().end()) {
       call.method_ = &any->second;
     } else {
-      call.refusal_ = Unimplemented("unknown method {}", call.plain_->target);
+      call.rejection_ = Unimplemented("unknown method {}", call.plain_->target);
     }
     call.plain_.reset();
   }
@@ -119,7 +119,7 @@ void Http2Session::OnHeaders(Http2Stream& stream, const absl::Status& error) {
   if (connection_->serves() == Serves::kOnlyHttp) {
     return Fail(call, Unimplemented("this URL does not serve gRPC; use --listen-client-urls"));
   }
-  if (!call.refusal_.ok()) return Fail(call, std::exchange(call.refusal_, absl::OkStatus()));
+  if (!call.rejection_.ok()) return Fail(call, std::exchange(call.rejection_, absl::OkStatus()));
   if (call.kept_header_bytes_ > 0) call.Recount();
   if (call.method_->takes_stream) Start(call, {});
 }

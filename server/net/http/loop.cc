@@ -136,7 +136,7 @@ void HttpLoop::MakeRoom() {
     return a.newer != b.newer ? a.newer > b.newer : a.index < b.index;
   });
   for (auto victim = candidates.begin(); victim != last; ++victim) {
-    connections_[victim->index]->ReportRefusal("open files");
+    connections_[victim->index]->ReportRejection("open files");
     connections_[victim->index]->Close();
   }
 }

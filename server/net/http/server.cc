@@ -51,8 +51,8 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
             .timeout = options.handshake_timeout,
             .http2 = !methods.empty(),
             .on_evicted = [runtime, counts = options.counts](const RemoteAddress& from) {
-              counts->refusals.Add(Refusals::Kind::kRefused, "TLS handshakes",
-                                   {.address = from.text, .user = {}}, runtime->Uptime());
+              counts->rejections.Add(RecentRejections::Kind::kRejected, "TLS handshakes",
+                                     {.address = from.text, .user = {}}, runtime->Uptime());
             }});
   }
   methods_ = std::move(methods);
@@ -95,7 +95,7 @@ void HttpServer::Stop(absl::Duration grace) {
   loops_.clear();
 }
 
-int FrontLoops(uint64_t processors) {
+int ClientLoopCount(uint64_t processors) {
   constexpr uint64_t kLoopsMax = 8;
   return static_cast<int>(std::clamp<uint64_t>(processors / 2, 1, kLoopsMax));
 }

@@ -29,7 +29,7 @@
 #include "base/descriptor.h"
 #include "base/runtime/runtime.h"
 #include "server/net/http/call.h"
-#include "server/net/http/refusals.h"
+#include "server/net/http/recent_rejections.h"
 #include "server/net/http/routes.h"
 
 namespace kv::tls {
@@ -43,11 +43,11 @@ namespace kv::api {
 enum class Serves { kAll, kOnlyGrpc, kOnlyHttp };
 
 // Server counters that are exported as metrics.
-struct HttpCounts {
+struct HttpStats {
   std::atomic<int64_t> connections = 0;  // The connections that are open now.
   std::atomic<uint64_t> shed = 0;        // Calls and connections that were ended to free memory.
   std::atomic<uint64_t> too_large = 0;   // Calls with a message beyond `message_bytes_max`.
-  Refusals refusals;
+  RecentRejections rejections;
 };
 
 struct HttpOptions {
@@ -92,7 +92,7 @@ struct HttpOptions {
   absl::Duration keepalive_interval = absl::Hours(2);    // Idle time before the server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);  // How long the server awaits a pong.
 
-  std::shared_ptr<HttpCounts> counts = std::make_shared<HttpCounts>();
+  std::shared_ptr<HttpStats> counts = std::make_shared<HttpStats>();
 };
 
 // How often a new connection found the process short of file descriptors, across all ports.
@@ -136,6 +136,6 @@ class HttpServer {
 
 // The number of event loops for the client port: half the CPUs, from 1 to 8. The other half is left
 // for the storage and Raft threads.
-int FrontLoops(uint64_t processors);
+int ClientLoopCount(uint64_t processors);
 
 }  // namespace kv::api

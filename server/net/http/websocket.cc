@@ -69,7 +69,7 @@ std::string_view Handshake::OnHeader(std::string_view name, std::string_view val
   return Trim(value.substr(kBearer.size()));
 }
 
-std::optional<HttpResponse> Handshake::Refusal() const {
+std::optional<HttpResponse> Handshake::Rejection() const {
   if (!has_version_) {
     HttpResponse response{426, "Sec-WebSocket-Version must be 13\n"};
     response.headers.emplace_back("Sec-WebSocket-Version", "13");

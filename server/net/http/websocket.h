@@ -33,7 +33,7 @@ class Handshake {
   // authenticates, or an empty string for other headers. `name` must be lowercase.
   std::string_view OnHeader(std::string_view name, std::string_view value);
   bool requested() const { return requested_; }
-  std::optional<HttpResponse> Refusal() const;
+  std::optional<HttpResponse> Rejection() const;
   std::string Response() const;  // The whole response with the status 101.
 
  private:

@@ -70,12 +70,12 @@ absl::StatusOr<std::shared_ptr<const Context>> Context::Make(const Settings& set
   }
   ASSIGN_OR_RETURN(context->server_ctx_, NewSslContext(protocol, !context->keys_.empty()));
   ASSIGN_OR_RETURN(context->client_ctx_, NewSslContext(protocol, !context->keys_.empty()));
-  RETURN_IF_ERROR(context->SetCertificate(context->callee(), files.cert, files.key));
+  RETURN_IF_ERROR(context->SetCertificate(context->server_ctx(), files.cert, files.key));
   if (files.client_cert.path.empty()) {
-    RETURN_IF_ERROR(context->SetCertificate(context->caller(), files.cert, files.key));
+    RETURN_IF_ERROR(context->SetCertificate(context->client_ctx(), files.cert, files.key));
   } else {
     RETURN_IF_ERROR(
-        context->SetCertificate(context->caller(), files.client_cert, files.client_key));
+        context->SetCertificate(context->client_ctx(), files.client_cert, files.client_key));
   }
   RETURN_IF_ERROR(context->SetTrustedCas(files.trusted_ca));
   if (!files.crl.path.empty()) {
@@ -96,16 +96,16 @@ absl::Status Context::SetTrustedCas(const File& trusted_ca) {
     ASSIGN_OR_RETURN(authorities_, ParseCertificates(trusted_ca));
   }
   // Advertise the trusted CAs, so that a client can choose among its certificates.
-  for (const Owned<X509>& each : authorities_) SSL_CTX_add_client_CA(callee(), each.get());
+  for (const Owned<X509>& each : authorities_) SSL_CTX_add_client_CA(server_ctx(), each.get());
   trusted_ = TrustOnly(authorities_);
   // With pre-shared keys, require verification even if no CA is trusted. Otherwise OpenSSL would
   // accept any certificate in place of a pre-shared key.
   if (!trusted_ca.path.empty() || !keys_.empty()) {
-    SSL_CTX_set_verify(callee(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
-    SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
+    SSL_CTX_set_verify(server_ctx(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+    SSL_CTX_set_verify(client_ctx(), SSL_VERIFY_PEER, nullptr);
   } else if (!settings_.auto_tls) {
     trusted_ = TrustSystem();
-    SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
+    SSL_CTX_set_verify(client_ctx(), SSL_VERIFY_PEER, nullptr);
   }
   return absl::OkStatus();
 }
@@ -152,7 +152,7 @@ bool Context::MayShareCaWith(const Context& other) const {
   return false;
 }
 
-X509* Context::certificate() const { return SSL_CTX_get0_certificate(callee()); }
+X509* Context::certificate() const { return SSL_CTX_get0_certificate(server_ctx()); }
 
 absl::Time Context::revocation_lists_expire() const {
   absl::Time first = absl::InfiniteFuture();

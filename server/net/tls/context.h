@@ -39,8 +39,8 @@ class Context {
                                                              const Protocol& protocol,
                                                              const Files& files);
 
-  SSL_CTX* callee() const { return server_ctx_.get(); }
-  SSL_CTX* caller() const { return client_ctx_.get(); }
+  SSL_CTX* server_ctx() const { return server_ctx_.get(); }
+  SSL_CTX* client_ctx() const { return client_ctx_.get(); }
 
   // The pre-shared keys, in the order that outgoing connections try them.
   const std::vector<SecretKey>& keys() const { return keys_; }

@@ -103,11 +103,11 @@ struct Stream::Callbacks {
     const std::string_view identity(reinterpret_cast<const char*>(bytes), size);
     const SecretKey* key = self.context_->FindKey(identity.substr(0, identity.find(' ')));
     if (key == nullptr) {
-      self.refusal_ = "its key is not in the peer secret of this member";
+      self.rejection_ = "its key is not in the peer secret of this member";
       return 1;
     }
     if (identity == key->id + " " + self.options_.disk) {
-      self.refusal_ = "the caller is this member itself, or runs on a copy of its disk";
+      self.rejection_ = "the caller is this member itself, or runs on a copy of its disk";
       return 0;
     }
     self.key_id_ = key->id;
@@ -155,7 +155,7 @@ void Stream::SetCallbacks(SSL_CTX* ctx) {
 Stream::Stream(std::shared_ptr<const Context> context, Options options)
     : context_(std::move(context)),
       options_(std::move(options)),
-      ssl_(SSL_new(options_.host.empty() ? context_->callee() : context_->caller())) {
+      ssl_(SSL_new(options_.host.empty() ? context_->server_ctx() : context_->client_ctx())) {
   BIO* bio = BIO_new(Callbacks::Memory());
   KV_CHECK(ssl_ != nullptr && bio != nullptr, "OpenSSL is out of memory");
   BIO_set_data(bio, this);
@@ -203,7 +203,7 @@ std::string Stream::DescribeFailure() const {
   const int code = ERR_GET_REASON(ERR_peek_error());
   std::string reason = TakeError();
   if (code == SSL_R_CERTIFICATE_VERIFY_FAILED) return fault_.Describe("its certificate");
-  if (!refusal_.empty()) return std::string(refusal_);
+  if (!rejection_.empty()) return std::string(rejection_);
   if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) return "it has sent no certificate";
   if (code == SSL_R_WRONG_VERSION_NUMBER) return "it does not use TLS";
   const bool alert = code >= SSL_AD_REASON_OFFSET && code <= SSL_AD_REASON_OFFSET + UINT8_MAX;

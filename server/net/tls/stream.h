@@ -80,8 +80,8 @@ class Stream {
   CertificateError fault_;    // Why the certificate verification has failed.
   absl::Time expiry_ = absl::InfiniteFuture();
   std::string common_name_;
-  int key_updates_ = 0;       // How many KeyUpdates the other end has sent.
-  std::string_view refusal_;  // Why a callback rejected the other end. Points to a literal.
+  int key_updates_ = 0;         // How many KeyUpdates the other end has sent.
+  std::string_view rejection_;  // Why a callback rejected the other end. Points to a literal.
   const Owned<SSL> ssl_;
 };
 

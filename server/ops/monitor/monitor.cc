@@ -309,11 +309,11 @@ MemberStatus Monitor::OwnStatus() const {
   status.set_leases(static_cast<int64_t>(parts_.store->mvcc()->lease_count()));
   status.set_connections(parts_.metrics->ForClientPort()->connections);
   for (const auto& row :
-       parts_.metrics->ForClientPort()->refusals.Recent(parts_.runtime->Uptime())) {
+       parts_.metrics->ForClientPort()->rejections.Recent(parts_.runtime->Uptime())) {
     kvd::v1::Refusal& refusal = *status.add_refusals();
     refusal.set_limit(row.limit);
     refusal.set_count(row.count);
-    refusal.set_delayed(row.kind == Refusals::Kind::kDelayed);
+    refusal.set_delayed(row.kind == RecentRejections::Kind::kDelayed);
     *refusal.mutable_client() = ToWire({.address = row.address, .user = row.user});
   }
   status.set_data_bytes(parts_.store->data_bytes());

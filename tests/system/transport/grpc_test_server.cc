@@ -90,7 +90,7 @@ void SumPayloads(Reader<UploadRequest>* reader, Writer<UploadResponse>* writer, 
     if (request) return SumPayloads(reader, writer, total + request->payload().body().size());
     // In cancel_after_begin, the client cancels an empty stream and also closes it. The end of the
     // stream may arrive first, and a response would then race with the client's own cancellation.
-    if (total == 0) return writer->OnGone([writer] { writer->Finish(absl::CancelledError()); });
+    if (total == 0) return writer->OnCancel([writer] { writer->Finish(absl::CancelledError()); });
     UploadResponse response;
     response.set_total_bytes(static_cast<int32_t>(total));
     writer->Write(response, [writer](bool) { writer->Finish(absl::OkStatus()); });

@@ -34,7 +34,7 @@ class AuthService {
     Replica& replica;
     const KvStore& store;
     const auth::Sources& sources;
-    auth::Tokens& tokens;
+    auth::TokenProvider& tokens;
     AuditLog& audit;
     Network* network;
   };
@@ -94,7 +94,7 @@ class AuthService {
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
-  auth::Passwords passwords_;
+  auth::PasswordHasher passwords_;
   UserKeeper user_keeper_{{parts_.options, parts_.runtime, parts_.replica, parts_.store,
                            parts_.network, parts_.sources, passwords_, parts_.audit}};
 };

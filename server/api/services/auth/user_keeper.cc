@@ -150,7 +150,7 @@ void UserKeeper::Serve(const std::string& request, absl::Duration, PeerCompletio
   if (!check) return caller.Answer(NotServed());
   const std::shared_ptr<const File> file = this->file();
   UsersCheckResponse response;
-  response.set_same(file->ok() && auth::SameSecret((*file)->digest, check->digest()));
+  response.set_same(file->ok() && auth::ConstantTimeEquals((*file)->digest, check->digest()));
   caller.Answer(response.SerializeAsString());
 }
 

@@ -30,7 +30,7 @@ class UserKeeper {
     const KvStore& store;
     Network* network;  // May be null without --auth-users-file.
     const auth::Sources& sources;
-    auth::Passwords& passwords;
+    auth::PasswordHasher& passwords;
     AuditLog& audit;
   };
   explicit UserKeeper(const Parts& parts) : parts_(parts) {}

@@ -41,7 +41,7 @@ void HealthService::Watch(const Call&, const Request& request, Writer<Response>*
   if (stopped_) return writer->Finish(ToStatus(Error::kStopped));
   watchers_.insert(watcher);
   Notify(watcher);
-  writer->OnGone([this, watcher] {
+  writer->OnCancel([this, watcher] {
     MutexLock later(mutex_);
     if (watchers_.erase(watcher) > 0) watcher->writer->Finish(absl::CancelledError());
   });
@@ -61,7 +61,7 @@ void HealthService::Notify(const std::shared_ptr<Watcher>& watcher) {
   Response response;
   response.set_status(status);
   watcher->writer->Write(std::move(response), [this, watcher](bool taken) {
-    if (!taken) return;  // OnGone ends the stream.
+    if (!taken) return;  // OnCancel ends the stream.
     MutexLock lock(mutex_);
     watcher->writing = false;
     if (watchers_.contains(watcher)) Notify(watcher);

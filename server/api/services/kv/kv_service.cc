@@ -218,7 +218,7 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
   RETURN_IF_ERROR(permissions.Check(request));
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();
   ASSIGN_OR_RETURN(AdmittedWrite admitted,
-                   AdmissionOf(parts, call, request).ByTrial(view, is_root, parts.runtime));
+                   AdmissionOf(parts, call, request).AdmitByDryRun(view, is_root, parts.runtime));
   if (!admitted.changes_nothing) return admitted;
   if constexpr (std::is_same_v<Request, TxnRequest>) {
     return ReadTxn(parts, view, request, call.response_bytes_max, wanted);
@@ -260,12 +260,12 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
   const std::shared_ptr<const Quotas> quotas = parts.store.quotas();
   if (quotas != nullptr) {
     done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
-      if (!response.ok()) parts.quotas.CountIfRefusal(response.status());
+      if (!response.ok()) parts.quotas.CountIfRejected(response.status());
       std::move(done)(std::move(response));
     };
   }
   if (const auto admitted =
-          AdmissionOf(parts, call, request.message).AtOnce(quotas.get(), throttle)) {
+          AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
     return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, std::move(done));
   }
   TryThenPropose<Response>(parts, throttle, call, std::move(request)).Start(std::move(done));
@@ -277,7 +277,7 @@ template <typename Response>
 void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
-  parts.space.RefuseWrite(bytes, parts.context.TimeFor(call), std::move(done));
+  parts.space.RejectWrite(bytes, parts.context.TimeFor(call), std::move(done));
 }
 
 // Counts the operations in the metrics. Returns their number, with that of the comparisons.

@@ -6,7 +6,7 @@
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
-#include "server/api/limits/quota_guard.h"
+#include "server/api/limits/quota_reporter.h"
 #include "server/api/limits/read_scheduler.h"
 #include "server/api/limits/space_guard.h"
 #include "server/api/limits/throttle.h"
@@ -28,7 +28,7 @@ class KvService {
     Metrics& metrics;
     ReadScheduler& reads;
     SpaceGuard& space;
-    QuotaGuard& quotas;
+    QuotaReporter& quotas;
     WaitingCalls& waiting;
     ClusterMonitor* monitor;  // If null, large deletions are refused.
   };

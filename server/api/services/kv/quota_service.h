@@ -2,7 +2,7 @@
 #pragma once
 
 #include "proto/kvd/v1/quota.pb.h"
-#include "server/api/limits/quota_guard.h"
+#include "server/api/limits/quota_reporter.h"
 #include "server/api/limits/read_scheduler.h"
 #include "server/api/services/common/context.h"
 
@@ -15,7 +15,7 @@ class QuotaService {
     ServiceContext& context;
     const KvStore& store;
     ReadScheduler& reads;
-    QuotaGuard& guard;
+    QuotaReporter& guard;
   };
   explicit QuotaService(const Parts& parts) : parts_(parts) {}
 

@@ -320,7 +320,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
   CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
   if (!parts_.space.HasRoom(kLeaseCost)) {
     co_return co_await Await<absl::Status>([&](auto done) {
-      parts_.space.RefuseWrite(kLeaseCost, parts_.context.TimeFor(call), std::move(done));
+      parts_.space.RejectWrite(kLeaseCost, parts_.context.TimeFor(call), std::move(done));
     });
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);

@@ -59,7 +59,7 @@ class ElectionService::Observer final : public WaitingCall,
   // Ends the stream when the client disconnects. Call it right after the constructor.
   void AwaitGone() {
     const MutexLock lock(mutex_);
-    writer_->OnGone([weak = weak_from_this()] {
+    writer_->OnCancel([weak = weak_from_this()] {
       if (const auto self = weak.lock()) self->End(absl::CancelledError());
     });
   }
@@ -162,7 +162,7 @@ class ElectionService::Observer final : public WaitingCall,
   void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnTaken();  // Otherwise OnGone ends the stream.
+      if (taken) self->OnTaken();  // Otherwise OnCancel ends the stream.
     });
   }
 
@@ -209,7 +209,7 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
        .name = name,
        .lease = request.lease(),
        .value = std::move(*request.mutable_value())},
-      [writer](auto gone) { writer->OnGone(std::move(gone)); },
+      [writer](auto gone) { writer->OnCancel(std::move(gone)); },
       [writer, name](absl::StatusOr<Place> place) {
         if (!place.ok()) return writer->Finish(place.status());
         CampaignResponse response;

@@ -44,7 +44,7 @@ struct LockParts {
   WatchHub& hub;
 };
 
-// See Writer::OnGone.
+// See Writer::OnCancel.
 using OnClientGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;
 
 // Responds when the client is first in the queue. A lease has at most one place per queue. If the

@@ -19,7 +19,7 @@ void LockService::Lock(const Call& call, LockRequest request, Writer<LockRespons
        .name = std::move(*request.mutable_name()),
        .lease = request.lease(),
        .value = {}},
-      [writer](auto gone) { writer->OnGone(std::move(gone)); },
+      [writer](auto gone) { writer->OnCancel(std::move(gone)); },
       [writer](absl::StatusOr<Place> place) {
         if (!place.ok()) return writer->Finish(place.status());
         LockResponse response;

@@ -70,7 +70,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
       return {.status = CannotVerify(Message(principal.status())), .undecided = true};
     }
     call.principal = std::move(principal).value_or(Principal::Invalid());
-    const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
+    const uint64_t named = call.principal.user.empty() ? auth::TokenProvider::RevisionOf(call.token)
                                                        : call.principal.revision;
     // This member is behind if the token has a newer auth revision. While authentication is
     // disabled here, an equal one counts too, because AuthEnable does not raise the revision.
@@ -101,7 +101,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
 // recording or extending it, or by adding its user.
 bool Authenticator::MayHaveMissedToken(const Call& call) const {
   const std::string user =
-      call.principal.user.empty() ? auth::Tokens::UserOf(call.token) : call.principal.user;
+      call.principal.user.empty() ? auth::TokenProvider::UserOf(call.token) : call.principal.user;
   return !user.empty() && parts_.context.MustCatchUp(user);
 }
 

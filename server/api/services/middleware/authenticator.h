@@ -28,7 +28,7 @@ class Authenticator {
     ServiceContext& context;
     const KvStore& store;
     const auth::Sources& sources;
-    auth::Tokens& tokens;
+    auth::TokenProvider& tokens;
     AuditLog& audit;
   };
   explicit Authenticator(const Parts& parts) : parts_(parts) {}

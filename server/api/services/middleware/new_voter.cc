@@ -27,7 +27,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     call_ = client_->call();
   }
 
-  void Send(Outgoing outgoing) override {
+  void Send(ResponsePart outgoing) override {
     if (outgoing.status != Refusal()) return client_->Send(std::move(outgoing));
     context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
       // A client with other endpoints needs the rest of its time to try them.
@@ -37,7 +37,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   }
   void Fail(absl::Status status) override { client_->Fail(std::move(status)); }
   void Read(Next next) override { client_->Read(std::move(next)); }
-  void OnGone(Task task) override { client_->OnGone(std::move(task)); }
+  void OnCancel(Task task) override { client_->OnCancel(std::move(task)); }
   void Post(Task task) override { client_->Post(std::move(task)); }
 
  private:

@@ -36,10 +36,10 @@ class RequestTracer::Trace final : public CallTrace {
                       (first ? request_bytes_ : 0) + message.size());
     }
     if (sampled_) AddToSpan(status, message, took);
-    if (!status.ok() && Message(status) == Error::kTooManyRequests.text) ReportRefusal();
+    if (!status.ok() && Message(status) == Error::kTooManyRequests.text) ReportRejection();
     if (!first) return;
-    if (took >= Refusals::kLongWait && method_.method.full_name() == "Auth/Authenticate") {
-      Report(Refusals::Kind::kDelayed, "password checks");
+    if (took >= RecentRejections::kLongWait && method_.method.full_name() == "Auth/Authenticate") {
+      Report(RecentRejections::Kind::kDelayed, "password checks");
     }
     if (entry_) {
       tracer_.parts_.audit->Finish(*entry_, status,
@@ -51,16 +51,16 @@ class RequestTracer::Trace final : public CallTrace {
   }
 
  private:
-  void ReportRefusal() const {
+  void ReportRejection() const {
     const std::string_view method = method_.method.full_name();
     const std::string limit = fmt::format("{}waiting calls of {}",
                                           method == "Lease/LeaseGrant" ? "leases or " : "", method);
-    Report(Refusals::Kind::kRefused, limit);
+    Report(RecentRejections::Kind::kRejected, limit);
   }
 
-  void Report(Refusals::Kind kind, std::string_view limit) const {
-    tracer_.parts_.metrics->ForClientPort()->refusals.Add(kind, limit, call_.client(),
-                                                          tracer_.parts_.runtime->Uptime());
+  void Report(RecentRejections::Kind kind, std::string_view limit) const {
+    tracer_.parts_.metrics->ForClientPort()->rejections.Add(kind, limit, call_.client(),
+                                                            tracer_.parts_.runtime->Uptime());
   }
 
   void AddToSpan(const absl::Status& status, std::string_view message, absl::Duration took) {

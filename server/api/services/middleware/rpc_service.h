@@ -53,7 +53,7 @@ class RpcService {
         Unary<Request, Response>(runtime_, MetricsOf(method), start, TraceOf<Request>(method)));
   }
   // Adds a unary method that may wait indefinitely. The handler responds through a Writer, because
-  // Writer::OnGone tells it when the client disconnects.
+  // Writer::OnCancel tells it when the client disconnects.
   template <typename Service, typename Request, typename Response>
   void AddWaiting(const Method& method, Service* service,
                   void (Service::*function)(const Call&, Request, Writer<Response>*)) {

@@ -117,7 +117,7 @@ class WatchService::Stream final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       if (ended_) return;
-      writer_->OnGone([self = shared_from_this()] { self->End(absl::CancelledError()); });
+      writer_->OnCancel([self = shared_from_this()] { self->End(absl::CancelledError()); });
     }
     ReadNext();
   }
@@ -230,7 +230,7 @@ class WatchService::Stream final : public WaitingCall,
     const MutexLock lock(mutex_);
     if (ended_) return;
     reader_->Read([self = shared_from_this()](std::optional<Request> request) {
-      // A client may close its side and still receive events. OnGone reports a disconnect.
+      // A client may close its side and still receive events. OnCancel reports a disconnect.
       if (request) self->OnRequest(*request);
     });
   }
@@ -314,7 +314,7 @@ class WatchService::Stream final : public WaitingCall,
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnTaken();  // Otherwise OnGone ends the stream.
+      if (taken) self->OnTaken();  // Otherwise OnCancel ends the stream.
     });
   }
 

@@ -35,7 +35,7 @@ struct Logins {
   }
 
   test::FakeRuntime runtime;
-  Passwords passwords{&runtime, 4, 1};
+  PasswordHasher passwords{&runtime, 4, 1};
   std::map<std::string, std::string> hashes;
   int waiting = 0;
   // The name of each connection, with + if its password was right and - if it was not checked.

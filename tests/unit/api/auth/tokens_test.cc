@@ -21,9 +21,9 @@ struct TokenCluster : MachineFixture {
     SetPassword(Kind::ROOT_PASSWORD, kRoot, "hash");
     Commit(Member().KeyCommand(At(0)));
   }
-  Tokens Member(uint64_t cluster_id = 1, uint64_t member_id = 1) {
-    return Tokens({.token_ttl = absl::Seconds(100)},
-                  {.store = &store(), .cluster_id = cluster_id, .member_id = member_id});
+  TokenProvider Member(uint64_t cluster_id = 1, uint64_t member_id = 1) {
+    return TokenProvider({.token_ttl = absl::Seconds(100)},
+                         {.store = &store(), .cluster_id = cluster_id, .member_id = member_id});
   }
   void Commit(const std::optional<std::string>& command) {
     REQUIRE(Apply({Append(EntryKind::kCommand, command.value())}).front().status.ok());
@@ -36,7 +36,7 @@ struct TokenCluster : MachineFixture {
   }
   uint64_t revision() { return store().users()->revision; }
   std::string LogIn(const std::string& user, absl::Time now) {
-    Tokens member = Member();
+    TokenProvider member = Member();
     std::string token = member.Issue({user, revision()}, now).value();
     Commit(member.RecordCommand(now));
     CHECK_FALSE(member.NeedsRecord(token));
@@ -57,7 +57,7 @@ TEST_CASE("a token lives for its TTL after its last use on any member, whatever 
   const std::string unused = cluster.LogIn("bob", At(0));
   for (const int now : {99, 198, 297}) {
     cluster.Commit(cluster.Member().KeyCommand(At(int64_t{now} * 100)));
-    Tokens member = cluster.Member();
+    TokenProvider member = cluster.Member();
     REQUIRE(member.Use(token, At(now)).value().user == "ann");
     CHECK(member.RecordCommand(At(now)));  // This proposal is lost.
     cluster.Commit(member.RecordCommand(At(now)));
@@ -74,7 +74,7 @@ TEST_CASE("a token lives for its TTL after its last use on any member, whatever 
 
 TEST_CASE("a token that was changed, or comes from before a restore, proves nothing") {
   TokenCluster cluster;
-  Tokens member = cluster.Member();
+  TokenProvider member = cluster.Member();
   const std::string token = cluster.LogIn("ann", At(0));
   for (size_t i = 0; i < token.size(); ++i) {
     std::string changed = token;
@@ -82,7 +82,7 @@ TEST_CASE("a token that was changed, or comes from before a restore, proves noth
     CHECK(member.Use(changed, At(0)).value().user.empty());
     CHECK(member.Use(token.substr(0, i), At(0)).value().user.empty());
   }
-  Tokens restored = cluster.Member(2);
+  TokenProvider restored = cluster.Member(2);
   CHECK(restored.Use(token, At(0)).value().user.empty());
   cluster.Commit(restored.KeyCommand(At(0)));
   CHECK(restored.Use(token, At(0)).value().user.empty());
@@ -97,7 +97,7 @@ TEST_CASE("a copy of the state makes no token that outlives the password or the 
   const std::string for_later = cluster.Sign("ann", At(0), 1);
   const std::string for_ever = cluster.Sign("ann", At(1'000'000'000));
   CHECK_FALSE(cluster.Accepts(for_later, At(0)));
-  Tokens member = cluster.Member();
+  TokenProvider member = cluster.Member();
   for (const int now : {0, 50, 100}) CHECK(member.Use(forged, At(now)).value().user == "ann");
   CHECK_FALSE(member.RecordCommand(At(100)));
 
@@ -146,8 +146,8 @@ TEST_CASE("a JWT from before a restore proves nothing") {
   std::ofstream(settings.private_key_file) << std::string(32, 'k');
   const JwtKeys keys = JwtKeys::Load(settings).value();
   const auto member_of = [&](uint64_t cluster_id) {
-    return Tokens({.jwt = settings},
-                  {.store = &cluster.store(), .cluster_id = cluster_id, .jwt = &keys});
+    return TokenProvider({.jwt = settings},
+                         {.store = &cluster.store(), .cluster_id = cluster_id, .jwt = &keys});
   };
   const std::string token = member_of(1).Issue({"ann", 7}, At(0)).value();
   CHECK(member_of(1).Use(token, At(1)).value().user == "ann");

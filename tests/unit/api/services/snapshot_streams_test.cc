@@ -53,7 +53,7 @@ class SnapshotClient {
       client_->end_ = std::move(status);
       delete this;
     }
-    void OnGone(absl::AnyInvocable<void() &&>) override {}
+    void OnCancel(absl::AnyInvocable<void() &&>) override {}
 
    private:
     SnapshotClient* const client_;

@@ -33,7 +33,7 @@ class Connections {
   size_t OpenWithResponses(uint64_t client, int64_t bytes, bool reads = true) {
     const size_t number = Open(client, bytes);
     connections_.back()->ResizeResponse(0, bytes);
-    connections_.back()->SetReads(reads);
+    connections_.back()->SetKeepsReading(reads);
     return number;
   }
   void Review() { budget_->Review(); }
@@ -71,7 +71,7 @@ TEST_CASE("a client that does not read loses before a larger one that does") {
   Connections connections(1000);
   connections.Open(1, 500);
   const size_t unread = connections.Open(2, 300);
-  connections[unread].SetReads(false);
+  connections[unread].SetKeepsReading(false);
   connections.Open(3, 250);
   CHECK(connections.TakeLosers() == Numbers{unread});
 }
@@ -227,7 +227,7 @@ TEST_CASE("bytes that responses share count once, and their slow readers can be 
     call.connection->SetClient(1);
     if (buffer == nullptr) buffer = SharedTail::Share(call, std::string(12 * kMib, 'x'));
     tails.emplace_back(std::make_unique<SharedTail>(call, buffer))->OnSending();
-    call.connection->SetReads(false);
+    call.connection->SetKeepsReading(false);
   }
   buffer = nullptr;
   CHECK(budget->held_bytes() == 12 * kMib);
@@ -246,16 +246,16 @@ TEST_CASE("what a service holds counts until it is destroyed") {
   {
     HeldMemory held(call, 400);
     CHECK(call->service_bytes == 400);
-    CHECK_FALSE(held.crowded(0));
+    CHECK_FALSE(held.under_pressure(0));
     held.Resize(600);
     CHECK(call->connection->bytes() == 600);
-    CHECK(held.crowded(0));
+    CHECK(held.under_pressure(0));
   }
   CHECK(call->service_bytes == 0);
   CHECK(call->connection->bytes() == 0);
-  CHECK_FALSE(budget->crowded());
+  CHECK_FALSE(budget->under_pressure());
   const HeldMemory internal({}, 400);  // For a request of the server to itself.
-  CHECK_FALSE(internal.crowded(0));
+  CHECK_FALSE(internal.under_pressure(0));
 }
 
 }  // namespace kv::api

@@ -25,7 +25,7 @@ struct RequestParts final : Http1Parser::Listener {
   }
   void OnRequestData(std::string_view bytes) override { text += bytes; }
   void OnRequestEnd() override { text += ">"; }
-  void OnRequestRefused(int code, std::string_view reason) override {
+  void OnRequestRejected(int code, std::string_view reason) override {
     text = fmt::format("{} {}", code, reason);
   }
 

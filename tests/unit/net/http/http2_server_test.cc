@@ -130,7 +130,7 @@ class Port {
         [this](const Call&, const StringValue&, auto* writer) { Pour(writer, &poured); });
     methods["/t/Wait"] = ServerStream<StringValue, StringValue>(
         &runtime, &metrics, [this](const Call&, const StringValue&, auto* writer) {
-          writer->OnGone([this, writer] {
+          writer->OnCancel([this, writer] {
             ++gone;
             writer->Finish(absl::CancelledError());
           });
@@ -139,7 +139,7 @@ class Port {
         &runtime, &metrics, [](const Call&, auto* reader, auto* writer) { Echo(reader, writer); });
     methods["/t/Deaf"] = BidiStream<StringValue, StringValue>(
         &runtime, &metrics, [this](const Call&, auto*, auto* writer) {
-          writer->OnGone([this, writer] {
+          writer->OnCancel([this, writer] {
             ++gone;
             writer->Finish(absl::CancelledError());
           });

@@ -1,4 +1,4 @@
-#include "server/api/limits/quota_keeper.h"
+#include "server/api/limits/quota_reconciler.h"
 
 #include <spdlog/spdlog.h>
 
@@ -24,17 +24,17 @@ bool NeedsMeasurement(const View& view) {
 
 }  // namespace
 
-QuotaKeeper::QuotaKeeper(const Parts& parts, std::vector<Quota> declared) : parts_(parts) {
+QuotaReconciler::QuotaReconciler(const Parts& parts, std::vector<Quota> declared) : parts_(parts) {
   Declare(std::move(declared));
 }
 
-void QuotaKeeper::Declare(std::vector<Quota> declared) {
+void QuotaReconciler::Declare(std::vector<Quota> declared) {
   std::ranges::sort(declared, {}, &Quota::prefix);
   const MutexLock lock(mutex_);
   declared_.swap(declared);
 }
 
-QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
+QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
   const std::shared_ptr<const Quotas> current = parts_.store->quotas();
   Quotas quotas = current != nullptr ? *current : Quotas();
   Plan plan;
@@ -62,13 +62,13 @@ QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
   return plan;
 }
 
-std::string QuotaKeeper::warning() const {
+std::string QuotaReconciler::warning() const {
   if (PlanDeclared().obstacle.ok()) return "";
   return "a declared quota is not in force, because it conflicts with the quotas from "
          "\"kvctl quota set\"; the leader's log names it";
 }
 
-void QuotaKeeper::Tick() {
+void QuotaReconciler::Tick() {
   if (!parts_.replica->leading() || parts_.store->health() != raft::Health::kSound) return;
   const Plan plan = PlanDeclared();
   for (const std::string& prefix : plan.removed) {
@@ -92,7 +92,7 @@ void QuotaKeeper::Tick() {
   });
 }
 
-void QuotaKeeper::Measure() {
+void QuotaReconciler::Measure() {
   const View view =
       parts_.store->Latest().WithCancel([this] { return !stopped_ && parts_.replica->leading(); });
   if (!NeedsMeasurement(view)) return;
@@ -116,13 +116,13 @@ void QuotaKeeper::Measure() {
                         kQuotaVersion));
 }
 
-void QuotaKeeper::Propose(std::string command) {
+void QuotaReconciler::Propose(std::string command) {
   parts_.replica->Propose(
       std::move(command), absl::Seconds(5), [](const ProposalResult&) {},
       Replica::Route::kThisLeader);
 }
 
-void QuotaKeeper::Stop() {
+void QuotaReconciler::Stop() {
   stopped_ = true;
   loop_->Stop();
 }

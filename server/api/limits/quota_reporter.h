@@ -12,12 +12,12 @@
 
 namespace kv::api {
 
-class QuotaGuard {
+class QuotaReporter {
  public:
-  explicit QuotaGuard(const KvStore* store) : store_(store) {}
+  explicit QuotaReporter(const KvStore* store) : store_(store) {}
 
   // Counts a failed write if `error` was caused by a quota.
-  void CountIfRefusal(const absl::Status& error);
+  void CountIfRejected(const absl::Status& error);
   std::vector<kvd::v1::QuotaStatus> Describe() const;  // Sorted by prefix.
 
  private:

@@ -17,15 +17,15 @@
 namespace kv::api {
 
 // Thread-safe. All times are values of Runtime::Uptime.
-class Refusals {
+class RecentRejections {
  public:
   // How long a row outlives its last event.
   static constexpr absl::Duration kKeep = absl::Minutes(5);
   static constexpr absl::Duration kLongWait = absl::Seconds(5);
 
-  enum class Kind { kRefused, kDelayed };  // kDelayed: the client has waited for kLongWait.
+  enum class Kind { kRejected, kDelayed };  // kDelayed: the client has waited for kLongWait.
   struct Row {
-    Kind kind = Kind::kRefused;
+    Kind kind = Kind::kRejected;
     std::string limit;
     int64_t count = 0;
     // The remaining fields describe the most recent event.

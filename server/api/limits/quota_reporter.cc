@@ -1,11 +1,11 @@
-#include "server/api/limits/quota_guard.h"
+#include "server/api/limits/quota_reporter.h"
 
 #include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
 
 namespace kv::api {
 
-void QuotaGuard::CountIfRefusal(const absl::Status& error) {
+void QuotaReporter::CountIfRejected(const absl::Status& error) {
   const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
   if (!prefix) return;
   const MutexLock lock(mutex_);
@@ -13,7 +13,7 @@ void QuotaGuard::CountIfRefusal(const absl::Status& error) {
   ++refusals_[*prefix];
 }
 
-std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
+std::vector<kvd::v1::QuotaStatus> QuotaReporter::Describe() const {
   const std::shared_ptr<const Quotas> quotas = store_->quotas();
   std::vector<kvd::v1::QuotaStatus> all(quotas == nullptr ? 0 : quotas->size());
   for (size_t i = 0; i < all.size(); ++i) {

@@ -20,14 +20,14 @@
 
 namespace kv::api {
 
-class QuotaKeeper {
+class QuotaReconciler {
  public:
   struct Parts {  // They must outlive the keeper.
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
     const KvStore* store = nullptr;
   };
-  QuotaKeeper(const Parts& parts, std::vector<Quota> declared);
+  QuotaReconciler(const Parts& parts, std::vector<Quota> declared);
 
   void Declare(std::vector<Quota> declared);  // The quotas must be valid and not overlap.
   // Explains why a declared quota is not in effect, without revealing its prefix. Empty if all are.

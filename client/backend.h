@@ -18,7 +18,7 @@ struct Backend {
   template <typename Request, typename Response>
   absl::StatusOr<Response> Call(const Method<Request, Response>& method,
                                 const Request& request) const {
-    Answer<Response> answer = rpc->CallAndWait(method, request, call);
+    CallResult<Response> answer = rpc->CallAndWait(method, request, call);
     if (!answer.ok()) return ErrorOf(answer.status, answer.outcome, answer.endpoint);
     *cluster_id = answer.response.header().cluster_id();
     return std::move(answer.response);
@@ -50,6 +50,6 @@ Request RequestFor(const kvd::KeyRange& range) {
 pb::TxnRequest ToProto(const kvd::Txn& txn);
 kvd::KeyValue FromProto(const mvccpb::KeyValue& kv);
 // Returns a request for a lock's oldest key, which is the holder's. The count includes waiters.
-pb::RangeRequest HolderOf(const std::string& name);
+pb::RangeRequest LockHolderRequest(const std::string& name);
 
 }  // namespace kv::client

@@ -137,7 +137,7 @@ bool OutcomeUnknown(const absl::Status& error) {
 
 bool IsCompacted(const absl::Status& error) {
   return kv::Message(error).starts_with(kv::api::Error::kCompacted.text) ||
-         kv::client::SameCluster::IsMismatch(error);
+         kv::client::ClusterIdGuard::IsMismatch(error);
 }
 
 absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
@@ -154,7 +154,7 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.ca_file = options.ca_file;
   rpc.cert_file = options.cert_file;
   rpc.key_file = options.key_file;
-  rpc.awaits_server = true;
+  rpc.wait_for_ready = true;
   rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The endpoints share it.
   rpc.send_bytes_max = INT_MAX;                                     // The server enforces a limit.
   for (const auto& [path, pem] :

@@ -4,7 +4,7 @@
 
 namespace kv::client {
 
-pb::RangeRequest HolderOf(const std::string& name) {
+pb::RangeRequest LockHolderRequest(const std::string& name) {
   pb::RangeRequest request = RequestFor(kvd::KeyRange::Prefix(name + '/'));
   request.set_sort_target(pb::RangeRequest::CREATE);
   request.set_sort_order(pb::RangeRequest::ASCEND);
@@ -36,8 +36,8 @@ absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token
     return keep_watching;
   };
   while (keep_watching && !stop.stop_requested()) {
-    const auto found = Call(kRange, HolderOf(name));
-    if (leader && Judge(Kind::kRead, found.status().code(), "").retry) continue;
+    const auto found = Call(kRange, LockHolderRequest(name));
+    if (leader && ClassifyError(Kind::kRead, found.status().code(), "").retry) continue;
     if (!found.ok()) return found.status();
     report(found->header(), found->kvs().empty() ? mvccpb::KeyValue() : found->kvs(0));
     if (!keep_watching) break;

@@ -15,8 +15,8 @@ constexpr absl::Duration kRenewPauseMin = absl::Milliseconds(500);
 
 }  // namespace
 
-Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
-                                              const CallOptions& options) {
+CallResult<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
+                                                  const CallOptions& options) {
   pb::LeaseKeepAliveRequest request;
   request.set_id(id);
   // Hedge, because a member cut off from the leader can stay silent for longer than a short TTL.

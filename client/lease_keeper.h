@@ -19,8 +19,8 @@
 namespace kv::client {
 
 // Renews a lease once. A TTL of 0 in the response means that the lease does not exist.
-Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
-                                              const CallOptions& options);
+CallResult<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
+                                                  const CallOptions& options);
 
 // Thread-safe. The destructor cancels the renewals. The lease is not revoked; it expires unless
 // another client renews it.

@@ -137,7 +137,7 @@ struct Lock::State {
   absl::StatusOr<pb::WatchCreateRequest> ReadQueue() {
     pb::TxnRequest request = kv::client::ToProto({.when = {KeyExists()}});
     pb::RangeRequest& older = *request.add_success()->mutable_request_range();
-    older = kv::client::HolderOf(name);
+    older = kv::client::LockHolderRequest(name);
     older.set_sort_order(pb::RangeRequest::DESCEND);
     older.set_max_create_revision(token - 1);
     ASSIGN_OR_RETURN(const auto found, shared.backend.Call(kv::client::kReadOnlyTxn, request));

@@ -27,7 +27,7 @@ absl::StatusOr<const mvccpb::KeyValue*> RangeReader::Next() {
   return &page_.kvs(at_++);
 }
 
-Answer<pb::RangeResponse> RangeReader::RequestPage() {
+CallResult<pb::RangeResponse> RangeReader::RequestPage() {
   for (;;) {
     request_.set_limit(std::min(page_keys_, left_));
     // If the page exceeds the response limit or times out, retry with an eighth of the keys. Its

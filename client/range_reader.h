@@ -26,13 +26,13 @@ class RangeReader {
   int64_t total() const { return total_; }  // Keys in the whole range, regardless of the limit.
 
  private:
-  Answer<pb::RangeResponse> RequestPage();
+  CallResult<pb::RangeResponse> RequestPage();
   absl::Status LoadPage();
 
   RpcClient* const client_;
   pb::RangeRequest request_;
   const CallOptions call_;
-  SameCluster cluster_;
+  ClusterIdGuard cluster_;
   pb::RangeResponse page_;
   int at_ = 0;    // Index of the next pair in page_.
   int64_t left_;  // Pairs until the limit is reached.

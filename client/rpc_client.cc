@@ -135,7 +135,7 @@ std::string Reason(const grpc::Status& status) {
     return "the server did not answer the TLS handshake; if it does not use TLS, write http:// "
            "before the endpoint";
   }
-  if (std::optional<std::string> refusal = FindRefusalOfServer(text)) return *refusal;
+  if (std::optional<std::string> refusal = ExtractCertificateError(text)) return *refusal;
   // The reason is the last part, after the address and gRPC's own words.
   for (std::string_view prefix : {std::string_view("DNS resolution failed"), kNoConnection}) {
     if (!Contains(text, prefix)) continue;
@@ -265,9 +265,9 @@ CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints) {
   return {timeout, std::max(share, std::min(timeout, absl::Seconds(1)))};
 }
 
-Verdict Judge(Kind kind, Code code, std::string_view text) {
-  constexpr Verdict kRetry{.outcome = WriteOutcome::kNotDone, .retry = true};
-  constexpr Verdict kRefused{.outcome = WriteOutcome::kNotDone, .retry = false};
+RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
+  constexpr RetryDecision kRetry{.outcome = WriteOutcome::kNotDone, .retry = true};
+  constexpr RetryDecision kRefused{.outcome = WriteOutcome::kNotDone, .retry = false};
   if (code == Code::kOk) return {.outcome = WriteOutcome::kDone, .retry = false};
   // "Too many requests" is safe to retry. Match the text, because etcd sends the code Unknown.
   if (text == api::Error::kTooManyRequests.text) return kRetry;
@@ -303,7 +303,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
   }
 }
 
-absl::Status SameCluster::Check(const pb::ResponseHeader& header) {
+absl::Status ClusterIdGuard::Check(const pb::ResponseHeader& header) {
   if (id_ == 0) id_ = header.cluster_id();
   // A proxy may leave the ID out.
   if (header.cluster_id() == id_ || header.cluster_id() == 0) return absl::OkStatus();
@@ -314,7 +314,7 @@ absl::Status SameCluster::Check(const pb::ResponseHeader& header) {
                  id_, header.cluster_id()));
 }
 
-bool SameCluster::IsMismatch(const absl::Status& error) { return kOtherClusterTag.IsOn(error); }
+bool ClusterIdGuard::IsMismatch(const absl::Status& error) { return kOtherClusterTag.IsOn(error); }
 
 class RpcClient::Endpoint {
  public:
@@ -359,7 +359,7 @@ class RpcClient::Endpoint {
   std::optional<std::string> WhyRefused(std::chrono::seconds timeout) {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= rejection_expiry_) {
-      refusal_ = AskWhyClientIsRefused(options(), target_.url, timeout);
+      refusal_ = ProbeTlsRejection(options(), target_.url, timeout);
       rejection_expiry_ = Clock::now() + kRejectionCacheTime;
     }
     return refusal_;
@@ -541,7 +541,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
             // A process that is not a member issues no tokens, so send the password itself.
             send_password_ = true;
             return Send();
-          } else if (Judge(Kind::kRead, state_->StatusFrom(status).code(), status.error_message())
+          } else if (ClassifyError(Kind::kRead, state_->StatusFrom(status).code(),
+                                   status.error_message())
                          .retry) {
             return NotConnected(status);
           } else {
@@ -558,19 +559,20 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         state_->has_succeeded = true;
         return Finish(absl::OkStatus(), WriteOutcome::kDone);
       }
-      Verdict verdict = Judge(kind_, state_->StatusFrom(status).code(), status.error_message());
+      RetryDecision decision =
+          ClassifyError(kind_, state_->StatusFrom(status).code(), status.error_message());
       // With a receive limit, "message larger" may refer to the response instead of the request.
       // The write may then have been applied, so its outcome is unknown.
       if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
           Contains(status.error_message(), "eceived message larger")) {
-        verdict.outcome = WriteOutcome::kUnknown;
+        decision.outcome = WriteOutcome::kUnknown;
       }
       if (state_->TokenIsStale(status.error_message()) && !renewed_token_) {
         renewed_token_ = true;
         state_->ForgetToken(sent_->token);
         return Try();
       }
-      if (verdict.retry) {
+      if (decision.retry) {
         // Give the retry all remaining time: a slow request is likelier than two hung servers.
         if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) timed_out_once_ = true;
         if (status.error_code() == grpc::StatusCode::UNAVAILABLE && !endpoint().Connected()) {
@@ -579,8 +581,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         NoteFailure(status);
         return Next();
       }
-      if (verdict.outcome == WriteOutcome::kUnknown) state_->Failed(endpoint_index_);
-      Finish(ToStatus(status), verdict.outcome);
+      if (decision.outcome == WriteOutcome::kUnknown) state_->Failed(endpoint_index_);
+      Finish(ToStatus(status), decision.outcome);
     });
   }
 
@@ -634,7 +636,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     // Give up early only if connections are refused. A slow server gets the whole timeout.
     bool refused = status.error_code() == grpc::StatusCode::UNAVAILABLE;
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
-    if (refused && all_tried && Clock::now() >= connect_until_ && !state_->options.awaits_server) {
+    if (refused && all_tried && Clock::now() >= connect_until_ && !state_->options.wait_for_ready) {
       state_->Failed(endpoint_index_);
       return Finish(Unreachable(), WriteOutcome::kNotDone);
     }
@@ -704,8 +706,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   }
 
   void Finish(absl::Status status, WriteOutcome outcome) {
-    Answer<std::string> answer;
-    const std::string& why = state_->options.why_no_login;
+    CallResult<std::string> answer;
+    const std::string& why = state_->options.missing_credentials_message;
     const bool explain = !why.empty() && Message(status) == api::Error::kUserEmpty.text;
     answer.status = explain ? absl::Status(status.code(), why) : std::move(status);
     answer.outcome = outcome;
@@ -798,20 +800,20 @@ void RpcClient::CallBytes(const char* path, Kind kind, std::string request,
       ->Begin(state_->current);
 }
 
-Answer<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::string& request,
-                                                 absl::Duration timeout) {
+CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::string& request,
+                                                     absl::Duration timeout) {
   struct Race {
     std::once_flag decided;
-    std::promise<Answer<std::string>> answer;
+    std::promise<CallResult<std::string>> answer;
   };
   const auto race = std::make_shared<Race>();  // The slower calls outlive this function.
-  std::future<Answer<std::string>> future = race->answer.get_future();
+  std::future<CallResult<std::string>> future = race->answer.get_future();
   const Clock::time_point deadline = Clock::now() + Clamp(timeout);
   const size_t first = state_->current, count = state_->endpoints.size();
   std::vector<std::shared_ptr<Attempts>> calls;
   for (size_t i = 0; i < count; ++i) {
     // Each call does its own failover, so the first call's error is final.
-    const auto done = [race, i](Answer<std::string> answer) {
+    const auto done = [race, i](CallResult<std::string> answer) {
       if (answer.ok() || i == 0)
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
     };
@@ -822,7 +824,7 @@ Answer<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::st
     if (future.wait_for(Clamp(timeout / static_cast<int64_t>(count))) == std::future_status::ready)
       break;
   }
-  Answer<std::string> answer = future.get();
+  CallResult<std::string> answer = future.get();
   for (const auto& call : calls) call->Cancel();
   if (!answer.ok()) state_->Failed(first);
   CloseOldChannels();
@@ -924,14 +926,14 @@ absl::StatusOr<std::unique_ptr<RpcClient::Stream>> RpcClient::OpenStream(
     const char* path, const std::vector<std::pair<std::string, std::string>>& metadata,
     const CallOptions& options) {
   // Finds an endpoint that answers, and gets a token if needed.
-  Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), options);
+  CallResult<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), options);
   if (!Answered(ready.status)) return ready.status;
   auto call = std::make_unique<Stream::Call>();
   for (const auto& [name, value] : metadata) call->context.AddMetadata(name, value);
   return std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), path));
 }
 
-Answer<std::string> RpcClient::StreamBytesAndWait(
+CallResult<std::string> RpcClient::StreamBytesAndWait(
     const char* path, std::string request, const CallOptions& options,
     std::function<absl::Status(const std::string&)> each) {
   const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);
@@ -943,7 +945,7 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
       status = absl::DeadlineExceededError("context deadline exceeded; last error: " + last_error);
     }
     const WriteOutcome outcome = status.ok() ? WriteOutcome::kDone : WriteOutcome::kNotDone;
-    return Answer<std::string>{
+    return CallResult<std::string>{
         .status = std::move(status), .outcome = outcome, .endpoint = endpoint};
   };
   for (Clock::duration backoff = kBackoffMin;;
@@ -952,7 +954,7 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
     CallOptions left = options;
     left.timeout = absl::FromChrono(start_deadline - Clock::now());
     left.diagnose = false;  // StreamAndWait runs the diagnosis.
-    const Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
+    const CallResult<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
     if (!Answered(ready.status)) return answer(ready.status, ready.endpoint);
 
     auto call = std::make_unique<Stream::Call>();
@@ -969,7 +971,7 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
     }
     const absl::Status status = stream.Finish();
     const bool again = !arrived && Clock::now() < start_deadline &&
-                       Judge(Kind::kRead, status.code(), Message(status)).retry;
+                       ClassifyError(Kind::kRead, status.code(), Message(status)).retry;
     if (!again) return answer(status, endpoint);
     last_error = Message(status);
     std::this_thread::sleep_until(std::min(start_deadline, Clock::now() + backoff));

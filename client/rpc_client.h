@@ -34,7 +34,7 @@ struct Options {
   // How long a call keeps trying while connections are refused, across all endpoints. A server that
   // is merely slow to accept gets the call's full timeout.
   absl::Duration dial_timeout = absl::Seconds(2);
-  bool awaits_server = false;  // If set, refused connections are retried until the call times out.
+  bool wait_for_ready = false;  // If set, refused connections are retried until the call times out.
   // The client uses at least 10 s, because servers reject faster pings.
   absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);
@@ -58,7 +58,7 @@ struct Options {
   // missing, empty or invalid, it keeps the previous content.
   std::string ca_file, cert_file, key_file, password_file, token_file;
   // If set, replaces the server's error message for a request without credentials.
-  std::string why_no_login;
+  std::string missing_credentials_message;
 
   // Optional hook that looks for the cause after CallAndWait or StreamAndWait fails. Its result
   // replaces the error message, but not the code. Runs on the caller's thread and may block.
@@ -73,7 +73,7 @@ enum class WriteOutcome {
 };
 
 template <typename Response>
-struct Answer {
+struct CallResult {
   absl::Status status = {};
   WriteOutcome outcome = WriteOutcome::kUnknown;
   Response response = {};
@@ -83,7 +83,7 @@ struct Answer {
 };
 
 template <typename Response>
-using Done = absl::AnyInvocable<void(Answer<Response>) &&>;
+using Done = absl::AnyInvocable<void(CallResult<Response>) &&>;
 
 struct CallOptions {
   absl::Duration timeout = absl::Seconds(5);  // The timeout of the whole call, including retries.
@@ -164,21 +164,21 @@ inline constexpr Method<pb::AuthenticateRequest, pb::AuthenticateResponse> kAuth
     "/etcdserverpb.Auth/Authenticate", Kind::kRead};
 
 // Whether a failed request took effect, and whether to retry it.
-struct Verdict {
+struct RetryDecision {
   WriteOutcome outcome = WriteOutcome::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
 };
 // Classifies the status of a request that was sent. `text` is the status message.
-Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
+RetryDecision ClassifyError(Kind kind, absl::StatusCode code, std::string_view text);
 
 // If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
 std::optional<std::string> WhyUnreachable(const absl::Status& error);
 
 // Checks that a sequence of responses comes from one cluster, because revisions are meaningless in
 // another. A restore, forced recovery or migration gives the cluster a new ID.
-class SameCluster {
+class ClusterIdGuard {
  public:
-  explicit SameCluster(uint64_t id = 0) : id_(id) {}  // With 0, the first response sets the ID.
+  explicit ClusterIdGuard(uint64_t id = 0) : id_(id) {}  // With 0, the first response sets the ID.
   // Fails if the response came from another cluster. kvd::IsCompacted is true for that error,
   // because the remedy is the same: read the keys again.
   absl::Status Check(const pb::ResponseHeader& header);
@@ -205,27 +205,28 @@ class RpcClient {
   void Call(const Method<Request, Response>& method, const Request& request,
             const CallOptions& options, std::type_identity_t<Done<Response>> done) {
     CallBytes(method.path, method.kind, request.SerializeAsString(), options,
-              [done = std::move(done)](Answer<std::string> bytes) mutable {
+              [done = std::move(done)](CallResult<std::string> bytes) mutable {
                 std::move(done)(Parse<Response>(std::move(bytes)));
               });
   }
 
   // Like Call, but returns the answer as a future.
   template <typename Request, typename Response>
-  std::future<Answer<Response>> Start(const Method<Request, Response>& method,
-                                      const Request& request, const CallOptions& options) {
-    std::promise<Answer<Response>> answered;
+  std::future<CallResult<Response>> Start(const Method<Request, Response>& method,
+                                          const Request& request, const CallOptions& options) {
+    std::promise<CallResult<Response>> answered;
     auto answer = answered.get_future();
-    Call(method, request, options, [answered = std::move(answered)](Answer<Response> a) mutable {
-      answered.set_value(std::move(a));
-    });
+    Call(method, request, options,
+         [answered = std::move(answered)](CallResult<Response> a) mutable {
+           answered.set_value(std::move(a));
+         });
     return answer;
   }
 
   template <typename Request, typename Response>
-  Answer<Response> CallAndWait(const Method<Request, Response>& method, const Request& request,
-                               const CallOptions& options = {}) {
-    Answer<Response> answer = Start(method, request, options).get();
+  CallResult<Response> CallAndWait(const Method<Request, Response>& method, const Request& request,
+                                   const CallOptions& options = {}) {
+    CallResult<Response> answer = Start(method, request, options).get();
     CloseOldChannels();
     return Diagnosed(std::move(answer), options);
   }
@@ -235,9 +236,9 @@ class RpcClient {
   // survives both hung members and a slow cluster. Returns the first success, or else the first
   // request's error.
   template <typename Request, typename Response>
-  Answer<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
-                                const CallOptions& options) {
-    Answer<std::string> answer =
+  CallResult<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
+                                    const CallOptions& options) {
+    CallResult<std::string> answer =
         HedgeBytesAndWait(method.path, request.SerializeAsString(), options.timeout);
     return Diagnosed(Parse<Response>(std::move(answer)), options);
   }
@@ -246,10 +247,10 @@ class RpcClient {
   // this thread; an error from `each` ends the call. Retries stop at the first response, or after
   // ten seconds. `options.timeout` limits the whole stream.
   template <typename Request, typename Response>
-  Answer<Response> StreamAndWait(const Method<Request, Response>& method, const Request& request,
-                                 const CallOptions& options,
-                                 std::type_identity_t<std::function<absl::Status(Response)>> each) {
-    Answer<std::string> end = StreamBytesAndWait(
+  CallResult<Response> StreamAndWait(
+      const Method<Request, Response>& method, const Request& request, const CallOptions& options,
+      std::type_identity_t<std::function<absl::Status(Response)>> each) {
+    CallResult<std::string> end = StreamBytesAndWait(
         method.path, request.SerializeAsString(), options, [&each](const std::string& bytes) {
           Response response;
           if (!response.ParseFromString(bytes)) {
@@ -293,10 +294,10 @@ class RpcClient {
   class Attempts;
 
   template <typename Response>
-  static Answer<Response> Parse(Answer<std::string> bytes) {
-    Answer<Response> answer{.status = std::move(bytes.status),
-                            .outcome = bytes.outcome,
-                            .endpoint = std::move(bytes.endpoint)};
+  static CallResult<Response> Parse(CallResult<std::string> bytes) {
+    CallResult<Response> answer{.status = std::move(bytes.status),
+                                .outcome = bytes.outcome,
+                                .endpoint = std::move(bytes.endpoint)};
     if (answer.status.ok() && !answer.response.ParseFromString(bytes.response)) {
       answer.status =
           absl::InternalError(answer.endpoint + " sent a response that cannot be parsed");
@@ -305,7 +306,7 @@ class RpcClient {
   }
 
   template <typename Response>
-  Answer<Response> Diagnosed(Answer<Response> answer, const CallOptions& options) const {
+  CallResult<Response> Diagnosed(CallResult<Response> answer, const CallOptions& options) const {
     if (answer.ok() || !options.diagnose) return answer;
     if (const std::optional<std::string> cause = CauseOf(answer.status)) {
       answer.status = absl::Status(answer.status.code(), *cause);
@@ -319,11 +320,11 @@ class RpcClient {
 
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                  Done<std::string> done);
-  Answer<std::string> HedgeBytesAndWait(const char* path, const std::string& request,
-                                        absl::Duration timeout);
-  Answer<std::string> StreamBytesAndWait(const char* path, std::string request,
-                                         const CallOptions& options,
-                                         std::function<absl::Status(const std::string&)> each);
+  CallResult<std::string> HedgeBytesAndWait(const char* path, const std::string& request,
+                                            absl::Duration timeout);
+  CallResult<std::string> StreamBytesAndWait(const char* path, std::string request,
+                                             const CallOptions& options,
+                                             std::function<absl::Status(const std::string&)> each);
 
   const std::unique_ptr<State> state_;
 };

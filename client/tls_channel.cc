@@ -211,15 +211,15 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
   return grpc_tls::TlsCredentials(settings);
 }
 
-std::optional<std::string> FindRefusalOfServer(std::string_view error) {
+std::optional<std::string> ExtractCertificateError(std::string_view error) {
   const size_t begin = error.find(kRefusalBegin);
   if (begin == std::string_view::npos) return std::nullopt;
   error.remove_prefix(begin + kRefusalBegin.size());
   return std::string(error.substr(0, error.find(kRefusalEnd)));
 }
 
-std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server,
-                                                 std::chrono::seconds timeout) {
+std::optional<std::string> ProbeTlsRejection(const Options& options, const Url& server,
+                                             std::chrono::seconds timeout) {
   const absl::StatusOr<tls::Owned<SSL_CTX>> context = NewClientContext(options);
   const std::optional<int> alert =
       context.ok() ? AwaitAlert(**context, server, timeout) : std::nullopt;

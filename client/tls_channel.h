@@ -23,12 +23,12 @@ absl::Status CheckTlsOptions(const Options& options);
 std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
                                                          std::vector<std::string> hosts);
 // Extracts from a gRPC error why TlsCredentials rejected the server's certificate, if it did.
-std::optional<std::string> FindRefusalOfServer(std::string_view error);
+std::optional<std::string> ExtractCertificateError(std::string_view error);
 
 // Returns why the server rejects this client's TLS handshake, or nullopt if it doesn't. gRPC drops
 // the server's alert, so this function performs its own handshake, without sending a request. It
 // blocks for the DNS lookup, and then for up to `timeout` at each step of the connection.
-std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server,
-                                                 std::chrono::seconds timeout);
+std::optional<std::string> ProbeTlsRejection(const Options& options, const Url& server,
+                                             std::chrono::seconds timeout);
 
 }  // namespace kv::client

@@ -164,7 +164,7 @@ pb::WatchResponse Watcher::End(absl::Status status, pb::WatchResponse last) {
   return last;
 }
 
-void Watcher::AskProgress() {
+void Watcher::RequestProgress() {
   pb::WatchRequest request;
   request.mutable_progress_request();
   const std::lock_guard lock(mutex_);

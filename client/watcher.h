@@ -4,7 +4,7 @@
 // When its stream fails, it opens another one at the next endpoint and continues after the last
 // event or progress notification. Events of one revision are always delivered together; fragments
 // are reassembled first. The watch ends on Cancel(), on a permanent error, when the server cancels
-// it (for example after a compaction), or when the cluster ID changes (see SameCluster).
+// it (for example after a compaction), or when the cluster ID changes (see ClusterIdGuard).
 #pragma once
 
 #include <condition_variable>
@@ -46,7 +46,7 @@ class Watcher {
 
   // Requests a progress notification. There may be none if the connection fails or the watch lags
   // behind.
-  void AskProgress();
+  void RequestProgress();
   // Makes Next return nullopt soon.
   void Cancel();
 
@@ -67,7 +67,7 @@ class Watcher {
   std::function<void(const absl::Status&)> on_outage_;
   int64_t failures_ = 0;  // Attempts that have failed since the last response.
   absl::Status failure_;  // The error of the last failed attempt.
-  SameCluster cluster_;
+  ClusterIdGuard cluster_;
   absl::Duration pause_;
   absl::Status status_;
   bool attempted_ = false;  // Whether the watcher has tried to open a stream.

@@ -65,7 +65,7 @@ void RaiseFileLimit() {
     limit.rlim_cur = limit.rlim_max;
     setrlimit(RLIMIT_NOFILE, &limit);
   }
-  KeepDescriptors();
+  ReserveDescriptors();
   const DescriptorBudget shares = ComputeDescriptorBudget();
   if (shares.limit >= kFewDescriptors) return;
   spdlog::warn(
@@ -302,7 +302,7 @@ void Server::RestartForFullDisk(std::string_view error) const {
 
 // Periodically logs any hanging disk operation, because the blocked thread cannot log it.
 void Server::WatchDisk() {
-  KeepDescriptors();
+  ReserveDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
   processor_.Measure(now);  // It shares this timer, which saves an idle member a wake-up.

@@ -229,7 +229,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineO
                                                                       Position at,
                                                                       const raft::Members& members,
                                                                       const absl::Status& why) {
-  options.damage->Report(StateDamage::Kind::kLost, DiskFinding::Of(why));
+  options.damage->Report(StateDamage::Kind::kLost, DiskErrorReport::Of(why));
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.CreatePlaceholder());
   RETURN_IF_ERROR(CreateMvcc(*database, at, members));

@@ -29,7 +29,7 @@ class StateDamage {
     kLost,        // The state cannot be opened. An empty placeholder stands in for it.
     kDiverged,    // The state differs from that of the majority, so reads may be wrong.
   };
-  struct Finding : DiskFinding {
+  struct Finding : DiskErrorReport {
     Kind kind = Kind::kNone;
     uint64_t repairs = 0;  // How many damaged states this process has replaced.
   };
@@ -48,9 +48,9 @@ class StateDamage {
     return kind_ <= Kind::kFiles && cause_.type == DiskErrorType::kBadValue;
   }
 
-  void Report(Kind kind, const DiskFinding& cause) {
+  void Report(Kind kind, const DiskErrorReport& cause) {
     const MutexLock lock(mutex_);
-    const bool says_more = cause.SaysMoreThan(cause_) && kind != Kind::kRemembered;
+    const bool says_more = cause.IsMoreSevereThan(cause_) && kind != Kind::kRemembered;
     if (kind > kind_ || says_more) Set(std::max(kind, kind_.load()), cause);
   }
   void OnReplaced() {
@@ -66,7 +66,7 @@ class StateDamage {
   }
 
  private:
-  void Set(Kind kind, const DiskFinding& cause) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+  void Set(Kind kind, const DiskErrorReport& cause) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     kind_ = kind;
     cause_ = cause;
     changed_();
@@ -75,7 +75,7 @@ class StateDamage {
   const std::function<void()> changed_;
   std::atomic<Kind> kind_ = Kind::kNone;
   mutable Mutex mutex_;
-  DiskFinding cause_ ABSL_GUARDED_BY(mutex_);
+  DiskErrorReport cause_ ABSL_GUARDED_BY(mutex_);
   uint64_t repairs_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
@@ -85,7 +85,7 @@ inline bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl
   if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
   const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
   if (!is_gone && damage->kind() == StateDamage::Kind::kNone) return false;
-  damage->Report(kind, DiskFinding::Of(error));
+  damage->Report(kind, DiskErrorReport::Of(error));
   return true;
 }
 

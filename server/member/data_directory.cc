@@ -297,7 +297,7 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                                         const std::optional<PendingRestore>& restore) {
   if (!restore) return KvMachine::Create(MachineOptions(), at, members);
   ASSIGN_OR_RETURN(const Snapshot snapshot,
-                   VerifySnapshot(env_, restore->snapshot, restore->order.checksums));
+                   VerifySnapshot(env_, restore->snapshot, restore->options.checksums));
   // After a forced recovery, the old members are recorded as removed, so that they stop when they
   // come back. An ordinary restore does not do that, because the old cluster may still be in use.
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
@@ -305,11 +305,11 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   if (before && identity_.supersedes != 0) {
     // Members that join later survey the ancestor's addresses, and don't know the replaced ones.
     *ancestors.add_clusters() =
-        cluster::MakeAncestor(restore->order.cluster_id, snapshot.manifest.position,
+        cluster::MakeAncestor(restore->options.cluster_id, snapshot.manifest.position,
                               WithoutUrls(*before, identity_.replaced_urls));
     // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
     // too, at kFoundingPosition, because none of its data is kept.
-    if (identity_.supersedes != restore->order.cluster_id) {
+    if (identity_.supersedes != restore->options.cluster_id) {
       *ancestors.add_clusters() =
           cluster::MakeAncestor(identity_.supersedes, cluster::kFoundingPosition, {});
     }
@@ -320,12 +320,12 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   }
   RestoreRecord record{.cluster_id = identity_.cluster_id,
                        .time_ms = absl::ToUnixMillis(config_.now()),
-                       .sources = {{restore->order.cluster_id, restore->order.revision}}};
+                       .sources = {{restore->options.cluster_id, restore->options.revision}}};
   if (restores_automatically_) record.kind = RestoreRecord::Kind::kAutomatic;
   if (identity_.supersedes != 0) record.kind = RestoreRecord::Kind::kForced;
   return KvMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
-                                       {.revision_bump = restore->order.bump,
-                                        .mark_compacted = restore->order.mark_compacted,
+                                       {.revision_bump = restore->options.bump,
+                                        .mark_compacted = restore->options.mark_compacted,
                                         .ancestors = ancestors.SerializeAsString(),
                                         .record = record});
 }
@@ -389,7 +389,7 @@ void DataDirectory::UpdateHistory(repair::History next) {
   next.UpdateSuspect(config_.now());
   if (next == history_) return;
   for (const auto part : {&repair::History::log_damage, &repair::History::state_damage}) {
-    const DiskFinding& finding = next.*part;
+    const DiskErrorReport& finding = next.*part;
     if (!finding.empty() && finding != history_.*part)
       context_.Warn("damaged disk: " + finding.text);
   }
@@ -428,8 +428,8 @@ void DataDirectory::OnStateDamage() {
 
 void DataDirectory::OnLogDamage(const absl::Status& damage) {
   repair::History next = history_;
-  const DiskFinding finding = DiskFinding::Of(damage);
-  if (finding.SaysMoreThan(next.log_damage)) next.log_damage = finding;
+  const DiskErrorReport finding = DiskErrorReport::Of(damage);
+  if (finding.IsMoreSevereThan(next.log_damage)) next.log_damage = finding;
   UpdateHistory(std::move(next));
 }
 
@@ -454,7 +454,7 @@ bool DataDirectory::CheckSmallFiles() {
   // Report damage only if two checks agree, because a snapshot may be replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
-    state_damage_->Report(StateDamage::Kind::kFiles, DiskFinding::Of(state));
+    state_damage_->Report(StateDamage::Kind::kFiles, DiskErrorReport::Of(state));
   }
   const auto identity = cluster::ReadIdentity(env_, Path("identity"));
   absl::Status status = identity.status();

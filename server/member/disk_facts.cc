@@ -66,16 +66,16 @@ absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, Di
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
   if (!restore) return absl::OkStatus();
-  if (!facts.machine_version) facts.machine_version = restore->order.machine_version;
+  if (!facts.machine_version) facts.machine_version = restore->options.machine_version;
   if (!facts.identity.initialized) {
     ASSIGN_OR_RETURN(const Snapshot snapshot,
-                     VerifySnapshot(env, restore->snapshot, restore->order.checksums));
+                     VerifySnapshot(env, restore->snapshot, restore->options.checksums));
     ASSIGN_OR_RETURN(const auto source, ReadFile(env, dir + "/restore" + kAutomaticFile));
     facts.restored_from = source.value_or("");
     if (source && source->empty())
       facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
   }
-  facts.restore = restore->order;
+  facts.restore = restore->options;
   return absl::OkStatus();
 }
 

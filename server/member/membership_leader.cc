@@ -237,7 +237,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
     const bool known = status.vitals && status.vitals->members.contains(id);
     const Vitals vitals = known ? status.vitals->members.at(id) : Vitals{.available = false};
     if (!vitals.available) facts.unfit.insert(id);
-    if (vitals.slow || (vitals.disk && vitals.disk->IsShortFor(machine_.data_bytes())))
+    if (vitals.slow || (vitals.disk && vitals.disk->IsTooSmallFor(machine_.data_bytes())))
       facts.weak.insert(id);
   }
   cluster::Reconciler::Output output = leadership_->reconciler.Tick(facts);

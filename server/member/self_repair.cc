@@ -99,7 +99,7 @@ void SelfRepair::ReadAgain() {
     trusts_files_ |= !state && !history.state_damage.empty() && !history.state_damage.transient();
     const bool is_outdated = change != changes_ || history != disk_.history();
     if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
-    const DiskFinding& finding = history.least_certain();
+    const DiskErrorReport& finding = history.least_certain();
     if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
     Survey();
   });

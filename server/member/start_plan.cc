@@ -301,7 +301,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
     return {Step::kResume, reason};
   }
   repair::History history = facts.history;
-  if (!error.ok()) history.log_damage = DiskFinding::Of(error);
+  if (!error.ok()) history.log_damage = DiskErrorReport::Of(error);
   history.UpdateSuspect(config.member.now());
   // After a fork, only an operator may give up the writes of this disk.
   const bool needs_operator = !config.member.discovery ||
@@ -319,14 +319,15 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
     const bool runs = facts.identity.state == State::kMember;
     if (runs && !error.ok() && !IsDamage(error)) return CannotUse(error, config);
   }
-  const DiskFinding damage =
-      IsDamage(facts.voting_error()) ? DiskFinding::Of(facts.voting_error()) : DiskFinding();
+  const DiskErrorReport damage = IsDamage(facts.voting_error())
+                                     ? DiskErrorReport::Of(facts.voting_error())
+                                     : DiskErrorReport();
   if (!facts.restore_error.ok() || (facts.restore && !IsLeftOver(*facts.restore, facts))) {
     for (const absl::Status& part :
          {facts.restore_error, facts.voting_error(), facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
-    return RefuseForGood(BackupBesideMember(config.storage.data_dir));
+    return RefuseForGood(RestoreConflictMessage(config.storage.data_dir));
   }
   if (!damage.empty() && failing_for < repair::TimeToConfirm(damage)) {
     if (damage.transient()) return CannotUse(facts.voting_error(), config);

@@ -45,7 +45,8 @@ void Startup::Start() {
   // create nothing.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
   facts_ = Inspect(context_.env, options_.member, options_.storage, options_.force);
-  const absl::Duration failing_for = disk_.recheck().Record(DiskFinding::Of(facts_.voting_error()));
+  const absl::Duration failing_for =
+      disk_.recheck().Record(DiskErrorReport::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, options_, failing_for);
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)

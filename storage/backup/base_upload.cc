@@ -15,7 +15,7 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Repository& repository,
                                              const std::vector<Base>& recent) {
   BaseUpload upload(repository, checkpoint);
   ASSIGN_OR_RETURN(const auto names, ListDirectory(checkpoint.env, checkpoint.path));
-  ASSIGN_OR_RETURN(upload.files_, DescribeCopy(checkpoint.env, checkpoint.path, names));
+  ASSIGN_OR_RETURN(upload.files_, ListExpectedFiles(checkpoint.env, checkpoint.path, names));
   ASSIGN_OR_RETURN(const std::vector<Base> bases, repository.ListBases());
   upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1,
                   .at = checkpoint.at,
@@ -53,7 +53,7 @@ absl::StatusOr<bool> BaseUpload::Step() {
   return true;
 }
 
-absl::Status BaseUpload::AddFile(const WrittenFile& written) {
+absl::Status BaseUpload::AddFile(const ExpectedFile& written) {
   const std::string& name = written.name;
   const std::string path = checkpoint_.path + "/" + name;
   ManifestEntry file{.name = name};

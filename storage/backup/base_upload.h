@@ -41,11 +41,11 @@ class BaseUpload {
  private:
   BaseUpload(const Repository& repository, const Checkpoint& checkpoint)
       : repository_(repository), checkpoint_(checkpoint) {}
-  absl::Status AddFile(const WrittenFile& written);
+  absl::Status AddFile(const ExpectedFile& written);
 
   Repository repository_;
   Checkpoint checkpoint_;
-  std::vector<WrittenFile> files_;
+  std::vector<ExpectedFile> files_;
   std::map<std::string, std::string> reusable_;  // Maps a content hash to the name of its object.
   Repository::Files stored_;
   Base base_;

@@ -110,7 +110,7 @@ struct BackupHead {
   std::vector<std::string> damaged = {};
   std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.
 
-  bool HasHole() const { return first.index > promised; }
+  bool HasRetentionGap() const { return first.index > promised; }
   std::string Encode() const;
   static std::optional<BackupHead> Decode(std::string_view bytes);
   friend bool operator==(const BackupHead&, const BackupHead&) = default;

@@ -73,7 +73,7 @@ class Planner {
   absl::Status OutOfRange(const std::string& why) const;
 
   Repository repository_;
-  Repository::FoundHead head_result_;
+  Repository::HeadResult head_result_;
   bool has_key_ = false;  // Whether the keyring authenticates the `head` object or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;

@@ -46,7 +46,7 @@ bool IsForged(const Repository& repository) {
                                  return absl::IsDataLoss(repository.Authenticate(one.Name()));
                                });
   };
-  const absl::StatusOr<Repository::FoundHead> found = repository.ReadHead();
+  const absl::StatusOr<Repository::HeadResult> found = repository.ReadHead();
   return found.ok() && !found->head && are_damaged(repository.ListBases()) &&
          are_damaged(repository.ListSegments(0));
 }
@@ -161,10 +161,10 @@ absl::Status Repository::WriteHead(const BackupHead& head) const {
   });
 }
 
-absl::StatusOr<Repository::FoundHead> Repository::ReadHead() const {
+absl::StatusOr<Repository::HeadResult> Repository::ReadHead() const {
   std::string bytes;
   const absl::Status read = GetStored(kHeadObject, AppendTo(bytes, kHeadBytesMax, kHeadObject));
-  if (absl::IsDataLoss(read)) return FoundHead{std::nullopt, read};
+  if (absl::IsDataLoss(read)) return HeadResult{std::nullopt, read};
   RETURN_IF_ERROR(read);
   const std::string url = UrlOf(kHeadObject);
   const std::string plain =
@@ -173,15 +173,15 @@ absl::StatusOr<Repository::FoundHead> Repository::ReadHead() const {
   ByteReader body(record.ok() ? std::string_view(record->body) : "");
   const auto head = body.U64() == cluster_id_ ? BackupHead::Decode(body.rest()) : std::nullopt;
   if (!head)
-    return FoundHead{std::nullopt,
-                     DamagedObject(url,
-                                   "is damaged, foreign, or of another kvd release (for a backup "
-                                   "from before 0.3.0, go through kvd 0.3.0 first)")};
+    return HeadResult{std::nullopt,
+                      DamagedObject(url,
+                                    "is damaged, foreign, or of another kvd release (for a backup "
+                                    "from before 0.3.0, go through kvd 0.3.0 first)")};
   const absl::Status authentic = keys_.Open(
       folder_ + plain, url,
       [&](const ObjectStore::Sink& sink) { return sink(bytes.substr(plain.size())); },
       [](std::string_view) { return absl::OkStatus(); });
-  return FoundHead{absl::IsDataLoss(authentic) ? std::nullopt : head, authentic};
+  return HeadResult{absl::IsDataLoss(authentic) ? std::nullopt : head, authentic};
 }
 
 absl::Status Repository::WriteSegment(const Segment& segment, std::string_view entries) const {

@@ -38,11 +38,11 @@ class Repository {
   std::string UrlOf(const std::string& name) const { return store_->UrlOf(folder_ + name); }
 
   // The result of ReadHead. The `head` object is not encrypted, so it is readable without the key.
-  struct FoundHead {
+  struct HeadResult {
     std::optional<BackupHead> head;  // Not set if the head is missing or damaged.
     absl::Status authentic;          // OK if the keyring authenticates the head.
   };
-  absl::StatusOr<FoundHead> ReadHead() const;
+  absl::StatusOr<HeadResult> ReadHead() const;
   absl::Status WriteHead(const BackupHead& head) const;
 
   // `entries` is the output of AppendEntry. ReadSegment checks it against the segment's name.

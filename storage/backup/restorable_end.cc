@@ -50,7 +50,7 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
 
 absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository) {
   // Read the `head` object first, so that the listings include every object that `head` covers.
-  ASSIGN_OR_RETURN(const Repository::FoundHead found, repository.ReadHead());
+  ASSIGN_OR_RETURN(const Repository::HeadResult found, repository.ReadHead());
   ASSIGN_OR_RETURN(std::vector<Base> bases, repository.ListBases());
   ASSIGN_OR_RETURN(const Repository::Files files, repository.ListFiles());
   std::ranges::sort(bases, std::greater(),

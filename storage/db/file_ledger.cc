@@ -110,7 +110,7 @@ absl::Status FileLedger::Inherit() {
   for (const std::string& name : names) {
     if (IsDataFile(name) || name.starts_with("MANIFEST-")) inherited_.insert(name);
     if (!name.ends_with(".log")) continue;
-    ASSIGN_OR_RETURN(const WrittenFile log, MeasureFile(env_, directory_, name));
+    ASSIGN_OR_RETURN(const ExpectedFile log, MeasureFile(env_, directory_, name));
     if (log.bytes == 0) continue;
     inherited_.insert(name);
     files_[name] = {log};

@@ -18,7 +18,7 @@
 namespace kv {
 
 // A file that an open database needs.
-struct LiveFile : WrittenFile {
+struct LiveFile : ExpectedFile {
   uint64_t serial = 0;    // Distinguishes files that have had the same name.
   std::string tail = {};  // The file's last bytes, used to detect that it was replaced.
   bool was_truncated =

@@ -1062,12 +1062,13 @@ std::vector<WriteSet::Change> WriteSet::changes() const {
   return changes;
 }
 
-absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
-                                                      const std::vector<std::string>& names) {
+absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
+                                                            const std::string& path,
+                                                            const std::vector<std::string>& names) {
   const auto has = [&names](std::string_view name) { return std::ranges::count(names, name) > 0; };
   const bool is_database = has("CURRENT");
   // Checksum CURRENT, MANIFEST etc. before Open validates them, so any later change is detected.
-  std::map<std::string, WrittenFile> described;
+  std::map<std::string, ExpectedFile> described;
   for (const std::string& name : names) {
     if (is_database && IsDataFile(name)) continue;
     ASSIGN_OR_RETURN(described[name], MeasureFile(env, path, name));
@@ -1077,12 +1078,12 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
         env, path, {.write_ahead_log = false, .read_only = true, .on_background_error = nullptr});
     const rocksdb::Status status = Open(copy);
     if (!status.ok()) return DescribeOpenFailure(env, path, status);
-    for (const WrittenFile& file : copy.LiveFiles()) {
+    for (const ExpectedFile& file : copy.LiveFiles()) {
       RETURN_IF_ERROR(CheckFileSize(env, path, file));
       described[file.name] = file;
     }
   }
-  std::vector<WrittenFile> files;
+  std::vector<ExpectedFile> files;
   for (const std::string& name : names) {
     if (!described.contains(name)) {
       // Only a closed database, which has IDENTITY, may have obsolete files. A checkpoint may not.

@@ -29,7 +29,7 @@ absl::Status DamagedFile(const std::string& path, std::string_view how, DiskErro
 }
 
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
-                           const WrittenFile& file) {
+                           const ExpectedFile& file) {
   const std::string path = directory + "/" + file.name;
   uint64_t bytes = 0;
   RETURN_IF_ERROR(ReadFailed(path, env->GetFileSize(path, &bytes)));
@@ -37,9 +37,9 @@ absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
   return DamagedFile(path, fmt::format("it has {} bytes instead of {}", bytes, file.bytes));
 }
 
-absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
-                                        const std::string& name) {
-  WrittenFile file{.name = name, .crc32c = 0};
+absl::StatusOr<ExpectedFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
+                                         const std::string& name) {
+  ExpectedFile file{.name = name, .crc32c = 0};
   InputFile input(env, directory + "/" + name);
   while (true) {
     ASSIGN_OR_RETURN(const std::string piece, input.Next(size_t{64} << 10));
@@ -49,7 +49,7 @@ absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& di
   }
 }
 
-CheckedFile::CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file, ReadFrom from)
+CheckedFile::CheckedFile(rocksdb::Env* env, std::string directory, ExpectedFile file, ReadFrom from)
     : env_(env),
       directory_(std::move(directory)),
       file_(std::move(file)),

@@ -21,7 +21,7 @@ class FSRandomAccessFile;
 namespace kv {
 
 // The size and checksum that a file had when it was written.
-struct WrittenFile {
+struct ExpectedFile {
   std::string name;
   uint64_t bytes = 0;
   // Unset if RocksDB recorded no checksum, in which case only size and I/O errors are detected.
@@ -32,23 +32,24 @@ struct WrittenFile {
 absl::Status DamagedFile(const std::string& path, std::string_view how,
                          DiskErrorType type = DiskErrorType::kCorrupt);
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
-                           const WrittenFile& file);
+                           const ExpectedFile& file);
 // Returns the current size and CRC-32C of a file, so that later changes can be detected.
-absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
-                                        const std::string& name);
+absl::StatusOr<ExpectedFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
+                                         const std::string& name);
 
 // Returns the expected size and checksum of each of `names` in a checkpoint or closed database. For
 // SST and blob files these come from the MANIFEST, which is itself validated. All other files, and
 // all files in a directory without CURRENT, are measured with MeasureFile.
-absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
-                                                      const std::vector<std::string>& names);
+absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
+                                                            const std::string& path,
+                                                            const std::vector<std::string>& names);
 
 // kDisk uses direct I/O where the file system supports it, and closes the file after each chunk.
 enum class ReadFrom { kPageCache, kDisk };
 
 class CheckedFile {
  public:
-  CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file,
+  CheckedFile(rocksdb::Env* env, std::string directory, ExpectedFile file,
               ReadFrom from = ReadFrom::kPageCache);
 
   // Returns up to 1 MiB, or "" at the end. A corrupt file fails no later than its last chunk.
@@ -60,7 +61,7 @@ class CheckedFile {
  private:
   rocksdb::Env* const env_;
   const std::string directory_;
-  const WrittenFile file_;
+  const ExpectedFile file_;
   const std::string path_;
   const ReadFrom from_;
   bool direct_;

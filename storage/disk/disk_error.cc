@@ -32,7 +32,7 @@ DiskErrorType TypeOfRocksError(const rocksdb::Status& status) {
   return status.IsNoSpace() ? DiskErrorType::kOutOfSpace : TypeOfErrnoIn(status.ToString());
 }
 
-DiskErrorType TypeOfUntypedFinding(std::string_view text) {
+DiskErrorType TypeOfLegacyMessage(std::string_view text) {
   if (TypeOfErrnoIn(text) == DiskErrorType::kTransient) return DiskErrorType::kTransient;
   const bool is_bad_value = text.find("has no valid value") != text.npos;
   return is_bad_value ? DiskErrorType::kBadValue : DiskErrorType::kCorrupt;
@@ -54,7 +54,7 @@ DiskErrorType TypeOfDiskError(const absl::Status& status) {
   return type;
 }
 
-bool DiskFinding::SaysMoreThan(const DiskFinding& previous) const {
+bool DiskErrorReport::IsMoreSevereThan(const DiskErrorReport& previous) const {
   if (previous.empty()) return true;
   if (transient()) return false;
   return previous.transient() ||

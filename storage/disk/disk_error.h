@@ -36,7 +36,7 @@ enum class DiskErrorType : uint8_t {
 // These functions classify an error where it enters kvd.
 DiskErrorType TypeOfErrno(int error);
 DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
-DiskErrorType TypeOfUntypedFinding(std::string_view text);  // 0.3.0 stored only the message.
+DiskErrorType TypeOfLegacyMessage(std::string_view text);  // 0.3.0 stored only the message.
 // Whether Env::LockFile failed because another process, or another node in this one, holds the
 // lock.
 bool IsLockedByOther(const rocksdb::Status& status);
@@ -56,19 +56,19 @@ inline bool IsOutOfDiskSpace(const absl::Status& status) {
 }
 
 // A disk error that a member keeps so that it can report it to the operator. Empty by default.
-struct DiskFinding {
+struct DiskErrorReport {
   std::string text = {};
   DiskErrorType type = DiskErrorType::kOther;
 
-  static DiskFinding Of(const absl::Status& error) {
+  static DiskErrorReport Of(const absl::Status& error) {
     return {std::string(Message(error)), TypeOfDiskError(error)};
   }
   bool empty() const { return text.empty(); }
   bool transient() const { return type == DiskErrorType::kTransient; }
   // Whether this error should replace `previous`. A transient error says the least about the data,
   // and a bad value says less than a corrupt file.
-  bool SaysMoreThan(const DiskFinding& previous) const;
-  friend bool operator==(const DiskFinding&, const DiskFinding&) = default;
+  bool IsMoreSevereThan(const DiskErrorReport& previous) const;
+  friend bool operator==(const DiskErrorReport&, const DiskErrorReport&) = default;
 };
 
 // Called by RequireDisk with the error. The hook should terminate the process. If it returns, or if

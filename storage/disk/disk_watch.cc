@@ -17,7 +17,7 @@
 #include "base/descriptors.h"
 #include "base/mutex.h"
 #include "storage/disk/pinned_directory.h"
-#include "storage/disk/prepared_logs.h"
+#include "storage/disk/wal_prefill.h"
 
 namespace kv {
 namespace {
@@ -264,13 +264,13 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
 
 rocksdb::Env* WatchedDisk() {
   static rocksdb::Env* const disk =
-      rocksdb::NewCompositeEnv(
-          std::make_shared<PreparedLogs>(std::make_shared<WatchedFileSystem>(ThePinnedDirectory())))
+      rocksdb::NewCompositeEnv(std::make_shared<WalPrefillFileSystem>(
+                                   std::make_shared<WatchedFileSystem>(ThePinnedDirectory())))
           .release();
   return disk;
 }
 
-void KeepDescriptors() {
+void ReserveDescriptors() {
   const auto wanted = static_cast<size_t>(ComputeDescriptorBudget().reserved);
   DescriptorReserve& reserve = TheReserve();
   const MutexLock lock(reserve.mutex);

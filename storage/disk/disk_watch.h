@@ -18,7 +18,7 @@ rocksdb::Env* WatchedDisk();
 
 // Reserves DescriptorBudget::kept file descriptors. WatchedDisk() releases one when an open fails
 // with EMFILE. Call it before accepting connections, and then periodically to refill the reserve.
-void KeepDescriptors();
+void ReserveDescriptors();
 
 struct DiskHang {
   std::chrono::seconds took;

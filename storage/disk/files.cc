@@ -260,7 +260,7 @@ std::string ParentDirectory(const std::string& path) {
   return slash == 0 ? "/" : path.substr(0, slash);
 }
 
-bool Record::WasReadBy(const ByteReader& reader) const {
+bool Record::WasFullyParsedBy(const ByteReader& reader) const {
   return format > kDiskFormat ? reader.ok() : reader.AtEnd();
 }
 

@@ -115,7 +115,7 @@ struct Record {
   std::string body = {};
 
   // Whether `reader` parsed the body without error. Only a newer format may have trailing bytes.
-  bool WasReadBy(const ByteReader& reader) const;
+  bool WasFullyParsedBy(const ByteReader& reader) const;
 };
 
 std::string EncodeRecord(const Record& record);

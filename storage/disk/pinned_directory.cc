@@ -148,7 +148,7 @@ IOStatus PinnedDirectory::Write(const std::string& path,
   return IOStatus::PathNotFound(path, "the data directory was emptied or replaced");
 }
 
-std::string PinnedDirectory::RestorePaths(std::string text) {
+std::string PinnedDirectory::UntranslatePaths(std::string text) {
   const MutexLock lock(mutex_);
   for (const auto& [path, held] : pins_) {
     if (held.descriptor == nullptr) continue;
@@ -417,7 +417,7 @@ const std::shared_ptr<PinnedDirectory>& ThePinnedDirectory() {
 }
 
 std::string ErrorText(const rocksdb::Status& status) {
-  return ThePinnedDirectory()->RestorePaths(status.ToString());
+  return ThePinnedDirectory()->UntranslatePaths(status.ToString());
 }
 
 }  // namespace kv

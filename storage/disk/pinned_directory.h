@@ -59,7 +59,7 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   // Translates a path for a write that bypasses this class. Returns nullopt if it is not allowed.
   std::optional<PinnedPath> ResolveForWrite(const std::string& path);
   // Replaces the /proc/self/fd paths in `text` with the original paths.
-  std::string RestorePaths(std::string text);
+  std::string UntranslatePaths(std::string text);
 
   using IOStatus = rocksdb::IOStatus;
   using IOOptions = rocksdb::IOOptions;

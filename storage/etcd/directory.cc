@@ -83,7 +83,7 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
   ASSIGN_OR_RETURN(const EtcdLog log,
                    ReadEtcdLog(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, dir + kEtcdSnap));
   ASSIGN_OR_RETURN(const EtcdReader reader, OpenDatabaseIn(env, dir));
-  if (!log.restored_list.empty()) return log.restored_list;
+  if (!log.restored_initial_cluster.empty()) return log.restored_initial_cluster;
   if (log.members != std::set{log.member_id}) {
     return FailedPrecondition("its cluster has other members, which may have newer data");
   }
@@ -145,7 +145,7 @@ absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
 absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
                                    const std::string& wal_dir, Conversion conversion) {
   ASSIGN_OR_RETURN(const int rivals, CountFiles(env, dir, {kEtcdSnap, "/restore/ORDER"}));
-  if (rivals == 2) return absl::AlreadyExistsError(BackupBesideMember(dir));
+  if (rivals == 2) return absl::AlreadyExistsError(RestoreConflictMessage(dir));
   ASSIGN_OR_RETURN(const int sources, CountFiles(env, dir, {kKvdFiles, "/restore"}));
   if (sources > 0 || conversion == Conversion::kInterrupted) return absl::OkStatus();
   RETURN_IF_ERROR(CheckGuardHasFiles(env, dir));

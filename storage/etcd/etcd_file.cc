@@ -122,7 +122,7 @@ absl::StatusOr<EtcdMetadata> EtcdReader::ReadMetadata() {
   return metadata;
 }
 
-absl::StatusOr<std::string> EtcdReader::ContentSum() {
+absl::StatusOr<std::string> EtcdReader::ContentSha256() {
   Sha256 sum;
   const auto add = [&sum](std::string_view key, std::string_view value) {
     for (const std::string_view part : {key, value}) {

@@ -42,7 +42,7 @@ class EtcdReader {
   absl::StatusOr<std::vector<std::string>> ReadAlarms();
   // The hex SHA-256 of the keys, leases, users and compacted revision. Unlike the file's checksum,
   // it is the same on every machine where etcdutl has restored the same backup.
-  absl::StatusOr<std::string> ContentSum();
+  absl::StatusOr<std::string> ContentSha256();
 
   // The compacted revision, or -1 if etcd never compacted.
   Revision compacted() const { return compacted_; }

@@ -172,7 +172,7 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
                                        const std::string& path, const std::string& target,
                                        const OnProgress& progress) {
   ASSIGN_OR_RETURN(SnapshotInfo info,
-                   ReadSnapshotFile(env, path, SumCheck::kYes, scratch + "/state", progress));
+                   ReadSnapshotFile(env, path, CheckSha256::kYes, scratch + "/state", progress));
   if (info.header.machine_version > kExportedMachineVersion) {
     return FailedPrecondition(
         "{} needs machine version {}, but this kvctl converts at most version {}; use the kvctl of "

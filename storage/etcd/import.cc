@@ -60,9 +60,9 @@ class EtcdImport {
                       path_, size);
     }
     info_.bytes = size - size % kSnapshotFileBlockBytes;
-    ASSIGN_OR_RETURN(info_.sha256,
-                     ComputeSum(env_, path_, info_.bytes, has_sum ? options_.check : SumCheck::kNo,
-                                options_.progress));
+    ASSIGN_OR_RETURN(info_.sha256, ComputeFileSha256(env_, path_, info_.bytes,
+                                                     has_sum ? options_.check : CheckSha256::kNo,
+                                                     options_.progress));
     if (has_sum) return absl::OkStatus();
     info_.warnings.push_back(fmt::format(
         "{} is the database of a member of etcd, not a backup. It has no checksum, so a damaged "
@@ -129,7 +129,7 @@ class EtcdImport {
                                "that you want"));
     }
     if (options_.converts) {
-      ASSIGN_OR_RETURN(info_.sha256, reader->ContentSum());
+      ASSIGN_OR_RETURN(info_.sha256, reader->ContentSha256());
     } else if (const auto warning = WarningAboutV2Keys(env_, path_)) {
       info_.warnings.push_back(*warning);
     }
@@ -198,7 +198,7 @@ SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOp
       if (IsEtcdFile(env, path)) etcd = std::make_shared<EtcdImport>(env, path, options);
     }
     if (etcd != nullptr) return etcd->Read(target);
-    const SumCheck check = target.empty() ? options.check : SumCheck::kNo;
+    const CheckSha256 check = target.empty() ? options.check : CheckSha256::kNo;
     return ReadSnapshotFile(env, path, check, target, options.progress);
   };
 }

@@ -12,13 +12,13 @@
 namespace kv {
 
 struct ImportOptions {
-  SumCheck check = SumCheck::kYes;
+  CheckSha256 check = CheckSha256::kYes;
   // Whether to import older revisions, which is unnecessary if the restore marks them as compacted.
   bool history = true;
   Checksums checksums = Checksums::kAllFiles;  // Applies only to etcd files.
   OnProgress progress = IgnoreProgress;
   // Set by the in-place conversion (directory.h), which has already checked etcd's WAL. In that
-  // case SnapshotInfo::sha256 is EtcdReader::ContentSum.
+  // case SnapshotInfo::sha256 is EtcdReader::ContentSha256.
   bool converts = false;
 };
 

@@ -61,7 +61,7 @@ class WalReader {
     // Detect a restored log. A new cluster's log starts the same way, but has no snapshot.
     if (state_.term() == 1 && changes_.size() == log_.last_index &&
         base.index() == log_.last_index) {
-      log_.restored_list = ListOfAddedMembers();
+      log_.restored_initial_cluster = ListOfAddedMembers();
     }
     return log_;
   }

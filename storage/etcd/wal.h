@@ -22,7 +22,7 @@ struct EtcdLog {
   // The --initial-cluster of the `etcdutl snapshot restore` that created the log. Empty if the log
   // was created otherwise, or if there has been an election since.
   // --initial-cluster of that restore. Otherwise it is empty.
-  std::string restored_list;
+  std::string restored_initial_cluster;
 };
 
 // Verifies all checksums, and holds one record in memory at a time. Returns DataLoss if the log is

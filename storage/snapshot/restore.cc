@@ -50,7 +50,7 @@ absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& p
   options.sha256 = std::string(reader.Bytes());
   options.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
   options.machine_version = reader.U32();
-  if (!record.WasReadBy(reader)) {
+  if (!record.WasFullyParsedBy(reader)) {
     return DataLoss(
         "{} is damaged: it has the wrong length; empty the data directory and run \"kvctl snapshot "
         "restore\" again",
@@ -213,10 +213,10 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
         "{} is missing; empty the data directory and run \"kvctl snapshot restore\" again", path);
   }
   ASSIGN_OR_RETURN(const RestoreOptions options, Decode(*record, path));
-  return PendingRestore{.order = options, .snapshot = SnapshotIn(restore)};
+  return PendingRestore{.options = options, .snapshot = SnapshotIn(restore)};
 }
 
-std::string BackupBesideMember(const std::string& data_dir) {
+std::string RestoreConflictMessage(const std::string& data_dir) {
   return fmt::format(
       "{} has both a member and a restored backup. To use the backup, restore it into an empty "
       "data directory. To keep the member, move {} away",

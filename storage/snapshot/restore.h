@@ -95,14 +95,14 @@ absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options);
 
 struct PendingRestore {
-  RestoreOptions order;
+  RestoreOptions options;
   std::string snapshot;  // Path of the snapshot's directory; not verified yet.
 };
 // Returns the prepared restore, or nullopt. It does not look for kUnfinishedRestore.
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);
 // The error message for a directory that contains both a member and a prepared restore.
-std::string BackupBesideMember(const std::string& data_dir);
+std::string RestoreConflictMessage(const std::string& data_dir);
 // Removes the prepared restore, any leftovers of an interrupted one, and restore.wanted. After a
 // crash, restore/ is either complete or gone.
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir);

@@ -26,7 +26,7 @@ bool IsFileName(std::string_view name) {
 }
 
 absl::StatusOr<ManifestEntry> Describe(rocksdb::Env* env, const std::string& directory,
-                                       const WrittenFile& file, Checksums checksums) {
+                                       const ExpectedFile& file, Checksums checksums) {
   ManifestEntry described{.name = file.name, .bytes = file.bytes, .crc32c = 0};
   if (checksums == Checksums::kSmallFiles && IsDataFile(file.name)) return described;
   ASSIGN_OR_RETURN(described.crc32c, CheckedFile(env, directory, file).ReadAll());
@@ -35,7 +35,7 @@ absl::StatusOr<ManifestEntry> Describe(rocksdb::Env* env, const std::string& dir
 
 absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
                           const std::vector<std::string>& names, Checksums checksums) {
-  ASSIGN_OR_RETURN(const auto written, DescribeCopy(env, snapshot.path, names));
+  ASSIGN_OR_RETURN(const auto written, ListExpectedFiles(env, snapshot.path, names));
   for (size_t i = 0; i < names.size(); ++i) {
     const ManifestEntry& expected = snapshot.manifest.files[i];
     ASSIGN_OR_RETURN(const ManifestEntry found,
@@ -101,7 +101,7 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
     }
     manifest.files.push_back(std::move(file));
   }
-  if (!record.WasReadBy(reader)) {
+  if (!record.WasFullyParsedBy(reader)) {
     return InvalidArgument("the snapshot is invalid: its manifest {}; take a new snapshot",
                            reader.ok() ? "has unknown extra fields" : "is cut off");
   }
@@ -115,8 +115,8 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
   snapshot.manifest.position = position;
   snapshot.manifest.members = std::move(members);
   ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
-  ASSIGN_OR_RETURN(const std::vector<WrittenFile> files, DescribeCopy(env, path, names));
-  for (const WrittenFile& written : files) {
+  ASSIGN_OR_RETURN(const std::vector<ExpectedFile> files, ListExpectedFiles(env, path, names));
+  for (const ExpectedFile& written : files) {
     RETURN_IF_ERROR(SyncFile(env, path + "/" + written.name));
     ASSIGN_OR_RETURN(ManifestEntry file, Describe(env, path, written, checksums));
     snapshot.manifest.files.push_back(std::move(file));

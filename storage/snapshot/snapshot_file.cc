@@ -70,7 +70,7 @@ absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
   header.compacted = static_cast<Revision>(reader.U64());
   header.keys = static_cast<int64_t>(reader.U64());
   const std::string_view manifest = reader.Bytes();
-  if (!record.WasReadBy(reader) || header.revision < 1 || header.keys < 0) {
+  if (!record.WasFullyParsedBy(reader) || header.revision < 1 || header.keys < 0) {
     return DamagedSnapshotFile(path, "its header contains impossible values");
   }
   ASSIGN_OR_RETURN(header.manifest, DecodeManifest(manifest));
@@ -131,8 +131,8 @@ absl::Status RequireFileChecksums(rocksdb::Env* env, const std::string& path,
                                   const std::string& target, const SnapshotManifest& manifest) {
   std::vector<std::string> names;
   for (const ManifestEntry& file : manifest.files) names.push_back(file.name);
-  ASSIGN_OR_RETURN(const std::vector<WrittenFile> files, DescribeCopy(env, target, names));
-  const auto is_checked = [](const WrittenFile& file) { return file.crc32c.has_value(); };
+  ASSIGN_OR_RETURN(const std::vector<ExpectedFile> files, ListExpectedFiles(env, target, names));
+  const auto is_checked = [](const ExpectedFile& file) { return file.crc32c.has_value(); };
   if (std::ranges::all_of(files, is_checked)) return absl::OkStatus();
   return FailedPrecondition(
       "{} was written by a release that is no longer supported; go through kvd 0.3.0 first: "
@@ -209,9 +209,9 @@ absl::StatusOr<SnapshotFileSource::Piece> SnapshotFileSource::Next() {
   return Piece{.bytes = std::move(bytes), .left = left_};
 }
 
-absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
-                                       uint64_t content_bytes, SumCheck check,
-                                       const OnProgress& progress) {
+absl::StatusOr<std::string> ComputeFileSha256(rocksdb::Env* env, const std::string& path,
+                                              uint64_t content_bytes, CheckSha256 check,
+                                              const OnProgress& progress) {
   InputFile input(env, path);
   Sha256 sum;
   for (uint64_t left = content_bytes; left > 0;) {
@@ -222,13 +222,13 @@ absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& pat
   }
   ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
   const std::string computed = sum.Finish();
-  if (stored == computed || check == SumCheck::kNo) return HexOf(computed);
+  if (stored == computed || check == CheckSha256::kNo) return HexOf(computed);
   return DamagedSnapshotFile(
       path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
 }
 
 absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::string& path,
-                                              SumCheck check, const std::string& target,
+                                              CheckSha256 check, const std::string& target,
                                               const OnProgress& progress) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
   InputFile input(env, path);
@@ -237,8 +237,8 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
   absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();
   std::string sha256;
-  if (check == SumCheck::kYes || target.empty()) {
-    ASSIGN_OR_RETURN(sha256, ComputeSum(env, path, content_bytes, check, progress));
+  if (check == CheckSha256::kYes || target.empty()) {
+    ASSIGN_OR_RETURN(sha256, ComputeFileSha256(env, path, content_bytes, check, progress));
   }
   if (!header.ok()) return header.status();
 

@@ -82,7 +82,7 @@ struct SnapshotInfo {
   uint64_t bytes = 0;   // Size without the checksum.
   uint32_t crc32c = 0;  // The checksum of the header and the files.
   // The checksum of header, files and padding, as 64 hexadecimal digits. Empty after an extraction
-  // with SumCheck::kNo, which saves that pass over the file.
+  // with CheckSha256::kNo, which saves that pass over the file.
   std::string sha256;
   Checksums checksums = Checksums::kAllFiles;  // Which extracted files have a manifest checksum.
   uint64_t extracted_bytes = 0;                // The disk space that the snapshot needs, roughly.
@@ -105,19 +105,19 @@ inline constexpr char kEtcdFormatLacksQuotas[] =
     "declare them in the settings, or use a backup with --snapshot-format=kvd";
 
 // Whether the SHA-256 at the end of the file must match its content.
-enum class SumCheck { kYes, kNo };
+enum class CheckSha256 { kYes, kNo };
 
-// Returns the SHA-256 of the first `content_bytes` bytes of the file, as text. With SumCheck::kYes
-// it fails unless the same checksum follows them.
-absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
-                                       uint64_t content_bytes, SumCheck check,
-                                       const OnProgress& progress);
+// Returns the SHA-256 of the first `content_bytes` bytes of the file, as text. With
+// CheckSha256::kYes it fails unless the same checksum follows them.
+absl::StatusOr<std::string> ComputeFileSha256(rocksdb::Env* env, const std::string& path,
+                                              uint64_t content_bytes, CheckSha256 check,
+                                              const OnProgress& progress);
 
 // Reads and verifies the snapshot file `path`: first its SHA-256, then the header and the checksum
 // of every file in it. If `target` is given, also extracts a complete, durable snapshot into that
 // directory, which must not exist yet. An error says what is wrong and what to do.
 absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::string& path,
-                                              SumCheck check, const std::string& target = {},
+                                              CheckSha256 check, const std::string& target = {},
                                               const OnProgress& progress = IgnoreProgress);
 
 // Verifies the checksum at the end of a snapshot file, kvd's or etcd's, while it is downloaded.

@@ -6,7 +6,7 @@ absl::StatusOr<std::string> SnapshotReader::Next() {
   for (; file_ < snapshot_.manifest.files.size(); ++file_) {
     const ManifestEntry& file = snapshot_.manifest.files[file_];
     if (!open_)
-      open_.emplace(env_, snapshot_.path, WrittenFile{file.name, file.bytes, file.crc32c});
+      open_.emplace(env_, snapshot_.path, ExpectedFile{file.name, file.bytes, file.crc32c});
     absl::StatusOr<std::string> piece = open_->Next();
     if (!piece.ok() && snapshot_.on_read_error) snapshot_.on_read_error(piece.status());
     if (!piece.ok() || !piece->empty()) return piece;

@@ -206,7 +206,7 @@ void Backups(std::string_view input) {
   const std::unique_ptr<rocksdb::Env> env(rocksdb::NewMemEnv(rocksdb::Env::Default()));
   for (const std::string_view file : {input, std::string_view(framed)}) {
     KV_CHECK(rocksdb::WriteStringToFile(env.get(), file, "/backup").ok(), "cannot write to memory");
-    ReadSnapshotFile(env.get(), "/backup", SumCheck::kNo, "/target").IgnoreError();
+    ReadSnapshotFile(env.get(), "/backup", CheckSha256::kNo, "/target").IgnoreError();
   }
 }
 

@@ -11,7 +11,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "storage/disk/prepared_logs.h"
+#include "storage/disk/wal_prefill.h"
 
 namespace kv::test {
 namespace {
@@ -881,8 +881,8 @@ IOStatus FaultDisk::System::NewLogger(const std::string&, const IOOptions&,
 
 FaultDisk::FaultDisk(DiskImage image, Trace trace)
     : system_(std::make_shared<System>(std::move(image), trace)),
-      env_(std::make_unique<SleeplessEnv>(
-          rocksdb::NewCompositeEnv(std::make_shared<PreparedLogs>(system_, kPreparedBytes)))) {
+      env_(std::make_unique<SleeplessEnv>(rocksdb::NewCompositeEnv(
+          std::make_shared<WalPrefillFileSystem>(system_, kPreparedBytes)))) {
   system_->next_inode_ = system_->image_.NextInode();
 }
 FaultDisk::~FaultDisk() = default;

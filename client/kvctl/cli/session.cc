@@ -455,13 +455,14 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(options.receive_bytes_max,
                    ByteLimit(arguments.max_recv_bytes, "max-recv-bytes", 0));
   options.dial_timeout = arguments.dial_timeout;
-  options.awaits_server = CalledAsEtcd();
+  options.wait_for_ready = CalledAsEtcd();
   options.keepalive_time = arguments.keepalive_time;
   options.keepalive_timeout = arguments.keepalive_timeout;
   RETURN_IF_ERROR(AddUser(arguments, "", options));
   // The message begins with etcd's text, because scripts search for that text.
   if (!logs_in) {
-    options.why_no_login = fmt::format("{}; log in with --user", api::Error::kUserEmpty.text);
+    options.missing_credentials_message =
+        fmt::format("{}; log in with --user", api::Error::kUserEmpty.text);
   }
   return session;
 }
@@ -485,7 +486,8 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::Connect(
   RETURN_IF_ERROR(client::RpcClient::Check(options));
   if (!MayLogInAt(endpoint)) {
     options.user = options.password = options.token = options.token_file = "";
-    options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
+    options.missing_credentials_message =
+        fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
   }
   return std::make_unique<client::RpcClient>(std::move(options));
 }
@@ -531,7 +533,7 @@ absl::Status Session::RequireFormat(std::initializer_list<Format> supported) con
 std::optional<std::string> Session::WhyNoLeader() const {
   Session quick = *this;
   quick.command_timeout_ = absl::Seconds(1);
-  quick.options_.awaits_server = false;
+  quick.options_.wait_for_ready = false;
   quick.options_.dial_timeout = absl::Milliseconds(500);
   const ClusterSurvey endpoints = SurveyEndpoints(quick);
   if (!endpoints.any_status || endpoints.leader != 0) return std::nullopt;

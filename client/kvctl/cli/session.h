@@ -121,7 +121,7 @@ class Session {
   // Like Call, but asks only one endpoint, which gets the whole timeout. The default for
   // `timeout` is --command-timeout.
   template <typename Method>
-  client::Answer<typename Method::Response> CallAt(
+  client::CallResult<typename Method::Response> CallAt(
       const std::string& endpoint, const Method& method, const typename Method::Request& request,
       std::optional<absl::Duration> timeout = {}) const {
     const auto to = Connect(endpoint);
@@ -181,7 +181,7 @@ class Session {
 std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
                       const std::string& endpoint);
 template <typename Response>
-std::string ErrorText(const client::Answer<Response>& answer) {
+std::string ErrorText(const client::CallResult<Response>& answer) {
   return ErrorText(answer.status, answer.outcome, answer.endpoint);
 }
 
@@ -195,13 +195,13 @@ inline absl::Status AsGeneralError(const absl::Status& status) {
 
 // Returns OK, or the ErrorText as an error with the exit code 1.
 template <typename Response>
-absl::Status StatusOf(const client::Answer<Response>& answer) {
+absl::Status StatusOf(const client::CallResult<Response>& answer) {
   return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
 }
 
 // Returns the ErrorText, and adds the endpoint if the text does not name it.
 template <typename Response>
-std::string ErrorTextWithEndpoint(const client::Answer<Response>& answer) {
+std::string ErrorTextWithEndpoint(const client::CallResult<Response>& answer) {
   std::string text = ErrorText(answer);
   if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
   return text;
@@ -209,7 +209,7 @@ std::string ErrorTextWithEndpoint(const client::Answer<Response>& answer) {
 
 // Prints why a call failed, and at which endpoint.
 template <typename Response>
-int Fail(const client::Answer<Response>& answer) {
+int Fail(const client::CallResult<Response>& answer) {
   return Fail(kError, ErrorTextWithEndpoint(answer));
 }
 

@@ -131,7 +131,7 @@ class ClusterCheck {
 
   // Reads the test key at a member. A learner serves only serializable reads, which may be stale,
   // so it is polled until it has the write or --command-timeout expires.
-  client::Answer<pb::RangeResponse> ReadAt(client::RpcClient& member, bool learner) const {
+  client::CallResult<pb::RangeResponse> ReadAt(client::RpcClient& member, bool learner) const {
     constexpr std::chrono::milliseconds kLearnerPause(50);
     pb::RangeRequest request;
     request.set_key(key_);

@@ -141,7 +141,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
   std::atomic<int64_t> silent_periods = 0;
   const std::jthread asking = RunEvery(kAskProgressEvery, [&] {
     if (!waiting) return;
-    if (!exists) watcher.AskProgress();
+    if (!exists) watcher.RequestProgress();
     if (++silent_periods * kAskProgressEvery > timeout) watcher.Cancel();
   });
   for (waiting = true; const auto response = watcher.Next(); waiting = true) {

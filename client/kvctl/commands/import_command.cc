@@ -179,14 +179,14 @@ class Import {
     request.set_key(put->key);
     request.set_value(put->value);
     client_.Call(client::kPut, request, options_.call,
-                 [this, put](client::Answer<pb::PutResponse> answer) mutable {
+                 [this, put](client::CallResult<pb::PutResponse> answer) mutable {
                    Answered(std::move(put), answer);
                  });
     lock.lock();
   }
 
   // Records the result of a put, and schedules a retry if needed. Runs on a gRPC thread.
-  void Answered(std::shared_ptr<Put> put, const client::Answer<pb::PutResponse>& answer) {
+  void Answered(std::shared_ptr<Put> put, const client::CallResult<pb::PutResponse>& answer) {
     std::lock_guard lock(mutex_);
     --calls_;
     changed_.notify_all();
@@ -353,7 +353,7 @@ absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const Imp
                                      client::RpcClient& client) {
   client::CallOptions call = options.call;
   call.timeout = arguments.timeout;
-  client::Answer<pb::StatusResponse> status;
+  client::CallResult<pb::StatusResponse> status;
   // Wait for a cluster that is just starting.
   auto until = Clock::now() + options.timeout;
   do {

@@ -58,8 +58,8 @@ Outcome PutKey(const PutCommandArguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kPut, request);
 }
 
-client::Answer<pb::RangeResponse> RangeAsStream(const Session& session,
-                                                const pb::RangeRequest& request) {
+client::CallResult<pb::RangeResponse> RangeAsStream(const Session& session,
+                                                    const pb::RangeRequest& request) {
   pb::RangeResponse whole;
   const auto answer =
       session.Connect()->StreamAndWait(client::kRangeStream, request, session.call_options(),

@@ -53,7 +53,7 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
 
 // Revokes the leases of a page, and counts them in `revoked`. Skips leases that have ended.
 absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t& revoked) {
-  using Answer = client::Answer<pb::LeaseRevokeResponse>;
+  using Answer = client::CallResult<pb::LeaseRevokeResponse>;
   std::deque<std::future<Answer>> asked;
   for (int next = 0; next < page.ids_size() || !asked.empty(); asked.pop_front()) {
     while (next < page.ids_size() && asked.size() < kRevokesInFlight) {

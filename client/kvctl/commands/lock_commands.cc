@@ -111,7 +111,7 @@ Outcome ShowHolder(const Arguments& arguments) {
   if (arguments.rest.size() != 1)
     return InvalidArgument("lock --holder takes only the name of the lock");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
-  const auto found = session.Call(client::kRange, client::HolderOf(arguments.rest[0]));
+  const auto found = session.Call(client::kRange, client::LockHolderRequest(arguments.rest[0]));
   if (!found.ok()) return Fail(found);
   if (found.response.kvs().empty()) {
     PrintResult(arguments, fmt::format("Nobody holds the lock {}.\n", arguments.rest[0]),

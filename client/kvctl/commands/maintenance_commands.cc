@@ -220,7 +220,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   }
   pb::MoveLeaderRequest request;
   request.set_targetid(target);
-  client::Answer<pb::MoveLeaderResponse> answer;
+  client::CallResult<pb::MoveLeaderResponse> answer;
   if (chosen) answer = chosen->CallAndWait(client::kMoveLeader, request, call);
   if (!chosen || Message(answer.status) == api::Error::kNotLeader.text) {
     if (!error.empty()) return Fail(kError, error);

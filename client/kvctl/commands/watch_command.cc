@@ -128,7 +128,7 @@ Outcome WatchLines(const Session& session) {
       continue;
     }
     if (words[0] == "progress") {
-      for (RunningWatch& each : watches) each.watcher.AskProgress();
+      for (RunningWatch& each : watches) each.watcher.RequestProgress();
       continue;
     }
     ASSIGN_OR_RETURN(const Arguments arguments, Parse(commands, {}, words));

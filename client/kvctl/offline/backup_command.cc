@@ -113,7 +113,8 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
     // If the backup's `head` object records a hole, start the last chain after it. Without the
     // encryption key, nothing else shows that a base snapshot lacks files.
     backup::Chain& last = chains.back();
-    if (head.HasHole() && last.begin.index < head.first.index && head.first.index <= last.end.index)
+    if (head.HasRetentionGap() && last.begin.index < head.first.index &&
+        head.first.index <= last.end.index)
       last.begin = head.first;
   }
   if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {

@@ -354,7 +354,7 @@ class Revert {
     pb::TxnRequest request;
     for (const GuardedWrite& write : writes)
       *request.add_success()->mutable_request_txn() = write.txn;
-    client::Answer<pb::TxnResponse> answer;
+    client::CallResult<pb::TxnResponse> answer;
     const absl::Status& status = answer.status;
     do {
       answer = session_.Call(client::kTxn, request);
@@ -398,10 +398,10 @@ class Revert {
 
   // A value of the largest size leaves no room for a comparison. So this compares before the put,
   // and afterwards looks for a change in between. It answers as the transaction would.
-  client::Answer<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
+  client::CallResult<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
     pb::TxnRequest check;
     *check.add_success()->mutable_request_txn()->mutable_compare() = write.txn.compare();
-    client::Answer<pb::TxnResponse> checked = session_.Call(client::kTxn, check);
+    client::CallResult<pb::TxnResponse> checked = session_.Call(client::kTxn, check);
     const auto& results = checked.response.responses();
     if (results.empty() || !results[0].response_txn().succeeded()) return checked;
     const auto put = session_.Call(client::kPut, write.txn.success(0).request_put());

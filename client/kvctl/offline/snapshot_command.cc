@@ -119,7 +119,7 @@ Outcome ShowSnapshotStatus(const Arguments& arguments) {
     return kOk;
   }
   absl::StatusOr<SnapshotInfo> snapshot =
-      ReadSnapshotFile(rocksdb::Env::Default(), path, SumCheck::kYes);
+      ReadSnapshotFile(rocksdb::Env::Default(), path, CheckSha256::kYes);
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
   const absl::Status restorable =
       CheckMachineVersion(path, snapshot->header.machine_version, kMachineVersion);
@@ -164,9 +164,10 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const SnapshotRestoreArguments& argumen
   rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
   const auto restore = [&](const std::string& path) {
-    const ImportOptions options{.check = arguments.skip_hash_check ? SumCheck::kNo : SumCheck::kYes,
-                                .history = !restore_options.mark_compacted,
-                                .progress = line.Reporter()};
+    const ImportOptions options{
+        .check = arguments.skip_hash_check ? CheckSha256::kNo : CheckSha256::kYes,
+        .history = !restore_options.mark_compacted,
+        .progress = line.Reporter()};
     return PrepareRestore(env, backup::WithVersionCheck(OpenSnapshotFile(env, path, options)),
                           data_dir, restore_options, arguments.initial_cluster);
   };

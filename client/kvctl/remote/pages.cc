@@ -24,17 +24,17 @@ absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
   if (on_last_page()) progress_.reset();
   if (pair.ok()) return pair;
   std::string text = ErrorText(pair.status(), client::WriteOutcome::kNotDone, "");
-  if (kvd::IsCompacted(pair.status()) && !client::SameCluster::IsMismatch(pair.status())) {
+  if (kvd::IsCompacted(pair.status()) && !client::ClusterIdGuard::IsMismatch(pair.status())) {
     text +=
         fmt::format(" (revision {}); run the command again to read a newer revision", revision());
   }
   return absl::Status(pair.status().code(), text);
 }
 
-client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,
-                                                      const pb::DeleteRangeRequest& request,
-                                                      const client::CallOptions& call) {
-  client::Answer<pb::DeleteRangeResponse> whole;
+client::CallResult<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,
+                                                          const pb::DeleteRangeRequest& request,
+                                                          const client::CallOptions& call) {
+  client::CallResult<pb::DeleteRangeResponse> whole;
   // Finds the keys of the next part.
   pb::RangeRequest first = client::RequestFor({request.key(), request.range_end()});
   first.set_keys_only(true);

@@ -28,7 +28,7 @@ class Pages : private client::RangeReader {
 // Deletes a range with several requests, each at a revision of its own, because a server refuses to
 // delete too many keys at once. The response counts all deleted keys. On failure the answer is that
 // of the request that failed; the parts before it stay deleted.
-client::Answer<etcdserverpb::DeleteRangeResponse> DeleteInParts(
+client::CallResult<etcdserverpb::DeleteRangeResponse> DeleteInParts(
     client::RpcClient* client, const etcdserverpb::DeleteRangeRequest& request,
     const client::CallOptions& call);
 

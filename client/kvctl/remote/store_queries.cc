@@ -19,7 +19,7 @@ namespace {
 constexpr size_t kLeaseQueriesInFlight = 64;
 
 template <typename Response>
-absl::StatusOr<Response> ResponseOf(client::Answer<Response> answer) {
+absl::StatusOr<Response> ResponseOf(client::CallResult<Response> answer) {
   if (answer.ok()) return std::move(answer.response);
   return absl::Status(answer.status.code(), ErrorTextWithEndpoint(answer));
 }
@@ -72,7 +72,7 @@ absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases() const {
 }
 
 absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases(const std::vector<int64_t>& ids) const {
-  std::deque<std::future<client::Answer<pb::LeaseTimeToLiveResponse>>> asked;
+  std::deque<std::future<client::CallResult<pb::LeaseTimeToLiveResponse>>> asked;
   Ttls ttls;
   for (size_t next = 0; next < ids.size() || !asked.empty();) {
     if (next < ids.size() && asked.size() < kLeaseQueriesInFlight) {

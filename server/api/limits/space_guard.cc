@@ -108,7 +108,7 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
     disk->used -= backlog;
     disk->free += backlog;
     parts_.replica->SetDiskSpace(*disk);
-    const bool is_short = disk->IsShortFor(parts_.store->data_bytes());
+    const bool is_short = disk->IsTooSmallFor(parts_.store->data_bytes());
     if (is_short && !was_short_) {
       spdlog::warn(
           "the disk is short of space: kvd uses {} bytes, and {} are free; writes that add data "

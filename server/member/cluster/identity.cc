@@ -162,7 +162,7 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
     identity.claimed_by = reader.U64();
     identity.claimed_as = reader.U64();
   }
-  const absl::Status valid = record.WasReadBy(reader)
+  const absl::Status valid = record.WasFullyParsedBy(reader)
                                  ? CheckFields(identity)
                                  : absl::DataLossError("its fields end too early or too late");
   if (!valid.ok()) {

@@ -48,11 +48,11 @@ absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path
                   .suspect = reader.U8() != 0,
                   .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
                   .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
-  for (DiskFinding* finding : {&history.state_damage, &history.log_damage}) {
+  for (DiskErrorReport* finding : {&history.state_damage, &history.log_damage}) {
     if ((*record)->format >= kTypedHistoryFormat) {
       finding->type = static_cast<DiskErrorType>(reader.U8());
     } else if (!finding->empty()) {
-      finding->type = TypeOfUntypedFinding(finding->text);
+      finding->type = TypeOfLegacyMessage(finding->text);
     }
   }
   return history;

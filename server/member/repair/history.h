@@ -17,8 +17,8 @@ class Env;
 namespace kv::repair {
 
 struct History {
-  DiskFinding state_damage = {};
-  DiskFinding log_damage = {};  // Of the log or the identity.
+  DiskErrorReport state_damage = {};
+  DiskErrorReport log_damage = {};  // Of the log or the identity.
   bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
   bool suspect = false;   // The damage came after two repairs in a day, so it is not repaired.
   absl::Time last_repair = absl::UnixEpoch();
@@ -26,7 +26,7 @@ struct History {
 
   bool damaged() const { return !state_damage.empty() || !log_damage.empty(); }
   // Returns a transient finding if there is one, because that takes the longest to confirm.
-  const DiskFinding& least_certain() const {
+  const DiskErrorReport& least_certain() const {
     return log_damage.transient() || state_damage.empty() ? log_damage : state_damage;
   }
   bool unreadable() const { return least_certain().transient(); }

@@ -24,7 +24,7 @@ absl::Status WriteAndReadBack(rocksdb::Env* env, const std::string& directory) {
   RETURN_IF_ERROR(file.Append(content));
   RETURN_IF_ERROR(file.Finish());
   DropFromPageCache(env, directory);  // Not every file system has direct I/O.
-  const WrittenFile written{.name = kProbeFile, .bytes = kProbeBytes, .crc32c = Crc32c(content)};
+  const ExpectedFile written{.name = kProbeFile, .bytes = kProbeBytes, .crc32c = Crc32c(content)};
   return CheckedFile(env, directory, written, ReadFrom::kDisk).ReadAll().status();
 }
 
@@ -56,7 +56,7 @@ absl::Status ProbeDisk(rocksdb::Env* env, const std::string& data_dir) {
 
 }  // namespace
 
-absl::Duration TimeToConfirm(const DiskFinding& finding) {
+absl::Duration TimeToConfirm(const DiskErrorReport& finding) {
   return absl::Seconds(finding.transient() ? 30 : 1);
 }
 
@@ -73,12 +73,12 @@ void Recheck::Schedule(Loop::Task read) {
   });
 }
 
-absl::Duration Recheck::Record(const DiskFinding& finding) {
+absl::Duration Recheck::Record(const DiskErrorReport& finding) {
   const absl::Duration now = runtime_.Uptime();
   const bool was_scheduled = read_begun_.has_value();
   const absl::Duration begun = std::exchange(read_begun_, std::nullopt).value_or(now);
   read_took_ = now - begun;
-  const DiskFinding& known = measured_.finding;
+  const DiskErrorReport& known = measured_.finding;
   if (finding.empty() || known.empty() || finding.transient() != known.transient())
     measured_ = {.finding = finding, .found_at = now};
   if (finding.empty()) return absl::ZeroDuration();
@@ -93,7 +93,7 @@ absl::Duration Recheck::Record(const DiskFinding& finding) {
   return failing_for;
 }
 
-void Recheck::Restart(const DiskFinding& finding) {
+void Recheck::Restart(const DiskErrorReport& finding) {
   Cancel();
   read_begun_.reset();
   measured_ = {};

@@ -25,7 +25,7 @@ class Env;
 namespace kv::repair {
 
 // How long every read must fail before a finding counts as damage.
-absl::Duration TimeToConfirm(const DiskFinding& finding);
+absl::Duration TimeToConfirm(const DiskErrorReport& finding);
 
 class Recheck {
  public:
@@ -39,9 +39,9 @@ class Recheck {
 
   // Records what a read has found, which is empty if the files are sound. Returns for how long the
   // reads have found this kind of error on an otherwise working disk.
-  absl::Duration Record(const DiskFinding& finding);
+  absl::Duration Record(const DiskErrorReport& finding);
   // Cancels the scheduled read, and starts to measure a new finding.
-  void Restart(const DiskFinding& finding);
+  void Restart(const DiskErrorReport& finding);
 
   // Returns why new files can't be written or read, once that has lasted for TimeToConfirm.
   // Otherwise it returns an empty string.
@@ -49,7 +49,7 @@ class Recheck {
 
  private:
   struct Measurement {
-    DiskFinding finding = {};
+    DiskErrorReport finding = {};
     absl::Duration found_at = {};
     // When the error was first seen on a working disk. Unset during an outage.
     std::optional<absl::Duration> failing_since = {};

@@ -41,7 +41,7 @@ void OtherClusters::Refresh(const Keyring& keys) {
 // The `head` object need not be authentic, because the other cluster may have another key.
 void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
   const Repository repository(parts_.options.store, id, keys);
-  const absl::StatusOr<Repository::FoundHead> found = repository.ReadHead();
+  const absl::StatusOr<Repository::HeadResult> found = repository.ReadHead();
   if (!found.ok() || !found->head) return;
   const ClusterBackup other{id, *found->head};
   // 0.3.0 does not record what it has seen, so watch its uploads instead.

@@ -13,7 +13,7 @@ namespace {
 // Raises `highest` to the last revision in the backup. Also reads the object names, because the
 // `head` object may be missing or old. Nothing is authenticated: too high a revision is safe.
 absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
-  ASSIGN_OR_RETURN(const Repository::FoundHead found, repository.ReadHead());
+  ASSIGN_OR_RETURN(const Repository::HeadResult found, repository.ReadHead());
   const Point last = found.head ? found.head->last : Point();
   highest = std::max(highest, last.revision);
   ASSIGN_OR_RETURN(const auto bases, repository.ListBases());

@@ -11,7 +11,7 @@ namespace kv::backup {
 
 // The end of a timeline. It comes from `head` if that is authentic, else from the other objects.
 struct TimelineEnd {
-  Repository::FoundHead found;
+  Repository::HeadResult found;
   Point last = {};      // The index is 0 if nothing is authentic.
   uint64_t digest = 0;  // The digest at `last`. It is set only if `last` comes from a segment.
   bool locked = false;  // Later objects need a key that this member lacks.

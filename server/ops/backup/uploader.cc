@@ -248,7 +248,7 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
 }
 
 void Uploader::LearnHead(const TimelineEnd& end) {
-  const Repository::FoundHead& found = end.found;
+  const Repository::HeadResult& found = end.found;
   const bool believes = found.authentic.ok();
   const BackupHead read = believes ? *found.head : BackupHead();
   if (!believes && head_.last.index == 0 && end.digest != 0) {
@@ -410,7 +410,7 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   status.set_restorable_revision(restorable.revision);
   status.set_first_time(absl::ToUnixSeconds(published_.head.first.time));
   status.set_first_revision(published_.head.first.revision);
-  status.set_has_hole(published_.head.HasHole());
+  status.set_has_hole(published_.head.HasRetentionGap());
   status.set_timeline(published_.timeline);
   for (const uint64_t id : published_.other_timelines) status.add_other_timelines(id);
   for (const uint64_t id : published_.other_clusters) status.add_other_clusters(id);

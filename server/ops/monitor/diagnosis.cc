@@ -197,7 +197,7 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
 bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
   const DiskSpace disk{.used = member.disk_used_bytes(), .free = member.disk_free_bytes()};
   return member.disk_health().awaited_free_bytes() > 0 ||
-         (disk.total() > 0 && disk.IsShortFor(NewestMember(cluster).data_bytes()));
+         (disk.total() > 0 && disk.IsTooSmallFor(NewestMember(cluster).data_bytes()));
 }
 
 // Whether a short disk may be needed only because a voter is down. Then the operator must not

@@ -210,20 +210,20 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
   };
   for (const Case& c : cases) {
     INFO(c.text);
-    Verdict verdict = Judge(Kind::kWrite, c.code, c.text);
-    CHECK(verdict.outcome == c.outcome);
-    CHECK(verdict.retry == c.retry);
-    CHECK_FALSE((verdict.retry && verdict.outcome != WriteOutcome::kNotDone));
+    RetryDecision decision = ClassifyError(Kind::kWrite, c.code, c.text);
+    CHECK(decision.outcome == c.outcome);
+    CHECK(decision.retry == c.retry);
+    CHECK_FALSE((decision.retry && decision.outcome != WriteOutcome::kNotDone));
   }
 }
 
 TEST_CASE("a read is retried if another endpoint may answer it") {
-  CHECK(Judge(Kind::kRead, Code::kUnavailable, "Socket closed").retry);
-  CHECK(Judge(Kind::kRead, Code::kUnavailable, "etcdserver: leader changed").retry);
-  CHECK(Judge(Kind::kRead, Code::kDeadlineExceeded, "").retry);
-  CHECK(Judge(Kind::kRead, Code::kUnknown, "etcdserver: too many requests").retry);
-  CHECK_FALSE(Judge(Kind::kRead, Code::kOutOfRange, "compacted").retry);
-  CHECK_FALSE(Judge(Kind::kRead, Code::kInvalidArgument, "key is not provided").retry);
+  CHECK(ClassifyError(Kind::kRead, Code::kUnavailable, "Socket closed").retry);
+  CHECK(ClassifyError(Kind::kRead, Code::kUnavailable, "etcdserver: leader changed").retry);
+  CHECK(ClassifyError(Kind::kRead, Code::kDeadlineExceeded, "").retry);
+  CHECK(ClassifyError(Kind::kRead, Code::kUnknown, "etcdserver: too many requests").retry);
+  CHECK_FALSE(ClassifyError(Kind::kRead, Code::kOutOfRange, "compacted").retry);
+  CHECK_FALSE(ClassifyError(Kind::kRead, Code::kInvalidArgument, "key is not provided").retry);
 }
 
 TEST_CASE("invalid endpoints are refused with the reason") {
@@ -361,8 +361,9 @@ TEST_CASE("many calls can be in flight and each is answered once") {
   {
     RpcClient client(To({server.endpoint()}));
     for (int i = 0; i < 200; ++i) {
-      client.Call(kPut, pb::PutRequest(), kPatient,
-                  [&answered](Answer<pb::PutResponse> answer) { answered += answer.ok() ? 1 : 0; });
+      client.Call(
+          kPut, pb::PutRequest(), kPatient,
+          [&answered](CallResult<pb::PutResponse> answer) { answered += answer.ok() ? 1 : 0; });
     }
   }
   CHECK(answered == 200);
@@ -377,7 +378,7 @@ TEST_CASE("calls in flight are answered when the server stops") {
     REQUIRE(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).ok());
     for (int i = 0; i < 100; ++i) {
       client.Call(kPut, pb::PutRequest(), kPatient,
-                  [&answered](const Answer<pb::PutResponse>&) { ++answered; });
+                  [&answered](const CallResult<pb::PutResponse>&) { ++answered; });
       if (i == 50) server->Stop();
     }
   }

@@ -377,7 +377,7 @@ TEST_CASE("another thread can request progress and cancel a watcher") {
   RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(0));
   CHECK(HearUntil(watcher, 6) == Revisions(6, 6));
-  std::thread other([&] { watcher.AskProgress(); });
+  std::thread other([&] { watcher.RequestProgress(); });
   const auto progress = watcher.Next();
   other.join();
   REQUIRE(progress);

@@ -202,7 +202,7 @@ TEST_CASE("a first start that a backup cannot carry says why and changes nothing
     identity.name = "a";
     cluster::Founder& self = *identity.record.emplace().add_founders();
     self.set_name("a");
-    self.set_backup(FindRestore(disk.env(), std::string(kDataDir)).value()->order.Describe());
+    self.set_backup(FindRestore(disk.env(), std::string(kDataDir)).value()->options.Describe());
     Must(cluster::WriteIdentity(disk.env(), fmt::format("{}/identity", kDataDir), identity));
     Must(RemoveDirectory(disk.env(), restore));
     Lone lone(disk, 3);

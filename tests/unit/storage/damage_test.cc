@@ -343,7 +343,7 @@ TEST_CASE("damage is found in a snapshot whose manifest was made after it") {
     Snapshot snapshot{.path = copy, .manifest = {}};
     const std::vector<std::string> names = *ListDirectory(env, copy);
     for (const std::string& name : names) {
-      const WrittenFile file = *MeasureFile(env, copy, name);
+      const ExpectedFile file = *MeasureFile(env, copy, name);
       snapshot.manifest.files.push_back({name, file.bytes, *file.crc32c});
     }
     Must(WriteFileAtomically(env, copy / kManifestName, EncodeManifest(snapshot.manifest)));

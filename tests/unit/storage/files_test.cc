@@ -8,7 +8,7 @@
 #include "base/entry.h"
 #include "base/status.h"
 #include "storage/disk/disk_watch.h"
-#include "storage/disk/prepared_logs.h"
+#include "storage/disk/wal_prefill.h"
 #include "tests/support/fault_disk.h"
 #include "tests/support/temporary_directory.h"
 #include "tests/unit/storage/says.h"
@@ -39,7 +39,7 @@ TEST_CASE("a small sync adds zeros to a write-ahead log, and closing removes the
   for (const char* record : {"one", "two"}) {
     REQUIRE(file->Append(record).ok());
     REQUIRE(file->Sync().ok());
-    CHECK(std::filesystem::file_size(path) == 3 + PreparedLogs::kStepBytes);
+    CHECK(std::filesystem::file_size(path) == 3 + WalPrefillFileSystem::kStepBytes);
   }
   REQUIRE(file->Close().ok());
   CHECK(std::filesystem::file_size(path) == 6);

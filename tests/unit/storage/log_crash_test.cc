@@ -330,7 +330,7 @@ struct DropsAndBatch {
   DiskImage unsynced;           // Just before the sync of entry 4.
 };
 
-// The safety rule of storage/disk/prepared_logs.h.
+// The safety rule of storage/disk/wal_prefill.h.
 TEST_CASE("the log is valid if a power loss takes a drop, but not the writes after it") {
   const bool second_drop = GENERATE(false, true);
   constexpr size_t kGuess = 30'000;

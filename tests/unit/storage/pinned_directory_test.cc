@@ -61,7 +61,7 @@ TEST_CASE("a write that has passed the check stays in the pinned directory") {
   member.Replace("");
   std::ofstream(path.path) << "late";
   CHECK(ReadFile(rocksdb::Env::Default(), member.data + "/identity").value() == member.other);
-  CHECK(member.pinned->RestorePaths("cannot write " + path.path) ==
+  CHECK(member.pinned->UntranslatePaths("cannot write " + path.path) ==
         "cannot write " + member.data + "/identity");
 }
 

@@ -75,7 +75,7 @@ TEST_CASE("a backup contains its snapshot and ends with the checksum that etcd's
   CHECK(!FileExists(disk.env(), "/snapshot").value());
 
   WriteFile(disk, "/b", bytes);
-  const auto backup = ReadSnapshotFile(disk.env(), "/b", SumCheck::kYes, "/out");
+  const auto backup = ReadSnapshotFile(disk.env(), "/b", CheckSha256::kYes, "/out");
   Must(backup.status());
   CHECK(backup->bytes == bytes.size() - 32);
   CHECK(backup->header.cluster_id == kClusterId);
@@ -117,11 +117,11 @@ TEST_CASE("if the SHA-256 is not checked, the checksums of the files still are")
   std::string bytes = MakeBackup(disk);
   bytes.back() = static_cast<char>(bytes.back() ^ 1);
   WriteFile(disk, "/b", bytes);
-  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", SumCheck::kYes).status(), "SHA-256"));
-  CHECK(ReadSnapshotFile(disk.env(), "/b", SumCheck::kNo).ok());
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", CheckSha256::kYes).status(), "SHA-256"));
+  CHECK(ReadSnapshotFile(disk.env(), "/b", CheckSha256::kNo).ok());
   bytes[bytes.size() / 2] = static_cast<char>(bytes[bytes.size() / 2] ^ 1);
   WriteFile(disk, "/b", bytes);
-  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", SumCheck::kNo).status(), "is damaged"));
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", CheckSha256::kNo).status(), "is damaged"));
 }
 
 TEST_CASE("truncated, extended, empty and foreign files are refused as backups") {
@@ -130,7 +130,7 @@ TEST_CASE("truncated, extended, empty and foreign files are refused as backups")
   const auto refused = [&](const std::string& content, std::string_view words) {
     CAPTURE(content.size());
     WriteFile(disk, "/b", content);
-    const absl::Status status = ReadSnapshotFile(disk.env(), "/b", SumCheck::kYes).status();
+    const absl::Status status = ReadSnapshotFile(disk.env(), "/b", CheckSha256::kYes).status();
     CHECK(!status.ok());
     CHECK(Says(status, words));
   };
@@ -142,7 +142,7 @@ TEST_CASE("truncated, extended, empty and foreign files are refused as backups")
   refused(bytes.substr(0, bytes.size() - 32) + std::string(512, '\0') + bytes.substr(0, 32),
           "is damaged");
   refused(std::string(2048 + 32, 'x'), "not a backup of kvd");
-  CHECK(Says(ReadSnapshotFile(disk.env(), "/nowhere", SumCheck::kYes).status(), "/nowhere"));
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/nowhere", CheckSha256::kYes).status(), "/nowhere"));
 }
 
 TEST_CASE("a backup file appears only when it is complete and its checksum is right") {
@@ -163,7 +163,7 @@ TEST_CASE("a backup file appears only when it is complete and its checksum is ri
     CHECK(ReadFile(disk.env(), "/saved").value() == bytes);
   }
   FaultDisk after(disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1));
-  CHECK(ReadSnapshotFile(after.env(), "/saved", SumCheck::kYes).ok());
+  CHECK(ReadSnapshotFile(after.env(), "/saved", CheckSha256::kYes).ok());
 
   std::string flipped = bytes;
   flipped[bytes.size() / 3] = static_cast<char>(flipped[bytes.size() / 3] ^ 4);
@@ -189,10 +189,10 @@ TEST_CASE("a backup is only restored into an empty directory") {
   const auto found = FindRestore(disk.env(), "/deep/data");
   Must(found.status());
   REQUIRE(found->has_value());
-  CHECK((*found)->order.bump == 1000);
-  CHECK((*found)->order.mark_compacted);
-  CHECK((*found)->order.revision == 41);
-  CHECK((*found)->order.cluster_id == kClusterId);
+  CHECK((*found)->options.bump == 1000);
+  CHECK((*found)->options.mark_compacted);
+  CHECK((*found)->options.revision == 41);
+  CHECK((*found)->options.cluster_id == kClusterId);
   CHECK(VerifySnapshot(disk.env(), (*found)->snapshot).ok());
   Must(RemoveRestore(disk.env(), "/deep/data"));
   CHECK(!FindRestore(disk.env(), "/deep/data")->has_value());

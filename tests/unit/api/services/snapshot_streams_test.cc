@@ -237,7 +237,7 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
 
     rocksdb::Env* env = rocksdb::Env::Default();
     const std::string target = path + ".out";
-    const auto backup = ReadSnapshotFile(env, path, SumCheck::kYes, target);
+    const auto backup = ReadSnapshotFile(env, path, CheckSha256::kYes, target);
     INFO(Describe(backup.status()));
     REQUIRE(backup.ok());
     CHECK(backup->header.cluster_id == LoneMember::kClusterId);

@@ -19,7 +19,7 @@ TEST_CASE("a stray file beside the state does not turn a read error into a disk 
   FakeRuntime runtime;
   const auto loop = runtime.NewLoop("recheck", {});
   repair::Recheck recheck(runtime, *loop, rocksdb::Env::Default(), folder.path());
-  const DiskFinding finding{.text = "Input/output error", .type = DiskErrorType::kTransient};
+  const DiskErrorReport finding{.text = "Input/output error", .type = DiskErrorType::kTransient};
   const absl::Duration limit = repair::TimeToConfirm(finding);
   absl::Duration failing_for = recheck.Record(finding);
   for (int round = 0; round < 2; ++round) {

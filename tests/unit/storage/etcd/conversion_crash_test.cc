@@ -22,11 +22,11 @@ absl::Status CheckConversionResumes(FaultDisk& disk) {
   const std::string files = ResolveDataDirectory("/d", /*as_etcd=*/false, has);
   RETURN_IF_ERROR(PrepareEtcdLayout(disk.env(), "/d", "").status());
   ASSIGN_OR_RETURN(const auto restore, FindRestore(disk.env(), files));
-  if (members.empty() || !restore || restore->order.revision != 2)
+  if (members.empty() || !restore || restore->options.revision != 2)
     return absl::DataLossError("kvd would start without the data or the members");
   if (!has("/d/member/etcd/snap/db") || !has("/d/member/etcd/wal/0.wal") || has("/d/proxy"))
     return absl::DataLossError("etcd's files are not kept aside");
-  return VerifySnapshot(disk.env(), restore->snapshot, restore->order.checksums).status();
+  return VerifySnapshot(disk.env(), restore->snapshot, restore->options.checksums).status();
 }
 
 TEST_CASE("conversion: after a power loss, neither etcd nor kvd starts without the data") {

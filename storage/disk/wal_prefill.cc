@@ -1,4 +1,4 @@
-#include "storage/disk/prepared_logs.h"
+#include "storage/disk/wal_prefill.h"
 
 #include <algorithm>
 #include <utility>
@@ -20,10 +20,10 @@ constexpr uint64_t kEvictBytes = 2 << 20;
 // The maximum preallocation (fallocate) step of a write-ahead log.
 constexpr size_t kReservedBytes = 8 << 20;
 
-class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
+class PrefilledWal final : public rocksdb::FSWritableFileOwnerWrapper {
  public:
   using Base = rocksdb::FSWritableFileOwnerWrapper;
-  PreparedLog(std::unique_ptr<rocksdb::FSWritableFile> file, uint64_t step_bytes)
+  PrefilledWal(std::unique_ptr<rocksdb::FSWritableFile> file, uint64_t step_bytes)
       : Base(std::move(file)), zeros_(step_bytes, '\0') {}
 
   IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
@@ -90,12 +90,13 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
 
 }  // namespace
 
-IOStatus PreparedLogs::NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
-                                       std::unique_ptr<rocksdb::FSWritableFile>* file,
-                                       IODebugContext* debug) {
+IOStatus WalPrefillFileSystem::NewWritableFile(const std::string& path,
+                                               const rocksdb::FileOptions& options,
+                                               std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                               IODebugContext* debug) {
   IOStatus status = target()->NewWritableFile(path, options, file, debug);
   if (status.ok() && path.ends_with(".log")) {
-    *file = std::make_unique<PreparedLog>(std::move(*file), step_bytes_);
+    *file = std::make_unique<PrefilledWal>(std::move(*file), step_bytes_);
   }
   return status;
 }

@@ -20,12 +20,12 @@
 
 namespace kv {
 
-class PreparedLogs final : public rocksdb::FileSystemWrapper {
+class WalPrefillFileSystem final : public rocksdb::FileSystemWrapper {
  public:
   static constexpr uint64_t kStepBytes = 256 << 10;
 
   // `step_bytes` is the number of zeros that are appended at a time.
-  explicit PreparedLogs(const std::shared_ptr<rocksdb::FileSystem>& target,
+  explicit WalPrefillFileSystem(const std::shared_ptr<rocksdb::FileSystem>& target,
                         uint64_t step_bytes = kStepBytes)
       : FileSystemWrapper(target), step_bytes_(step_bytes) {}
   const char* Name() const override { return "kvd.PreparedLogs"; }

@@ -7,7 +7,7 @@ option(KVD_CLIENT_ONLY "Build only the library kvd::client." ${included})
 option(KVD_INSTALL_CLIENT "Install kvd::client, its headers and the .proto files." ${PROJECT_IS_TOP_LEVEL})
 
 # CMakePresets.json has the usual combinations of these options.
-option(KVD_SIMULATION "Compile the coverage marks of base/mark.h. Not for production." OFF)
+option(KVD_SIMULATION "Compile the coverage marks of base/coverage.h. Not for production." OFF)
 option(KVD_TESTS "Build the unit tests and the simulation. Needs KVD_SIMULATION and Catch2 3." OFF)
 option(KVD_FAST_BUILD "Optimize only the code that serves requests, and precompile headers." OFF)
 set(KVD_SANITIZE "" CACHE STRING "The sanitizers, as -fsanitize= takes them.")

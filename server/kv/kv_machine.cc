@@ -8,7 +8,7 @@
 
 #include "absl/cleanup/cleanup.h"
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -261,7 +261,7 @@ bool KvMachine::Require(const absl::Status& status) {
   if (status.ok()) return true;
   if (!ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status))
     RequireDisk(status);
-  MARK("repair.machine_stalls");
+  COVER("repair.machine_stalls");
   return false;
 }
 

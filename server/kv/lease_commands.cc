@@ -4,7 +4,7 @@
 #include <optional>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -92,7 +92,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
 // ignore it, because a deposed leader does not know which leases its successor has renewed.
 bool IsOf(uint64_t term, Position at) {
   if (term == at.term) return true;
-  MARK("lease.told_by_an_old_leader");
+  COVER("lease.told_by_an_old_leader");
   return false;
 }
 

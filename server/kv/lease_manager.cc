@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
@@ -268,7 +268,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
     return Expire();
   }
   if (result.error == ReplicaError::kNone) {
-    MARK("lease.expiry_refused");
+    COVER("lease.expiry_refused");
     loop_->PostAfter(kRefusedRetryInterval, [this, term, leases] {
       loop_->AssertCurrent();
       if (term == term_ && established_) ExpireAgain(leases);
@@ -437,7 +437,7 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& livin
     clearing.emplace(i, *renewal);
   }
   if (checkpoints.empty()) return request.completion.Answer(std::move(answer));
-  MARK("lease.renewal_takes_checkpoint_back");
+  COVER("lease.renewal_takes_checkpoint_back");
   request.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
   const absl::Duration timeout =
       std::clamp(request.deadline - Now(), absl::ZeroDuration(), kClearTimeout);

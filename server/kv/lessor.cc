@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv {
 namespace {
@@ -147,7 +147,7 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
     lease.remaining = SecondsUp(Shrunk(entry.ends - now));  // Rounding down would expire it early.
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
-    MARK("lease.checkpoint");
+    COVER("lease.checkpoint");
     if (entry.checkpoints == entry.cleared || lease.remaining < entry.lease.remaining) {
       entry.lease.remaining = lease.remaining;
     }

@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -379,7 +379,7 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
 void Execute(Batch& batch, const TxnRequest& request, PathReader& path, ReplyBudget& budget,
              TxnResponse& response) {
   const bool succeeded = *path++;
-  if (!succeeded) MARK("kv.txn_takes_other_branch");
+  if (!succeeded) COVER("kv.txn_takes_other_branch");
   response.set_succeeded(succeeded);
   response.mutable_header();
   for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
@@ -592,7 +592,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
   }
   batch.AddCost(work.cost());
   if (!status.ok()) {
-    MARK("kv.txn_refused_whole");
+    COVER("kv.txn_refused_whole");
     return status;
   }
 

@@ -10,8 +10,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/coverage.h"
 #include "base/failpoint.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "server/member/cluster/force.h"
 #include "server/member/relocation.h"
@@ -228,7 +228,7 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
 // Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt
 // are deleted first. That is safe, because an uninitialized member has sent no Raft message.
 absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joined) {
-  MARK("node.lay_down");
+  COVER("node.lay_down");
   // A member that joined starts with the member list from the join response. Replication updates
   // that list before the member becomes a voter.
   const raft::Members members =
@@ -475,7 +475,7 @@ void DataDirectory::RemoveDamagedFilesIfShort() {
 // Retiring this disk's member.
 
 void DataDirectory::EndAsRemoved() {
-  MARK("node.ends_as_removed");
+  COVER("node.ends_as_removed");
   EndAs(cluster::State::kRemoved,
         fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
                     "not start again {}{}",
@@ -484,7 +484,7 @@ void DataDirectory::EndAsRemoved() {
 }
 
 void DataDirectory::EndAsStale(std::string_view evidence) {
-  MARK("node.ends_as_stale");
+  COVER("node.ends_as_stale");
   EndAs(cluster::State::kStale,
         fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
                     StaleNextStep(identity_, config_, storage_)));
@@ -492,7 +492,7 @@ void DataDirectory::EndAsStale(std::string_view evidence) {
 
 void DataDirectory::EndAsDamaged() {
   if (identity_.state != cluster::State::kMember) return;
-  MARK("repair.running_member_gives_up_its_id");
+  COVER("repair.running_member_gives_up_its_id");
   std::string message =
       fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
   RecordEnd(cluster::State::kStale, message);

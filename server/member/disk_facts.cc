@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "absl/strings/str_split.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "server/member/cluster/fork.h"
 #include "server/replica/stored_state.h"
@@ -161,7 +161,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   data.state_error = machine.status();
   const auto base_members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
   if (IsDamage(data.state_error) && data.log_error.ok() && !state.read_only) {
-    MARK("repair.state_cannot_be_opened");
+    COVER("repair.state_cannot_be_opened");
     machine = KvMachine::OpenPlaceholder(state, contents.base, base_members, data.state_error);
     if (!machine.ok()) data.state_error = machine.status();
   }
@@ -186,7 +186,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
                     ? LoadStoredState(id, contents, *data.log, *data.floor, *data.machine)
                     : data.log_error;
   data.log_error = stored.status();
-  if (!stored.ok()) MARK("repair.log_is_damaged_at_start");
+  if (!stored.ok()) COVER("repair.log_is_damaged_at_start");
   data.stored = stored.ok() ? *std::move(stored) : Salvage(std::move(contents), *data.machine);
   return data;
 }

@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <functional>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/rate_limiter.h"
@@ -218,11 +218,11 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
       disk_.SetSupersededBy(successor->cluster_id());
       const cluster::Ancestor* own = cluster::FindAncestor(successor->ancestors(), cluster_id);
       if (!cluster::MayHaveWritesAfter(cluster::ToPosition(own->kept()), base, entries)) {
-        MARK("recovery.successor_has_all");
+        COVER("recovery.successor_has_all");
         context_.process.Fatal(disk_.GiveUpForSuccessor());
         co_return absl::OkStatus();
       }
-      MARK("recovery.fork");
+      COVER("recovery.fork");
     }
     startup_.Halt(fmt::format(
         "cluster {:x} was given up, and cluster {:x} replaces it. But {}. This member keeps its "

@@ -4,7 +4,7 @@
 #include <iterator>
 #include <set>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/member/cluster/fork.h"
 #include "server/member/cluster/hello.h"
 #include "server/member/relocation.h"
@@ -51,7 +51,7 @@ bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const Seen& 
     const std::optional<MemberRecord> record = RecordOf(members, status->member_id());
     if (!record || !answering.insert(status->member_id()).second) continue;
     if (cluster::ShareAny(record->peer_urls, who.peer_urls)) continue;
-    MARK("recovery.member_has_moved");
+    COVER("recovery.member_has_moved");
     replica.AddAddress(status->member_id(), who.peer_urls);
   }
   return answering.size() >= members.All().size();

@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "server/member/peer_watch.h"
 #include "server/replica/snapshot_receiver.h"
@@ -138,7 +138,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
   if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
   if (finding.kind <= Kind::kFiles) {
-    MARK("repair.error_has_passed");
+    COVER("repair.error_has_passed");
     trusts_files_ &= !wrong_bytes;
     disk_.state_damage().Withdraw(finding.text);
     StartScrubber();
@@ -146,7 +146,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   }
   // A stalled machine has dropped entries. A start replays them, so it needs a sound log.
   if (disk_.log_damaged() && !log_is_sound) return false;
-  MARK("repair.stall_has_passed");
+  COVER("repair.stall_has_passed");
   context_.process.Restart("repair: the state can be read again; kvd restarts");
   return true;
 }

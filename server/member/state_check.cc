@@ -6,7 +6,7 @@
 #include <functional>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -274,7 +274,7 @@ bool StateCheck::Evaluate(const Round& round) {
   ConfirmSources(round);
   bool repeat = false;
   for (const auto& each : FindDivergent(replica_.id(), round.members, round.answers)) {
-    MARK("state_check.member_differs");
+    COVER("state_check.member_differs");
     const MemberId member = each.first;
     const bool outvoted = each.second;
     const auto earlier = before.find(member);
@@ -359,7 +359,7 @@ void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeo
 void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
   if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.backend().database()) return;
   if (verdict == Verdict::kConfirmed) return machine_.backend().ForgetSources(hashed_.lock().get());
-  MARK("state_check.member_is_outvoted");
+  COVER("state_check.member_is_outvoted");
   machine_.options().damage->Report(
       StateDamage::Kind::kDiverged,
       {fmt::format("its data differs from that of a majority of the voters at revision {}",

@@ -1,7 +1,7 @@
 #include "server/raft/core.h"
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv::raft {
 namespace {
@@ -201,7 +201,7 @@ bool Core::HandleNewerTerm(const Envelope& received) {
     if (NotifyIfRemoved(received.from)) return false;
     // §4.2.3: a member that hears from a leader does not help to depose it.
     if (request->cause != CampaignCause::kTransfer && HasLiveLeader()) {
-      MARK("raft.ignore_disruptive_vote_request");
+      COVER("raft.ignore_disruptive_vote_request");
       return false;
     }
   }
@@ -223,14 +223,14 @@ void Core::AnswerOlderTerm(const Envelope& received) {
              !std::holds_alternative<Heartbeat>(received.message)) {
     return;
   }
-  MARK("raft.tell_old_leader");
+  COVER("raft.tell_old_leader");
   Send(received.from, HeartbeatReply{.round = 0, .flow = LocalFlow()});
 }
 
 void Core::BecomeFollower(Term term, MemberId leader) {
   KV_CHECK(term >= hard_state_.term);
   const bool changes = term != hard_state_.term || leader != leader_ || IsLeader();
-  if (IsLeader() && term > hard_state_.term) MARK("raft.leader_meets_a_newer_term");
+  if (IsLeader() && term > hard_state_.term) COVER("raft.leader_meets_a_newer_term");
   if (term > hard_state_.term) EnterTerm(term, 0);
   if (changes) {
     DropReads();
@@ -384,7 +384,7 @@ void Core::EmitCommitted(Output& output) {
   if (health_ == Health::kStalled || IsPausedForRepair()) return;
   Index through = std::min(commit_, log_.stable());
   if (std::max(through, applying_) < commit_ && MayApplyAhead()) {
-    MARK("raft.apply_ahead_of_disk");
+    COVER("raft.apply_ahead_of_disk");
     through = commit_;
   }
   if (through <= applying_) return;
@@ -489,12 +489,12 @@ void Core::ExtendBacklog(Index through, Output& output) {
   const uint64_t bytes = log_.BytesIn(base.index, through);
   if (!backlog_) backlog_bytes_ = 0;
   if (backlog_bytes_ + bytes > options_.max_backlog_bytes + data_bytes_ / kBacklogDivisor) {
-    MARK("raft.backlog_too_long");
+    COVER("raft.backlog_too_long");
     if (backlog_) DropBacklog(output);
     for (auto& [id, follower] : leader->followers) follower.catching_up = false;
     return;
   }
-  MARK("raft.keep_for_a_straggler");
+  COVER("raft.keep_for_a_straggler");
   if (!backlog_) backlog_ = base;
   backlog_bytes_ += bytes;
   output.backlog_append =

@@ -1,7 +1,7 @@
 // Elections: pre-vote, vote, and the election that a leadership transfer starts.
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/raft/core.h"
 
 namespace kv::raft {
@@ -14,7 +14,7 @@ constexpr int kTimeoutsSkippedIfCorrupt = 2;
 // firewall, so this member still needs a majority of pre-votes.
 void Core::PeerDown(MemberId peer) {
   if (leader_ == 0 || peer != leader_ || IsLeader()) return;
-  MARK("raft.early_election");
+  COVER("raft.early_election");
   BecomeFollower(hard_state_.term, 0);
   // Retry for 2 * election_ticks. By then, voters that got no PeerDown have timed out too.
   if (MayCampaign() && health_ == Health::kSound)
@@ -45,7 +45,7 @@ void Core::TickElection() {
     StartPreVote();
   } else {
     // Forget the leader, so that waiting requests learn that there is none.
-    MARK("raft.timeout_of_one_that_may_not_campaign");
+    COVER("raft.timeout_of_one_that_may_not_campaign");
     BecomeFollower(hard_state_.term, 0);
   }
 }
@@ -65,7 +65,7 @@ bool Core::MayCampaign() const {
   const Members* previous = log_.previous_members();
   const bool leaving =
       log_.members_index() > commit_ && previous != nullptr && previous->IsVoter(self_);
-  if (leaving) MARK("raft.campaign_while_leaving");
+  if (leaving) COVER("raft.campaign_while_leaving");
   return leaving;
 }
 
@@ -93,7 +93,7 @@ bool Core::Outranks(MemberId rival, Position last) const {
 // for votes. Returns whether `from` was removed.
 bool Core::NotifyIfRemoved(MemberId from) {
   if (!WasRemoved(from)) return false;
-  MARK("raft.tell_removed_member");
+  COVER("raft.tell_removed_member");
   Send(from, Removed{});
   return true;
 }
@@ -155,7 +155,7 @@ void Core::CountVotes() {
     if (outcome == Vote::kGranted) {
       Campaign(CampaignCause::kTimeout);
     } else if (outcome == Vote::kDenied) {
-      MARK("raft.pre_vote_denied");
+      COVER("raft.pre_vote_denied");
       BecomeFollower(hard_state_.term, 0);
     }
   } else if (const auto* candidate = std::get_if<Candidate>(&role_)) {
@@ -164,7 +164,7 @@ void Core::CountVotes() {
     if (outcome == Vote::kGranted && candidate->votes.contains(self_)) {
       BecomeLeader();
     } else if (outcome == Vote::kDenied) {
-      MARK("raft.election_lost");
+      COVER("raft.election_lost");
       BecomeFollower(hard_state_.term, 0);
     }
   }
@@ -172,7 +172,7 @@ void Core::CountVotes() {
 
 void Core::On(MemberId from, const PreVoteRequest& request) {
   if (NotifyIfRemoved(from) || IsSyncingVote()) return;
-  if (HasLiveLeader()) MARK("raft.pre_vote_refused_for_a_leader");
+  if (HasLiveLeader()) COVER("raft.pre_vote_refused_for_a_leader");
   const bool eligible =
       request.proposed > hard_state_.term && !HasLiveLeader() && IsUpToDate(request.last);
   // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
@@ -181,7 +181,7 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
   const bool competing = early_election_ticks_ > 0 && !IsStartingUp();
   const bool grants = eligible && !(competing && Outranks(from, request.last));
   if (grants && early_election_ticks_ > 0) {
-    MARK("raft.withdraw_from_early_election");
+    COVER("raft.withdraw_from_early_election");
     early_election_ticks_ = 0;
     BecomeFollower(hard_state_.term, 0);
   }
@@ -192,7 +192,7 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
 void Core::On(MemberId from, const PreVoteReply& reply) {
   auto* pre_candidate = std::get_if<PreCandidate>(&role_);
   if (pre_candidate == nullptr || reply.proposed != hard_state_.term + 1) {
-    MARK("raft.late_pre_vote_reply");
+    COVER("raft.late_pre_vote_reply");
     return;
   }
   pre_candidate->votes[from] = reply.vote;
@@ -204,9 +204,9 @@ void Core::On(MemberId from, const VoteRequest& request) {
   // HandleNewerTerm has checked this too, but only if the request began a newer term.
   if (request.cause != CampaignCause::kTransfer && WithholdsVote()) return;
   const bool can_vote = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
-  if (!can_vote) MARK("raft.deny_second_vote");
+  if (!can_vote) COVER("raft.deny_second_vote");
   if (!can_vote || !IsUpToDate(request.last)) {
-    if (can_vote) MARK("raft.deny_vote_to_old_log");
+    if (can_vote) COVER("raft.deny_vote_to_old_log");
     Send(from, VoteReply{.vote = Vote::kDenied});
     return;
   }
@@ -219,28 +219,28 @@ void Core::On(MemberId from, const VoteRequest& request) {
 void Core::On(MemberId from, const VoteReply& reply) {
   const auto* pre_candidate = std::get_if<PreCandidate>(&role_);
   if (pre_candidate != nullptr && pre_candidate->timed_out && reply.vote == Vote::kGranted) {
-    MARK("raft.late_vote_counts");
+    COVER("raft.late_vote_counts");
     role_ = Candidate(*pre_candidate->timed_out);
   }
   auto* candidate = std::get_if<Candidate>(&role_);
   if (candidate == nullptr) return;
   if (!candidate->votes.try_emplace(from, reply.vote).second) {  // The first reply counts.
-    MARK("raft.repeated_vote_reply");
+    COVER("raft.repeated_vote_reply");
   }
   CountVotes();
 }
 
 void Core::On(MemberId from, const TimeoutNow&) {
   if (from != leader_ || IsLeader() || !MayCampaign()) {
-    MARK("raft.ignore_timeout_now");
+    COVER("raft.ignore_timeout_now");
     return;
   }
-  MARK("raft.campaign_by_transfer");
+  COVER("raft.campaign_by_transfer");
   Campaign(CampaignCause::kTransfer);
 }
 
 void Core::On(MemberId, const Removed&) {
-  MARK("raft.told_that_it_was_removed");
+  COVER("raft.told_that_it_was_removed");
   removed_ = true;
   BecomeFollower(hard_state_.term, 0);
 }

@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/raft/core.h"
 
 namespace kv::raft {
@@ -12,19 +12,19 @@ void Core::On(MemberId from, Append& append) {
   OnLeaderContact(from);
   // Ignore the append, because the snapshot that is being installed will replace the log.
   if (adopting_) {
-    MARK("raft.ignore_append_while_adopting");
+    COVER("raft.ignore_append_while_adopting");
     return;
   }
   const Index end = append.prev.index + append.entries.size();
   if (end <= commit_) {
     // These entries are all committed, so acknowledge commit_: every leader has them too (§3.6.3).
-    MARK("raft.append_of_old_news");
+    COVER("raft.append_of_old_news");
     Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = LocalFlow()});
     return;
   }
   if (append.prev.index < log_.base().index) {
     // Skip the entries through the log's base. They are committed, so they match the leader's.
-    MARK("raft.append_reaches_before_base");
+    COVER("raft.append_reaches_before_base");
     const Index skipped = log_.base().index - append.prev.index;
     const auto first_new = append.entries.begin() + static_cast<std::ptrdiff_t>(skipped);
     const Term term = (*std::prev(first_new))->term;
@@ -34,7 +34,7 @@ void Core::On(MemberId from, Append& append) {
   }
   if (!log_.Contains(append.prev)) {
     KV_CHECK(append.prev.index > commit_, "the leader's log differs from the committed one");
-    if (append.prev.index <= log_.last_index()) MARK("raft.reject_conflicting_append");
+    if (append.prev.index <= log_.last_index()) COVER("raft.reject_conflicting_append");
     const Position hint = log_.LastAtMost(append.prev.index, append.prev.term);
     Send(from, AppendReply{.verdict = Rejected{.prev = append.prev.index, .hint = hint},
                            .flow = LocalFlow()});
@@ -55,7 +55,7 @@ void Core::AppendNewEntries(std::vector<EntryPtr>& entries) {
   if (first <= log_.last_index()) {
     KV_CHECK(first > commit_,
              "a committed entry would be overwritten at index " + std::to_string(first));
-    MARK("raft.overwrite_entries");
+    COVER("raft.overwrite_entries");
     log_.TruncateFrom(first);
   }
   for (; entry != entries.end(); ++entry) log_.Append(std::move(*entry));
@@ -68,7 +68,7 @@ void Core::SetFlow(Flow flow) {
   flow_ = flow;
   if (LocalFlow() == Flow::kPaused) return;
   if (leader_ == 0 || IsLeader()) return;
-  MARK("raft.follower_ends_its_hold");
+  COVER("raft.follower_ends_its_hold");
   Send(leader_, AppendReply{.verdict = Accepted{.match = commit_}, .flow = Flow::kOpen});
 }
 
@@ -105,7 +105,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     return;
   }
   if (ReplacesOnlyState(offer)) {
-    MARK("repair.state_is_replaced");
+    COVER("repair.state_is_replaced");
     BecomeFollower(hard_state_.term, leader_);
     CommitThrough(offer.at.index);
     replacing_ = std::move(offer);
@@ -115,8 +115,8 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   const bool held = log_.Contains(offer.at);
   const bool older = offer.at.index <= commit_;
   if (adopting_ || held || older) {
-    if (older) MARK("raft.refuse_older_snapshot");
-    if (adopting_) MARK("raft.refuse_second_snapshot");
+    if (older) COVER("raft.refuse_older_snapshot");
+    if (adopting_) COVER("raft.refuse_second_snapshot");
     // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
     if (!adopting_ && held) CommitThrough(offer.at.index);
     if (!adopting_) {
@@ -127,7 +127,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   }
   // Stop any election: a candidate cannot win without the snapshot's entries.
   BecomeFollower(hard_state_.term, leader_);
-  MARK("raft.adopt_snapshot");
+  COVER("raft.adopt_snapshot");
   adopting_ = std::move(offer);
   adopting_from_ = from;
   adopting_term_ = hard_state_.term;
@@ -140,7 +140,7 @@ void Core::SnapshotAdopted(Position at, Members members) {
            "the core did not request this adoption");
   KV_CHECK(!IsLeader() && at.index > commit_);
   adopting_.reset();
-  if (members.IsJoint()) MARK("raft.snapshot_while_joint");
+  if (members.IsJoint()) COVER("raft.snapshot_while_joint");
   log_.Reset(at, std::move(members));
   commit_ = applying_ = applied_ = flushed_ = at.index;
   const MemberId sender = leader_ != 0 ? leader_ : adopting_from_;
@@ -152,7 +152,7 @@ void Core::On(MemberId from, const ReadReply& reply) {
   // Accept only numbers in [first, number]: those requests were sent after the reads began.
   // The subtractions keep the comparison correct if the numbers wrap around.
   const bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
-  if (late) MARK("raft.late_read_reply");
+  if (late) COVER("raft.late_read_reply");
   if (late || from != leader_ || forwarded_.in_flight.empty()) return;
   for (const ReadId id : std::exchange(forwarded_.in_flight, {})) {
     grants_.push_back({.id = id, .index = reply.index});
@@ -164,7 +164,7 @@ void Core::TickForwardedReads() {
   // Resend the ReadRequest, but only after the leader has had time to repeat a lost heartbeat.
   ++forwarded_.elapsed;
   if (forwarded_.elapsed < 2 * options_.heartbeat_ticks + 1) return;
-  MARK("raft.repeat_read_request");
+  COVER("raft.repeat_read_request");
   forwarded_.elapsed = 0;
   Send(leader_, ReadRequest{.number = ++forwarded_.number});
 }

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/raft/core.h"
 
 namespace kv::raft {
@@ -21,8 +21,8 @@ void Core::BecomeLeader() {
   Leader& leader = role_.emplace<Leader>();
   leader_ = self_;
   leader.term_start = log_.last_index() + 1;
-  if (log_.members().IsJoint()) MARK("raft.lead_while_joint");
-  if (commit_ < log_.last_index()) MARK("raft.lead_with_uncommitted_entries");
+  if (log_.members().IsJoint()) COVER("raft.lead_while_joint");
+  if (commit_ < log_.last_index()) COVER("raft.lead_with_uncommitted_entries");
   UpdateFollowers(leader);
   // §6.4, §3.6.2: append a no-op. Until an entry of this term is committed, entries of earlier
   // terms cannot commit and reads are not safe.
@@ -40,7 +40,7 @@ void Core::TickLeader(Leader& leader) {
       follower.was_active = std::exchange(follower.active, false);
     }
     if (!quorum_active) {
-      MARK("raft.step_down_without_quorum");
+      COVER("raft.step_down_without_quorum");
       BecomeFollower(hard_state_.term, 0);
       return;
     }
@@ -48,7 +48,7 @@ void Core::TickLeader(Leader& leader) {
   if (leader.successor != 0) {
     ++leader.successor_elapsed;
     if (leader.successor_elapsed >= options_.election_ticks) {
-      MARK("raft.transfer_times_out");
+      COVER("raft.transfer_times_out");
       leader.successor = 0;
     }
   }
@@ -69,7 +69,7 @@ void Core::TickLeader(Leader& leader) {
     follower.fast_voter = false;  // Ask all voters in the next read round, to find the fastest.
     SendHeartbeat(id, follower, leader.round);
   }
-  if (leader.successor != 0) MARK("raft.transfer_asked_again");
+  if (leader.successor != 0) COVER("raft.transfer_asked_again");
   MaybeSendTimeoutNow(leader);
 }
 
@@ -133,11 +133,11 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
   if (leader == nullptr) return refuse(ChangeRefusal::kNotLeader);
   if (leader->successor != 0) return refuse(ChangeRefusal::kTransferring);
   if (commit_ < leader->term_start) {
-    MARK("raft.refuse_change_before_own_commit");
+    COVER("raft.refuse_change_before_own_commit");
     return refuse(ChangeRefusal::kNotEstablished);
   }
   if (log_.members().IsJoint() || log_.members_index() > commit_) {
-    MARK("raft.refuse_change_under_way");
+    COVER("raft.refuse_change_under_way");
     return refuse(ChangeRefusal::kInProgress);
   }
   const ChangeOutcome outcome = PlanChange(log_.members(), change);
@@ -174,7 +174,7 @@ void Core::SendAppends(Leader& leader) {
     if (due || follower.commit_sent < leader.urgent_commit) {
       SendHeartbeat(id, follower, /*round=*/0);
     } else {
-      MARK("raft.commit_told_later");
+      COVER("raft.commit_told_later");
       pending = true;
     }
   }
@@ -206,12 +206,12 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
     if (probing || !follower.responsive) return;
     // A corrupt leader sends no snapshots, and a corrupt follower must wait its turn (RULE 102).
     if (health_ != Health::kSound || follower.health != Health::kSound) return;
-    MARK("raft.need_snapshot");
+    COVER("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
     need_snapshot_.push_back(to);
     return;
   }
-  if (follower.flow == Flow::kPaused) MARK("raft.follower_holds");
+  if (follower.flow == Flow::kPaused) COVER("raft.follower_holds");
   while (follower.flow == Flow::kOpen && follower.next() <= log_.last_index() &&
          MaySendEntries(follower)) {
     SendAppend(to, follower, log_.last_index());
@@ -260,7 +260,7 @@ void Core::Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries) {
   // Discard the entries if follower.next() has moved. The next TakeOutput fetches again.
   if (follower.state() == Progress::State::kSnapshot || follower.next() != prev.index + 1) return;
   if (!entries.empty() && !MaySendEntries(follower)) return;
-  MARK("raft.send_from_the_backlog");
+  COVER("raft.send_from_the_backlog");
   SendAppend(to, follower, Append{.prev = prev, .entries = std::move(entries), .commit = commit_});
 }
 
@@ -280,10 +280,10 @@ void Core::AdvanceCommit() {
   if (reached <= commit_) return;
   // §3.6.2: commit only an entry of this term. An older one can be overwritten despite a majority.
   if (log_.TermAt(reached) != hard_state_.term) {
-    MARK("raft.majority_holds_an_old_term");
+    COVER("raft.majority_holds_an_old_term");
     return;
   }
-  if (log_.stable() < reached) MARK("raft.commit_without_own_disk");
+  if (log_.stable() < reached) COVER("raft.commit_without_own_disk");
   CommitThrough(reached);
   if (log_.members_index() <= commit_) MembersCommitted(*leader);
 }
@@ -291,7 +291,7 @@ void Core::AdvanceCommit() {
 void Core::MembersCommitted(Leader& leader) {
   for (const MemberId id : std::exchange(leader.departed, {})) Send(id, Removed{});
   if (log_.members().IsJoint()) {
-    MARK("raft.leave_joint");
+    COVER("raft.leave_joint");
     AppendAsLeader(EntryKind::kMembers, Encode(LeaveJoint(log_.members())));
     UpdateFollowers(leader);
   }
@@ -306,7 +306,7 @@ bool Core::IsRemovedOrDemoted(const Leader& leader) const {
 // Asks a successor to campaign, so that failover doesn't take an election timeout. There is no time
 // to catch the successor up, so a longer log takes priority over the caller's preference.
 void Core::StepDownToSuccessor(Leader& leader) {
-  MARK("raft.dismissed_leader_steps_down");
+  COVER("raft.dismissed_leader_steps_down");
   const auto rank = [&](MemberId id) {
     const Progress& follower = leader.followers.at(id);
     return std::tuple(follower.active || follower.was_active, -static_cast<int>(follower.health),
@@ -359,7 +359,7 @@ void Core::Read(ReadId id) {
 // A voter that answers this round or a later one was still in our term when the reads began.
 void Core::StartReadRound(Leader& leader) {
   if (commit_ < leader.term_start) {
-    if (!leader.queued.empty()) MARK("raft.read_waits_for_own_commit");
+    if (!leader.queued.empty()) COVER("raft.read_waits_for_own_commit");
     return;
   }
   const auto confirmed = [this, &leader] {
@@ -381,7 +381,7 @@ void Core::StartReadRound(Leader& leader) {
     }
   }
   if (leader.ask_all_at > 0 && now_ >= leader.ask_all_at) {
-    MARK("raft.round_goes_to_the_other_voters");
+    COVER("raft.round_goes_to_the_other_voters");
     leader.ask_all_at = 0;
     ask([](const Progress& follower) { return !follower.fast_voter; });
   }
@@ -440,7 +440,7 @@ void Core::HandleAccepted(MemberId from, Leader& leader, Progress& follower,
 void Core::HandleRejected(Progress& follower, const Rejected& rejected) {
   Index probe_after = rejected.hint.index;
   if (probe_after < log_.base().index) {
-    MARK("raft.follower_before_base");  // The follower needs the backlog or a snapshot.
+    COVER("raft.follower_before_base");  // The follower needs the backlog or a snapshot.
   } else {
     probe_after = log_.LastAtMost(rejected.hint.index, rejected.hint.term).index;
   }
@@ -490,7 +490,7 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   const auto found = leader->followers.find(to);
   if (found == leader->followers.end()) return;
   Progress& follower = found->second;
-  if (!delivered) MARK("raft.snapshot_failed");
+  if (!delivered) COVER("raft.snapshot_failed");
   // Pause repairs for an election timeout, so that stale replies do not cause a second snapshot.
   if (follower.repair_requested) {
     follower.repair_requested = false;
@@ -507,7 +507,7 @@ void Core::Unreachable(MemberId peer) {
   if (found == leader->followers.end()) return;
   found->second.responsive = false;
   if (found->second.state() != Progress::State::kReplicate) return;
-  MARK("raft.probe_lost_peer");
+  COVER("raft.probe_lost_peer");
   found->second.BecomeProbe();
   found->second.commit_sent = 0;
 }

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv::raft {
 
@@ -115,16 +115,16 @@ void Log::Append(EntryPtr entry) {
 void Log::TruncateFrom(Index index) {
   KV_CHECK(index > base_.index && index <= last_index());
   slots_.resize(index - base_.index - 1);
-  if (configurations_.back().index >= index) MARK("raft.roll_back_members");
+  if (configurations_.back().index >= index) COVER("raft.roll_back_members");
   while (configurations_.back().index >= index) {
     configurations_.pop_back();
     ++members_version_;
   }
-  if (stable_ >= index) MARK("raft.overwrite_durable_entries");
+  if (stable_ >= index) COVER("raft.overwrite_durable_entries");
   stable_ = std::min(stable_, index - 1);
   unwritten_ = std::min(unwritten_, index);
   for (InFlight& write : in_flight_) {
-    if (write.last >= index) MARK("raft.overwrite_pending_write");
+    if (write.last >= index) COVER("raft.overwrite_pending_write");
     write.last = std::min(write.last, index - 1);
   }
 }

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv::raft {
 
@@ -33,7 +33,7 @@ void Progress::Sent(Index last, uint64_t bytes) {
 
 bool Progress::Accepted(Index match) {
   const bool advanced = match > match_;
-  if (!advanced) MARK("raft.acknowledged_again");
+  if (!advanced) COVER("raft.acknowledged_again");
   match_ = std::max(match_, match);
   next_ = std::max(next_, match_ + 1);
   while (!window_.empty() && window_.front().last <= match) {
@@ -55,7 +55,7 @@ bool Progress::Accepted(Index match) {
 
 bool Progress::Rejected(Index rejected, Index next) {
   if (state_ == State::kSnapshot || rejected <= match_) {
-    MARK("raft.late_rejection");
+    COVER("raft.late_rejection");
     return false;
   }
   if (state_ == State::kProbe && rejected != next_ - 1) return false;
@@ -94,7 +94,7 @@ void Progress::ClearWindow() {
 }
 
 void Progress::HeardFrom() {
-  if (probe_sent_) MARK("raft.repeat_probe");
+  if (probe_sent_) COVER("raft.repeat_probe");
   probe_sent_ = false;
 }
 

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/raft/core.h"
 
 namespace kv::raft {

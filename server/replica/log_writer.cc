@@ -6,7 +6,7 @@
 #include <string>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 
 namespace kv {
@@ -45,7 +45,7 @@ void LogWriter::Submit(raft::Write write) {
   loop_->Post([this, write = std::move(write)]() mutable {
     loop_->AssertCurrent();
     queued_.push_back(std::move(write));
-    if (queued_.size() > 1) MARK("replica.group_commit");
+    if (queued_.size() > 1) COVER("replica.group_commit");
   });
 }
 
@@ -171,7 +171,7 @@ void LogWriter::Close(Index commit, Loop::Task closed) {
 
 bool LogWriter::Succeeded(const absl::Status& status, std::string_view what) {
   if (!status.ok() && !failed_) {
-    MARK("replica.log_failed");
+    COVER("replica.log_failed");
     failed_ = true;
     parts_.fatal(Annotate(
         status, "disk error: {} failed: {}; writes that were not durable are not acknowledged",

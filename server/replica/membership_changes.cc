@@ -4,7 +4,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -154,7 +154,7 @@ void MembershipChanges::AnswerIfFinished(Pending& request) {
   } else if (core_.applied() >= request.last_attempt.position.index) {
     raft::Members members = machine_.members();
     if (!members.IsJoint()) return request.completion.Answer({.members = std::move(members)});
-    MARK("replica.change_waits_for_leaving_joint");
+    COVER("replica.change_waits_for_leaving_joint");
   }
 }
 
@@ -184,14 +184,14 @@ void MembershipChanges::OnForwardAnswered(Pending& request,
     request.completion.Answer({.error = ReplicaError::kStopped});
   } else if (retriable) {
     if (request.transfer_to) {
-      MARK("replica.transfer_sent_again");
+      COVER("replica.transfer_sent_again");
     } else {
-      MARK("replica.change_sent_again");
+      COVER("replica.change_sent_again");
     }
     request.completion.SetDefaultResult({.error = ReplicaError::kStopped});
     paused_ = true;
   } else if (!result) {
-    MARK("replica.change_outcome_unknown");
+    COVER("replica.change_outcome_unknown");
     request.completion.Answer({.error = ReplicaError::kUnknown});
   } else {
     const bool changed = !request.transfer_to && result->error == ReplicaError::kNone;

@@ -7,7 +7,7 @@
 #include <span>
 
 #include "absl/strings/str_cat.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -60,7 +60,7 @@ std::optional<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::s
                                                      size_t count) {
   if (answer.ok()) return DecodeProposalResults(*answer);
   if (!absl::IsUnavailable(answer.status())) return std::nullopt;
-  MARK("replica.forward_not_reached");
+  COVER("replica.forward_not_reached");
   return std::vector<ProposalResult>(count, {.error = ReplicaError::kNoLeader});
 }
 
@@ -156,7 +156,7 @@ void Proposals::Submit() {
   // accumulate into one larger append. They wait for at most one tick, because the followers can
   // commit them even if the local disk hangs.
   if (may_wait_for_disk_ && core_.AwaitedWrites() >= kWritesInFlight) {
-    MARK("replica.proposals_gather");
+    COVER("replica.proposals_gather");
     return;
   }
   if (WaitsForMore()) return;
@@ -164,7 +164,7 @@ void Proposals::Submit() {
   RejectMisdirected();
   AppendQueued();
   if (pause_ == Pause::kLogFull) {
-    MARK("replica.log_full");
+    COVER("replica.log_full");
     flusher_.FlushIfDue(/*log_full=*/true);
   } else if (pause_ == Pause::kPaced && !pace_timer_set_) {
     pace_timer_set_ = true;
@@ -183,7 +183,7 @@ void Proposals::RejectMisdirected() {
   };
   for (Proposal& proposal : queued_) {
     if (!misdirected(proposal)) continue;
-    MARK("replica.refuse_forwarded");
+    COVER("replica.refuse_forwarded");
     Fail(proposal.completion, ReplicaError::kNoLeader);
   }
   std::erase_if(queued_, misdirected);
@@ -288,7 +288,7 @@ void Proposals::OnForwardAnswered(uint64_t first,
   ForwardedBatch& batch = found->second;
   batch.answered = true;
   if (!results || results->size() != batch.proposals.size()) {
-    MARK("replica.forward_outcome_unknown");
+    COVER("replica.forward_outcome_unknown");
     results.emplace(batch.proposals.size(), ProposalResult{.error = ReplicaError::kUnknown});
   }
   const std::ptrdiff_t already_queued = std::ssize(queued_);
@@ -307,7 +307,7 @@ void Proposals::OnForwardAnswered(uint64_t first,
     if (result.error == ReplicaError::kNone) {
       loop_.AnswerWhenApplied(index, proposal.deadline, proposal.completion, std::move(result));
     } else if (ShouldRetry(result.error) || result.error == ReplicaError::kNotAccepted) {
-      MARK("replica.forward_to_one_that_does_not_lead");
+      COVER("replica.forward_to_one_that_does_not_lead");
       // If the term hasn't changed, the same member would get the retry, so wait for a tick.
       if (core_.term() == batch.term) pause_ = Pause::kRejected;
       Retry(std::move(proposal));
@@ -413,7 +413,7 @@ void Proposals::RetryLostForwards(Term committed) {
     batch.superseded = true;
     for (Proposal& proposal : batch.proposals) {
       if (proposal.completion && batch.snapshot_index == 0) {
-        MARK("replica.lost_forward_is_repeated");
+        COVER("replica.lost_forward_is_repeated");
         Retry(batch.Take(proposal));
       } else if (batch.answered) {  // Otherwise the RPC may still report the outcome.
         FailAsUnknown(batch, proposal);
@@ -424,7 +424,7 @@ void Proposals::RetryLostForwards(Term committed) {
 }
 
 void Proposals::OnOverwritten(Appended& appended) {
-  MARK("replica.proposal_overwritten");
+  COVER("replica.proposal_overwritten");
   if (appended.entry == nullptr) {
     return Fail(appended.completion, ReplicaError::kNotAccepted, appended.PhasesUntil(loop_.Now()));
   }
@@ -441,7 +441,7 @@ void Proposals::OnSnapshot(Position at) {
     if (key.second > at.index) {
       OnOverwritten(appended);
     } else {
-      MARK("replica.snapshot_passes_waiter");
+      COVER("replica.snapshot_passes_waiter");
       Fail(appended.completion, ReplicaError::kUnknown);
     }
     appended_.erase(appended_.begin());
@@ -462,7 +462,7 @@ void Proposals::OnStatusChange() {
   Resume();
   if (core_.status().role == raft::Role::kLeader || appended_.empty()) return;
   // These proposals keep waiting, because the next leader may commit their entries.
-  MARK("replica.lose_leadership_with_waiters");
+  COVER("replica.lose_leadership_with_waiters");
 }
 
 void Proposals::OnTick() {
@@ -470,13 +470,13 @@ void Proposals::OnTick() {
   const bool overloaded = pause_ == Pause::kLogFull || pause_ == Pause::kPaced;
   for (Proposal& proposal : queued_) {
     if (proposal.deadline > now) continue;
-    MARK("replica.no_leader_in_time");
+    COVER("replica.no_leader_in_time");
     Fail(proposal.completion, overloaded ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
   std::erase_if(queued_, [now](const Proposal& proposal) { return proposal.deadline <= now; });
   for (auto& [key, appended] : appended_) {
     if (appended.deadline > now) continue;
-    MARK("replica.proposal_outlives_its_deadline");
+    COVER("replica.proposal_outlives_its_deadline");
     Fail(appended.completion, ReplicaError::kUnknown, appended.PhasesUntil(now));
   }
   std::erase_if(appended_, [now](const auto& appended) { return appended.second.deadline <= now; });

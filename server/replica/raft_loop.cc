@@ -1,6 +1,6 @@
 #include "server/replica/raft_loop.h"
 
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv {
 namespace {
@@ -53,7 +53,7 @@ void RaftLoop::OnTick() {
   const absl::Duration now = Now();
   for (auto& [index, parked] : parked_) {
     if (parked.deadline > now) continue;
-    MARK("replica.parked_answer_at_its_deadline");
+    COVER("replica.parked_answer_at_its_deadline");
     answers_.push_back(std::move(parked.answer));
   }
   std::erase_if(parked_, [now](const auto& parked) { return parked.second.deadline <= now; });

@@ -13,7 +13,7 @@
 #include <memory>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/runtime/completion.h"
 #include "base/runtime/loop_handle.h"
 #include "base/runtime/phases.h"
@@ -61,7 +61,7 @@ class ABSL_LOCKABLE RaftLoop {
   void AnswerWhenApplied(Index index, absl::Duration deadline, Completion<Result>& completion,
                          Result result) {
     if (!completion || index <= core_.applied()) return Answer(completion, std::move(result));
-    MARK("replica.answer_waits_for_own_apply");
+    COVER("replica.answer_waits_for_own_apply");
     auto answer = [this, since = Now(), waiting = std::move(completion),
                    late = std::move(result)]() mutable {
       [[maybe_unused]] const absl::Duration waited = Now() - since;

@@ -4,7 +4,7 @@
 #include <iterator>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv {
 
@@ -31,7 +31,7 @@ void Reads::OnGranted(const raft::ReadGrant& grant) {
   }
   std::erase_if(reads, [](const Read& read) { return !read.completion; });
   if (reads.empty()) return;
-  MARK("replica.read_waits_for_apply");
+  COVER("replica.read_waits_for_apply");
   round.mapped().granted_at = loop_.Now();
   granted_.emplace(grant.index, std::move(round.mapped()));
 }
@@ -41,7 +41,7 @@ void Reads::OnGranted(const raft::ReadGrant& grant) {
 void Reads::OnDropped(raft::ReadId id) {
   auto round = confirming_.extract(id);
   if (!round) return;
-  MARK("replica.read_round_dropped");
+  COVER("replica.read_round_dropped");
   std::ranges::move(round.mapped().reads, std::back_inserter(next_round_.reads));
   paused_ = true;
 }
@@ -63,7 +63,7 @@ void Reads::OnTick() {
   const auto expire = [this, error, now = loop_.Now()](Round& round) {
     for (Read& read : round.reads) {
       if (read.deadline > now) continue;
-      MARK("replica.read_outlives_its_deadline");
+      COVER("replica.read_outlives_its_deadline");
       if (metrics_.read_failed) metrics_.read_failed();
       loop_.Answer(read.completion, {.error = error, .phases = round.PhasesUntil(now)});
     }

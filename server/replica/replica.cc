@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/membership_changes.h"
@@ -649,7 +649,7 @@ bool Replica::CloseIfDrained() {
   const bool transferring = awaits_election || core_.status().successor != 0;
   if (transferring || !proposals_->drained() || loop_->has_parked_answers()) {
     if (loop_->Now() < shutdown_->deadline) return false;
-    MARK("replica.stopped_before_it_was_drained");
+    COVER("replica.stopped_before_it_was_drained");
   }
   loop_->Close();
   proposals_.reset();

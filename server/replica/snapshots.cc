@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 
@@ -137,7 +137,7 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
                           then = std::move(installed)]() mutable {
     const absl::Duration took = loop_.Now() - begun;
     if (parts_.metrics.snapshot_adopted) parts_.metrics.snapshot_adopted(took, bytes);
-    MARK("replica.snapshot_adopted");
+    COVER("replica.snapshot_adopted");
     spdlog::info("installed a snapshot: index {}, {} bytes, took {} ms", offer.at.index, bytes,
                  absl::ToInt64Milliseconds(took));
     std::optional<raft::Members> members = raft::DecodeMembers(offer.members);
@@ -155,7 +155,7 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
 }
 
 void Snapshots::Discard(Position at) {
-  MARK("replica.snapshot_not_needed");
+  COVER("replica.snapshot_not_needed");
   if (auto received = received_.extract(at)) RemoveLater(std::move(received.mapped().path));
 }
 

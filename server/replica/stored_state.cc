@@ -4,7 +4,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 
 namespace kv {
@@ -30,7 +30,7 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
         applied.index, applied.term, contents.hard_state.term);
   }
   if (contents.Holds(applied)) {
-    if (applied.index < contents.last().index) MARK("replica.replay_after_start");
+    if (applied.index < contents.last().index) COVER("replica.replay_after_start");
     // Use the configuration at `applied` as base_members. That is safe, because configurations
     // through `applied` are committed and never rolled back.
     return raft::StoredState{.hard_state = contents.hard_state,
@@ -43,9 +43,9 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
   const bool was_installing = contents.adopting == applied;
   if (was_installing || WasAppliedAhead(self, contents.last(), machine)) {
     if (was_installing) {
-      MARK("replica.finish_adoption_at_start");
+      COVER("replica.finish_adoption_at_start");
     } else {
-      MARK("replica.state_ahead_of_log");
+      COVER("replica.state_ahead_of_log");
     }
     std::vector<LogUpdate> updates(1);
     updates[0].reset = applied;

@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -285,9 +285,9 @@ void VitalsExchange::TransferIfDue(MemberId just_answered) {
   // Start a voluntary transfer only just after the successor has responded, when its data is fresh.
   if (!transfer || (!transfer->forced() && transfer->to != just_answered)) return;
   if (parts_.core.TransferLeadership(transfer->to) != raft::TransferRefusal::kNone) return;
-  if (!transfer->forced()) MARK("leadership.hand_over");
-  if (transfer->cause == LeaderPolicy::Cause::kHungDisk) MARK("leadership.hung_disk");
-  if (transfer->cause == LeaderPolicy::Cause::kDamage) MARK("repair.leader_steps_aside");
+  if (!transfer->forced()) COVER("leadership.hand_over");
+  if (transfer->cause == LeaderPolicy::Cause::kHungDisk) COVER("leadership.hung_disk");
+  if (transfer->cause == LeaderPolicy::Cause::kDamage) COVER("repair.leader_steps_aside");
   policy_.OnTransferBegun(*transfer, facts_.now);
   transfer_reason_ = transfer->reason;
 }

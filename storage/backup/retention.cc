@@ -4,7 +4,7 @@
 #include <ranges>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 
 namespace kv::backup {
@@ -87,7 +87,7 @@ absl::Status DeleteExpired(const Repository& repository, const Inventory& invent
     if (base.serial >= oldest || verified.IsOf(base)) {
       kept.push_back(base);
     } else {
-      MARK("backup.base_expires");
+      COVER("backup.base_expires");
       RETURN_IF_ERROR(repository.Delete(base.Name()));
     }
   }

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 
@@ -129,7 +129,7 @@ absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
     }
   }
   if (next == mark_) return absl::OkStatus();
-  MARK("storage.floor_lowered");
+  COVER("storage.floor_lowered");
   return Write(next);
 }
 

@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 
@@ -170,7 +170,7 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
 }
 
 absl::Status LogStore::Commit(std::span<const LogUpdate> updates) {
-  if (updates.size() > 1) MARK("storage.many_updates_in_one_batch");
+  if (updates.size() > 1) COVER("storage.many_updates_in_one_batch");
   Draft draft{
       .writes = std::exchange(spare_, {}), .hard_state = hard_state_, .base = base_, .last = last_};
   for (const LogUpdate& update : updates) {
@@ -245,7 +245,7 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
   // Delete the old entries beyond the new last index in the same batch. Otherwise these conflicting
   // entries would reappear after a crash.
   if (previous.index < draft.last.index) {
-    MARK("storage.shorter_suffix");
+    COVER("storage.shorter_suffix");
     draft.writes.DeleteRange(EntryKey(previous.index + 1), EntryKey(draft.last.index + 1));
   }
   draft.last = previous;

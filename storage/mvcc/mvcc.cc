@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -306,7 +306,7 @@ absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const 
   if (revision <= 0 || revision == view.state_.revision) return view;
   if (revision > view.state_.revision) return FutureRevisionError();
   if (revision < view.state_.compacted) {
-    MARK("mvcc.read_of_compacted_revision");
+    COVER("mvcc.read_of_compacted_revision");
     return CompactedError();
   }
   view.revision_ = revision;

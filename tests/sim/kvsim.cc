@@ -27,7 +27,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "tests/sim/pods_run.h"
 #include "tests/sim/recovery_run.h"
 #include "tests/sim/repair_run.h"
@@ -50,7 +50,7 @@ struct Settings {
   bool recovery = false;
   bool repair = false;
   bool sick = false;
-  bool marks = false;  // Count how often the runs reach each MARK.
+  bool marks = false;  // Count how often the runs reach each COVER.
 };
 
 // The run for measuring speed: 5 members, 100 operations per virtual second, no faults.
@@ -201,7 +201,7 @@ struct Board {
 
 void Work(const std::vector<uint64_t>& seeds, Board& board, const Settings& settings) {
   if (settings.marks) {
-    TheMarkHook() = [&board](std::string_view name) { board.marks.Hit(name); };
+    CoverageHook() = [&board](std::string_view name) { board.marks.Hit(name); };
   }
   for (;;) {
     const uint64_t at = board.next.fetch_add(1);

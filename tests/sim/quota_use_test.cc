@@ -4,7 +4,7 @@
 #include <array>
 #include <catch2/catch_test_macros.hpp>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "tests/sim/quota_model.h"
 #include "tests/sim/story.h"
@@ -37,7 +37,7 @@ class QuotaRun {
   QuotaRun(uint64_t seed, QuotaRunState* state, std::set<std::string>* marks)
       : state_(*state), cluster_(OptionsFor(seed)) {
     TheCheckHook() = [](std::string_view text) { throw InvariantViolated(std::string(text)); };
-    TheMarkHook() = [marks](std::string_view name) { marks->emplace(name); };
+    CoverageHook() = [marks](std::string_view name) { marks->emplace(name); };
     if (!state_.backup.empty()) {
       const bool bumps = Below(2) == 0;
       cluster_.Restore(cluster_.host(1), state_.backup, bumps ? 1000 : 0);
@@ -52,7 +52,7 @@ class QuotaRun {
   }
   ~QuotaRun() {
     TheCheckHook() = nullptr;
-    TheMarkHook() = nullptr;
+    CoverageHook() = nullptr;
   }
 
   void Step() {

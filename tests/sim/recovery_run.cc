@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/text.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -309,7 +309,7 @@ bool RecoveryRun::FollowCommands(const kvctl::RecoveryPlan& plan, const Keys& wa
   const Revision seen = highest_revision_;
   const std::string flag = WordAfter(plan.steps, "--force-new-cluster=");
   if (flag.empty()) {
-    MARK("recovery.operator_restores");
+    COVER("recovery.operator_restores");
     Restore(ParseId(WordAfter(plan.steps, "kvctl backup restore mem --cluster-id ")),
             {.revision = ParseNumber<Revision>(WordAfter(plan.steps, "--to-revision "))});
   } else {
@@ -402,7 +402,7 @@ void RecoveryRun::ResolveFork() {
     if (attempt == 0 && scheduler_.Below(4) == 0) {
       LoseSuccessor(old);
     } else if (attempt < 2 && scheduler_.Below(2) == 0) {
-      MARK("recovery.operator_keeps_old_history");
+      COVER("recovery.operator_keeps_old_history");
       FollowCommands(plan, Reachable(old));
     } else {
       GiveUp(old);
@@ -413,7 +413,7 @@ void RecoveryRun::ResolveFork() {
 
 // The operator takes the plan's first choice if it has a command, and otherwise the second.
 void RecoveryRun::LoseSuccessor(uint64_t old) {
-  MARK("recovery.successor_is_lost");
+  COVER("recovery.successor_is_lost");
   for (Host& host : cluster_.hosts()) {
     if (!HasHalted(host)) Wipe(host);
   }

@@ -3,7 +3,7 @@
 #include <condition_variable>
 
 #include "absl/time/time.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/net/http/client_memory.h"
 
 namespace kv::api {
@@ -104,7 +104,7 @@ bool ReadScheduler::Execute(Read& read) {
     return answers;
   });
   if (answers) return true;
-  MARK("reads.backlog");
+  COVER("reads.backlog");
   read.known_long = true;
   read.stopped = false;
   return false;

@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/runtime/runtime.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/rpc/errors.h"
@@ -229,7 +229,7 @@ void SpaceGuard::RejectWrite(int64_t bytes, absl::Duration timeout, OnRejected d
     LogRejection(bytes);
     return reject({});
   }
-  MARK("quota.member_without_space");
+  COVER("quota.member_without_space");
   LogAlarm();
   parts_.replica->Propose(RaiseAlarmCommand(etcdserverpb::NOSPACE, self), timeout,
                           std::move(reject));

@@ -5,7 +5,7 @@
 #include <numeric>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "server/kv/errors.h"
 
 namespace kv {
@@ -102,7 +102,7 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
     }
     // If the inbox is full, drop the events. The hub will read them from the history.
     if (bytes > 0 && bytes_ + bytes > bytes_max_) {
-      MARK("watch.hub_cannot_follow");
+      COVER("watch.hub_cannot_follow");
       applied.complete = false;
       applied.events.clear();
       bytes = count = 0;
@@ -440,7 +440,7 @@ bool WatchHub::MaySend(const Watcher& watcher, std::span<const SharedEvent* cons
   size_t bytes = 0;
   for (const SharedEvent* event : events) bytes += event->EncodedBytesMax(watcher.previous);
   if (bytes == 0 || stream.sink->HasRoom(bytes)) return true;
-  MARK("watch.waits_for_room");
+  COVER("watch.waits_for_room");
   if (without_room_.empty()) PollForRoom();
   if (std::exchange(stream.wanted_bytes, bytes) == 0) without_room_.push_back(stream.id);
   return false;
@@ -483,7 +483,7 @@ void WatchHub::OnApplied(AppliedRevisions applied) {
 
 void WatchHub::CatchUp() {
   if (hub_reads_ || applied_ <= revision_) return;
-  MARK("watch.hub_reads_history");
+  COVER("watch.hub_reads_history");
   hub_reads_ = true;
   ReadPage(WatchedKeys(), revision_ + 1, applied_, [this](Page page) {
     loop_->AssertCurrent();
@@ -492,7 +492,7 @@ void WatchHub::CatchUp() {
       // Skip the unreadable page. Each watcher rereads its own keys, and fails if it cannot.
       if (page.through > revision_) SkipBelow(page.through + 1);
     } else if (page.compacted > revision_ + 1) {
-      MARK("watch.hub_meets_compaction");
+      COVER("watch.hub_meets_compaction");
       SkipBelow(page.compacted);
     } else if (page.compacted == 0 && page.through > revision_) {
       Advance(std::move(page.revisions), page.through);
@@ -533,7 +533,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
     Watcher& watcher = *gathered.watcher;
     watcher.gathered = 0;
     if (const bool full = !MaySend(watcher, gathered.events); full || gathered.events.empty()) {
-      MARK("watch.stalls_in_step");
+      COVER("watch.stalls_in_step");
       watcher.next = std::max(watcher.next, sent + 1);
       watcher.begun = true;
       Move(watcher, full ? Watcher::State::kBlocked : Watcher::State::kUnsynced);
@@ -657,7 +657,7 @@ void WatchHub::SendRecent(WatchedKeys keys, Revision first) {
     bytes += at->bytes();
     events.push_back(&*at);
   }
-  MARK("watch.told_from_recent");
+  COVER("watch.told_from_recent");
   SendPage(page, events);
 }
 
@@ -680,7 +680,7 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
   for (Watcher* each : FirstUnsynced()) {
     Watcher& watcher = *each;
     if (page.compacted > watcher.next) {
-      MARK("watch.compacted_while_behind");
+      COVER("watch.compacted_while_behind");
       watcher.stream->sink->Compacted(watcher.id, page.compacted);
       Erase(watcher);
       continue;
@@ -748,7 +748,7 @@ void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPag
       page.status = history.status();
       if (history.ok()) page.revisions = *std::move(history);
       if (!page.revisions.empty() && page.revisions.back().revision < last) {
-        MARK("watch.page_is_not_all");
+        COVER("watch.page_is_not_all");
         page.through = page.revisions.back().revision;
       }
     }

@@ -5,7 +5,7 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "server/replica/forward.h"
 
@@ -111,7 +111,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
     } else if (node_status.ok()) {
       LoneDecision heard = Hear(self, *node_status);
       if (heard.kind == LoneKind::kStale) {
-        MARK("lone_voter.is_told");
+        COVER("lone_voter.is_told");
         return heard;
       }
       reason = std::move(heard.reason);
@@ -130,7 +130,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
     return {.kind = LoneKind::kStale, .reason = std::move(evidence)};
   if (open.empty() || (bounded && waited >= kDoubtfulWaitMax))
     return {.unconfirmed = std::move(unconfirmed)};
-  MARK("lone_voter.waits");
+  COVER("lone_voter.waits");
   const char* outlook = lost ? "; if a machine is permanently lost, delete its pod" : "";
   if (bounded) outlook = "; it stops waiting two minutes after its start";
   return {

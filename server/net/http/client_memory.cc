@@ -4,7 +4,7 @@
 #include <tuple>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv::api {
 namespace {
@@ -72,7 +72,7 @@ void MemoryBudget::PickSlowReaders(Victims& victims) {
   std::ranges::sort(slow, std::greater<>());
   for (const auto& [bytes, serial, connection] : slow) {
     if (slow_bytes <= std::min(all_bytes, response_bytes()) / 8) break;
-    MARK("memory.slow_reader_is_evicted");
+    COVER("memory.slow_reader_is_evicted");
     slow_bytes -= bytes;
     connections_.erase(connection);
     connection->reason_ = ConnectionMemory::Reason::kSlowReader;

@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "proto/etcd/rpc.pb.h"
 #include "storage/backup/chain.h"
 
@@ -348,7 +348,7 @@ absl::Status Bases::Verify(const Repository& repository) {
   RETURN_IF_ERROR(status);
   Report([this](Findings& found) { found.verified = parts_.Now(); });
   changed_();
-  MARK("backup.verified");
+  COVER("backup.verified");
   spdlog::info("backup: verified by a restore: took={}ms",
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - begun));
   return absl::OkStatus();

@@ -4,7 +4,7 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 
 namespace kv::backup {
 namespace {
@@ -41,7 +41,7 @@ void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> e
     const Entry& entry = *applied.entry;
     at.time = parts_.TimeOrNow(applied.time_ms);
     if (!chunks_.empty() && at.time < chunks_.back().range.segment.to.time) {
-      MARK("backup.clock_goes_back");
+      COVER("backup.clock_goes_back");
       Close();
     }
     if (chunks_.empty() || !chunks_.back().open) {
@@ -84,7 +84,7 @@ void Journal::WriteFile(Index last) {
         std::min(parts_.options.journal_bytes_max, (spare + file_bytes_) / kShareOfSpareBytes);
     // At the limit, drop all older chunks: dropping one leaves a gap that makes the rest useless.
     if (file_bytes_ > 0 && file_bytes_ + bytes->size() > limit) {
-      MARK("backup.journal_overflows");
+      COVER("backup.journal_overflows");
       Drop(last - 1);
     }
     if (bytes->size() > limit) return;

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/kv/command.h"
@@ -293,7 +293,7 @@ bool Uploader::IsOurTurn() {
   const bool lacks_heartbeat = HeartbeatIsDue() && parts_.replica.leader() != 0;
   if (applied == stored_.last.index && !lacks_heartbeat) waiting_since_ = now;
   if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
-  MARK("backup.follower_takes_over");
+  COVER("backup.follower_takes_over");
   return true;
 }
 
@@ -304,7 +304,7 @@ absl::Status Uploader::FillGap(const Repository& repository) {
   while (head_.gap_after != 0 && filled_through_ < head_.gap_through) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(filled_through_);
     if (!entries || entries->segment.from.index != filled_through_) break;
-    MARK("backup.gap_filled");
+    COVER("backup.gap_filled");
     RETURN_IF_ERROR(repository.WriteSegment(entries->segment, entries->bytes));
     filled_through_ = entries->segment.to.index;
   }
@@ -353,7 +353,7 @@ absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, u
     return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);
   }
   if (head_.last.index != 0) {
-    MARK("backup.gap");
+    COVER("backup.gap");
     spdlog::warn(
         "backup: this member cannot upload the log entries {} to {}, because it was restarted or "
         "its journal was full; unless another member has them, the backup has a gap after {}",

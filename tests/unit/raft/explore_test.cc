@@ -22,7 +22,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "tests/support/seed.h"
 #include "tests/unit/raft/bare_member.h"
 #include "tests/unit/raft/describe.h"
@@ -951,9 +951,9 @@ std::string RunOne(uint64_t seed, uint64_t* steps) {
 }
 
 // The rare branches that the core's sources name.
-std::set<std::string> MarksInSources() {
+std::set<std::string> CoveragePointsInSources() {
   std::set<std::string> marks;
-  const std::regex pattern(R"mark(MARK\("([^"]+)"\))mark");
+  const std::regex pattern(R"mark(COVER\("([^"]+)"\))mark");
   const std::filesystem::path folder = std::filesystem::path(KVD_SOURCE_DIR) / "server/raft";
   for (const auto& file : std::filesystem::directory_iterator(folder)) {
     if (file.path().extension() != ".cc") continue;
@@ -974,7 +974,7 @@ std::set<std::string> MarksInSources() {
 TEST_CASE("no schedule of bare cores violates an invariant, and all become idle") {
   TheCheckHook() = [](std::string_view failure) { throw LawBroken{std::string(failure)}; };
   std::map<std::string, uint64_t, std::less<>> marks;
-  TheMarkHook() = [&marks](std::string_view name) {
+  CoverageHook() = [&marks](std::string_view name) {
     const auto it = marks.find(name);
     if (it != marks.end()) {
       ++it->second;
@@ -1002,10 +1002,10 @@ TEST_CASE("no schedule of bare cores violates an invariant, and all become idle"
   std::printf("explored %llu steps in %llu schedules from seed %llu, %lld ms\n",
               static_cast<unsigned long long>(steps), static_cast<unsigned long long>(runs),
               static_cast<unsigned long long>(first), static_cast<long long>(took.count()));
-  TheMarkHook() = nullptr;
+  CoverageHook() = nullptr;
   // A test that never reaches the rare branches tests little.
   if (!one && failures == 0 && wanted >= 1'000'000) {
-    for (const std::string& mark : MarksInSources()) {
+    for (const std::string& mark : CoveragePointsInSources()) {
       INFO("never reached: " << mark);
       CHECK(marks.contains(mark));
     }

@@ -5,7 +5,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/status.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/services/cluster/member_changes.h"
@@ -67,7 +67,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
     const raft::Members members = parts_.store.members();
     if (members.IsJoint()) {
-      MARK("members.asked_while_joint");
+      COVER("members.asked_while_joint");
     } else {
       CO_ASSIGN_OR_RETURN(const raft::MemberChange change, plan(members));
       const MembersResult result = co_await Await<MembersResult>([&](auto done) {
@@ -77,7 +77,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
       if (result.error != ReplicaError::kNotAccepted) co_return ToStatus(result.error);
       if (result.refusal != raft::ChangeRefusal::kConfigChanged)
         co_return StatusOfRefusal(result.refusal);
-      MARK("members.somebody_was_faster");
+      COVER("members.somebody_was_faster");
     }
     co_await Await<bool>([&](auto wake) {
       parts_.context.After(kRetryDelay, std::bind_front(std::move(wake), true));

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "base/mark.h"
+#include "base/coverage.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "server/api/rpc/errors.h"
@@ -101,7 +101,7 @@ class KeepAliveStream final : public WaitingCall,
     }
     if (end) return End(*std::move(end));
     if (batch.empty()) return;
-    if (batch.size() > 1) MARK("lease.renewals_share_a_round");
+    if (batch.size() > 1) COVER("lease.renewals_share_a_round");
     parts_.leases.Renew(std::move(batch), RequestTimeout(parts_.options),
                         std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()),
                         LeaseClient{principal_, users_revision});

@@ -11,21 +11,21 @@
 
 namespace kv {
 
-inline std::function<void(std::string_view name)>& TheMarkHook() {
+inline std::function<void(std::string_view name)>& CoverageHook() {
   static std::function<void(std::string_view name)> hook;
   return hook;
 }
 
-inline void HitMark(std::string_view name) {
-  if (TheMarkHook()) TheMarkHook()(name);
+inline void HitCoveragePoint(std::string_view name) {
+  if (CoverageHook()) CoverageHook()(name);
 }
 
 }  // namespace kv
 
-#define MARK(name) ::kv::HitMark(name)
+#define COVER(name) ::kv::HitCoveragePoint(name)
 
 #else
 
-#define MARK(name) static_cast<void>(0)
+#define COVER(name) static_cast<void>(0)
 
 #endif

@@ -534,7 +534,7 @@ absl::Status KvMachine::Flush() {
   return Explain(used, used->Flush());
 }
 
-absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
+absl::StatusOr<Snapshot> KvMachine::CreateSnapshot(const std::string& path) {
   ASSIGN_OR_RETURN(KvBackend::Copied copied, backend_.Copy(path));
   return std::move(copied.snapshot);
 }
@@ -567,7 +567,7 @@ absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   return copied;
 }
 
-absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
+absl::Status KvMachine::InstallSnapshot(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory_.Place(snapshot));
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenMvcc(options_, std::move(database)));
   const Position applied = next->applied_state().applied;

@@ -76,8 +76,8 @@ class KvMachine final : public StateMachine {
   absl::Status CheckCommand(std::string_view command) const override;
   absl::Status Flush() override;
   absl::StatusOr<Position> Durable() const override;
-  absl::StatusOr<Snapshot> Take(const std::string& path) override;
-  absl::Status Adopt(const Snapshot& snapshot) override;
+  absl::StatusOr<Snapshot> CreateSnapshot(const std::string& path) override;
+  absl::Status InstallSnapshot(const Snapshot& snapshot) override;
   raft::Health health() const override { return store_.health(); }
   Position applied() const override { return store_.applied(); }
   Index applying() const override { return store_.applying(); }

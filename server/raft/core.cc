@@ -77,7 +77,7 @@ constexpr uint64_t kBacklogDivisor = 4;
 bool Output::empty() const {
   return messages.empty() && !write && committed.empty() && reads.empty() &&
          dropped_reads.empty() && need_snapshot.empty() && !clear_backlog && !backlog_append &&
-         fetches.empty() && !adopt && refused_snapshots.empty() && !drop && !status && !lost;
+         fetches.empty() && !install && refused_snapshots.empty() && !drop && !status && !lost;
 }
 
 Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t seed)
@@ -295,7 +295,7 @@ void Core::CommitThrough(Index index) {
 // Returns kPaused if the leader must stop sending entries to this member. Only committed entries
 // count toward max_log_bytes: they can be compacted without further appends, which avoids deadlock.
 Flow Core::LocalFlow() const {
-  if (adopting_ || flow_ == Flow::kPaused) return Flow::kPaused;
+  if (installing_ || flow_ == Flow::kPaused) return Flow::kPaused;
   const bool log_full = log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes;
   return log_full ? Flow::kPaused : Flow::kOpen;
 }
@@ -321,7 +321,8 @@ void Core::Applied(Index index) {
 
 void Core::DropThrough(Position position) {
   const std::optional<Term> term = log_.TermAt(position.index);
-  KV_CHECK(adopting_ || !term || *term == position.term, "the machine's state is not of this log");
+  KV_CHECK(installing_ || !term || *term == position.term,
+           "the machine's state is not of this log");
   flushed_ = std::max(flushed_, position.index);
 }
 
@@ -365,19 +366,19 @@ void Core::EmitWrite(Output& output) {
 }
 
 void Core::EmitCommitted(Output& output) {
-  if (adopting_) {
+  if (installing_) {
     // Return the snapshot only after its term and all earlier log writes are durable, because
     // startup fails if the state machine has a newer term than the log store.
-    const bool settled = hard_state_durable_.term >= adopting_term_ && log_.IsSettled();
+    const bool settled = hard_state_durable_.term >= installing_term_ && log_.IsSettled();
     if (!settled || snapshot_submitted_) return;
-    output.adopt = adopting_;
+    output.install = installing_;
     snapshot_submitted_ = true;
     return;
   }
   if (replacing_) {
     // A restart requires the log to be durable through the snapshot's index, so wait for that.
     if (log_.stable() < replacing_->at.index) return;
-    if (!snapshot_submitted_) output.adopt = replacing_;
+    if (!snapshot_submitted_) output.install = replacing_;
     snapshot_submitted_ = true;
     return;
   }
@@ -503,7 +504,7 @@ void Core::ExtendBacklog(Index through, Output& output) {
 
 // A pending AppendReply does not count, because the caller sends Write::after_sync itself.
 bool Core::AwaitsDisk() const {
-  if (std::holds_alternative<Candidate>(role_) || adopting_) return true;
+  if (std::holds_alternative<Candidate>(role_) || installing_) return true;
   return commit_ > std::min(applying_, log_.stable()) ||
          (IsLeader() && commit_ < log_.last_index());
 }
@@ -589,10 +590,10 @@ void Core::CheckInvariants() const {
   const bool candidate = std::holds_alternative<Candidate>(role_);
   KV_CHECK(!candidate || (hard_state_.vote == self_ && leader_ == 0));
   KV_CHECK(!std::holds_alternative<PreCandidate>(role_) || leader_ == 0);
-  if (adopting_) {
-    KV_CHECK(!IsLeader() && adopting_->at.index > commit_ && !log_.Contains(adopting_->at));
+  if (installing_) {
+    KV_CHECK(!IsLeader() && installing_->at.index > commit_ && !log_.Contains(installing_->at));
   }
-  if (replacing_) KV_CHECK(!IsLeader() && !adopting_ && replacing_->at.index <= commit_);
+  if (replacing_) KV_CHECK(!IsLeader() && !installing_ && replacing_->at.index <= commit_);
   if (const auto* leader = std::get_if<Leader>(&role_)) CheckLeader(*leader);
 }
 

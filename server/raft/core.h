@@ -166,7 +166,7 @@ struct Output {
   // Every SnapshotOffer passed to Step ends up in `install` or `refused_snapshots`. Install the
   // snapshot durably, then call SnapshotInstalled(); until then, the core returns no other snapshot
   // and no committed entries. The term of the offer is already durable.
-  std::optional<SnapshotOffer> adopt;
+  std::optional<SnapshotOffer> install;
   std::vector<SnapshotOffer> refused_snapshots;  // The caller must delete their files.
 
   // The log store may compact through this position, but must still carry out any LogUpdate::reset.
@@ -253,7 +253,7 @@ class Core {
   void SnapshotSent(MemberId to, Position at, bool delivered);
   void Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries);
   void BacklogLost();
-  void SnapshotAdopted(Position at, Members members);
+  void SnapshotInstalled(Position at, Members members);
   void Unreachable(MemberId peer);  // Messages in flight to `peer` may be lost.
   // Reports that the process of `peer` appears to have exited. If `peer` was the leader, this
   // starts an election without waiting for the timeout. A false report is harmless.
@@ -473,9 +473,9 @@ class Core {
   Index replicated_ = 0;
   Index drop_early_ = 0;
   uint64_t data_bytes_ = 0;
-  std::optional<SnapshotOffer> adopting_;
-  MemberId adopting_from_ = 0;
-  Term adopting_term_ = 0;           // The term in which `adopting_` was offered.
+  std::optional<SnapshotOffer> installing_;
+  MemberId installing_from_ = 0;
+  Term installing_term_ = 0;         // The term in which `installing_` was offered.
   bool snapshot_submitted_ = false;  // The snapshot was returned in Output::install.
 
   Health health_ = Health::kSound;

@@ -59,7 +59,7 @@ void Core::ResetElectionTimer() {
 bool Core::MayCampaign() const {
   // A member that is installing a snapshot lacks committed entries, so it cannot win, and as a
   // candidate it would reject the snapshot.
-  if (removed_ || adopting_ || replacing_ || hard_state_.term >= kTermMax) return false;
+  if (removed_ || installing_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
   // §4.2.2: a voter campaigns until its removal commits, as it may be the only one that can win.
   const Members* previous = log_.previous_members();

@@ -11,7 +11,7 @@ namespace kv::raft {
 void Core::On(MemberId from, Append& append) {
   OnLeaderContact(from);
   // Ignore the append, because the snapshot that is being installed will replace the log.
-  if (adopting_) {
+  if (installing_) {
     COVER("raft.ignore_append_while_adopting");
     return;
   }
@@ -74,7 +74,7 @@ void Core::SetFlow(Flow flow) {
 
 void Core::On(MemberId from, const Heartbeat& heartbeat) {
   OnLeaderContact(from);
-  if (!adopting_) {
+  if (!installing_) {
     if (heartbeat.commit > log_.last_index()) {
       lost_ = {.leader = from, .acknowledged = heartbeat.commit};
       return;
@@ -87,7 +87,7 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
   }
   repair_offer_ = heartbeat.repair;
   if (heartbeat.round > 0) {
-    const bool awaits_snapshot = IsPausedForRepair() && !adopting_ && !replacing_;
+    const bool awaits_snapshot = IsPausedForRepair() && !installing_ && !replacing_;
     Send(from, HeartbeatReply{.round = heartbeat.round,
                               .flow = LocalFlow(),
                               .health = health_,
@@ -114,12 +114,12 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   }
   const bool held = log_.Contains(offer.at);
   const bool older = offer.at.index <= commit_;
-  if (adopting_ || held || older) {
+  if (installing_ || held || older) {
     if (older) COVER("raft.refuse_older_snapshot");
-    if (adopting_) COVER("raft.refuse_second_snapshot");
+    if (installing_) COVER("raft.refuse_second_snapshot");
     // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
-    if (!adopting_ && held) CommitThrough(offer.at.index);
-    if (!adopting_) {
+    if (!installing_ && held) CommitThrough(offer.at.index);
+    if (!installing_) {
       Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = LocalFlow()});
     }
     refused_snapshots_.push_back(std::move(offer));
@@ -128,22 +128,22 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   // Stop any election: a candidate cannot win without the snapshot's entries.
   BecomeFollower(hard_state_.term, leader_);
   COVER("raft.adopt_snapshot");
-  adopting_ = std::move(offer);
-  adopting_from_ = from;
-  adopting_term_ = hard_state_.term;
+  installing_ = std::move(offer);
+  installing_from_ = from;
+  installing_term_ = hard_state_.term;
   snapshot_submitted_ = false;
 }
 
-void Core::SnapshotAdopted(Position at, Members members) {
+void Core::SnapshotInstalled(Position at, Members members) {
   if (replacing_) return StateReplaced(at, std::move(members));
-  KV_CHECK(adopting_ && snapshot_submitted_ && adopting_->at == at,
+  KV_CHECK(installing_ && snapshot_submitted_ && installing_->at == at,
            "the core did not request this adoption");
   KV_CHECK(!IsLeader() && at.index > commit_);
-  adopting_.reset();
+  installing_.reset();
   if (members.IsJoint()) COVER("raft.snapshot_while_joint");
   log_.Reset(at, std::move(members));
   commit_ = applying_ = applied_ = flushed_ = at.index;
-  const MemberId sender = leader_ != 0 ? leader_ : adopting_from_;
+  const MemberId sender = leader_ != 0 ? leader_ : installing_from_;
   Send(sender, AppendReply{.verdict = Accepted{.match = at.index}, .flow = LocalFlow()});
   RefreshStatus();
 }

@@ -28,7 +28,7 @@ void Core::SetHealth(Health health, bool wants_repair) {
 bool Core::IsPausedForRepair() const { return wants_repair_ && repair_offer_ == RepairOffer::kNow; }
 
 bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
-  return wants_repair_ && !adopting_ && log_.Contains(offer.at) && offer.at.index >= applying_;
+  return wants_repair_ && !installing_ && log_.Contains(offer.at) && offer.at.index >= applying_;
 }
 
 void Core::StateReplaced(Position at, Members members) {

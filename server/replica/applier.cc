@@ -99,12 +99,12 @@ void Applier::DryRun(std::string command, absl::AnyInvocable<void(absl::Status) 
   });
 }
 
-void Applier::Adopt(Snapshot snapshot, Loop::Task installed) {
+void Applier::InstallSnapshot(Snapshot snapshot, Loop::Task installed) {
   loop_->Post([this, snapshot = std::move(snapshot), installed = std::move(installed)]() mutable {
     loop_->AssertCurrent();
     ApplyQueued();
     if (failed_) return;
-    if (absl::Status status = parts_.machine->Adopt(snapshot); !status.ok()) {
+    if (absl::Status status = parts_.machine->InstallSnapshot(snapshot); !status.ok()) {
       failed_ = true;
       parts_.fatal(Annotate(status, "cannot install the snapshot of index {}, term {}: {}",
                             snapshot.manifest.position.index, snapshot.manifest.position.term,

@@ -39,7 +39,7 @@ class Applier {
   // Calls `done` on the apply loop with the result of StateMachine::DryRun.
   void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
   // Applies all submitted entries, then installs the verified snapshot and calls `installed`.
-  void Adopt(Snapshot snapshot, Loop::Task installed);
+  void InstallSnapshot(Snapshot snapshot, Loop::Task installed);
   // Calls `closed` after applying all submitted entries.
   void Close(Loop::Task closed);
   // Returns the longest time from commit to apply since the last call, including the time that

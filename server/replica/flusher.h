@@ -21,7 +21,7 @@ class Flusher {
   void FlushIfDue(bool log_full);
   // Flushes and drops the entries through `index` as soon as possible.
   void DropEarly(Index index);
-  void OnSnapshotAdopted(Index index) { flushed_ = index; }
+  void OnSnapshotInstalled(Index index) { flushed_ = index; }
   // On a follower, asks the leader to pause (Flow::kPaused) while the Pacer allows no more entries.
   void UpdateFlow();
   void OnTick();

@@ -113,11 +113,11 @@ void LogWriter::ProbeDisk() {
   });
 }
 
-void LogWriter::BeginAdopting(Position position, Loop::Task recorded) {
+void LogWriter::BeginInstalling(Position position, Loop::Task recorded) {
   loop_->Post([this, position, recorded = std::move(recorded)]() mutable {
     loop_->AssertCurrent();
     if (failed_) return;
-    if (Succeeded(store_->BeginAdopting(position), "recording a snapshot in the log")) {
+    if (Succeeded(store_->BeginInstalling(position), "recording a snapshot in the log")) {
       std::move(recorded)();
     }
   });

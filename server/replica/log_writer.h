@@ -37,7 +37,7 @@ class LogWriter {
 
   // Durably records that the snapshot at `position` is about to be installed, and then calls
   // `recorded` on the log loop.
-  void BeginAdopting(Position position, Loop::Task recorded);
+  void BeginInstalling(Position position, Loop::Task recorded);
 
   // Deletes the log through `position`, without a sync. `bytes_left` is the size of the rest.
   void DropThrough(Position position, uint64_t bytes_left);

@@ -460,13 +460,13 @@ void Replica::HandleOutput(raft::Output&& output) {
   if (output.status) OnStatusChange(*output.status);
   snapshots_->UpdateBacklog(output);
   for (MemberId member : output.need_snapshot) snapshots_->Send(member);
-  if (output.adopt) {
-    const Index index = output.adopt->at.index;
-    proposals_->OnSnapshot(output.adopt->at);
+  if (output.install) {
+    const Index index = output.install->at.index;
+    proposals_->OnSnapshot(output.install->at);
     changes_->OnSnapshot(index);
-    snapshots_->Adopt(*output.adopt, *log_, *applier_, [this, index] {
+    snapshots_->InstallSnapshot(*output.install, *log_, *applier_, [this, index] {
       loop_->AssertCurrent();
-      flusher_->OnSnapshotAdopted(index);
+      flusher_->OnSnapshotInstalled(index);
       RecordBaseMembers();
       OnApplied(index);
     });

@@ -52,7 +52,7 @@ struct ReplicaMetrics {
   std::function<void()> read_failed;
   std::function<void(MemberId leader)> leader_changed;  // `leader` is 0 if none is known.
   std::function<void(bool delivered, absl::Duration took, uint64_t bytes)> snapshot_sent;
-  std::function<void(absl::Duration took, uint64_t bytes)> snapshot_adopted;
+  std::function<void(absl::Duration took, uint64_t bytes)> snapshot_installed;
 };
 
 // The dependencies of a Replica. The raw pointers must stay valid until it is destroyed.

@@ -42,7 +42,8 @@ void Snapshots::Send(MemberId to) {
     spdlog::error("cannot create a snapshot for member {:x}: {}", to, Describe(snapshot.status()));
     OnSent(to, {}, path, /*delivered=*/false);
   });
-  copy_loop_->Post([this, path, created]() mutable { created(parts_.machine->Take(path)); });
+  copy_loop_->Post(
+      [this, path, created]() mutable { created(parts_.machine->CreateSnapshot(path)); });
 }
 
 void Snapshots::Offer(MemberId to, Snapshot snapshot) {
@@ -128,30 +129,31 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
 
 // Installs a snapshot in three steps, so that a crash at any point is recoverable: record the
 // intent in the log store, replace the state, reset the log (in the core's next write).
-void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
-                      Loop::Task installed) {
+void Snapshots::InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
+                                Loop::Task installed) {
   auto received = received_.extract(offer.at);
   KV_CHECK(!received.empty(), "the core adopts only received snapshots");
   Snapshot& snapshot = received.mapped();
   auto done = loop_.Bind([this, offer, bytes = snapshot.manifest.TotalBytes(), begun = loop_.Now(),
                           then = std::move(installed)]() mutable {
     const absl::Duration took = loop_.Now() - begun;
-    if (parts_.metrics.snapshot_adopted) parts_.metrics.snapshot_adopted(took, bytes);
+    if (parts_.metrics.snapshot_installed) parts_.metrics.snapshot_installed(took, bytes);
     COVER("replica.snapshot_adopted");
     spdlog::info("installed a snapshot: index {}, {} bytes, took {} ms", offer.at.index, bytes,
                  absl::ToInt64Milliseconds(took));
     std::optional<raft::Members> members = raft::DecodeMembers(offer.members);
     KV_CHECK(members.has_value(), "the core checked the configuration");
-    core_.SnapshotAdopted(offer.at, *std::move(members));
+    core_.SnapshotInstalled(offer.at, *std::move(members));
     std::move(then)();
   });
   // A repair keeps the log, so don't record the intent: at the next startup, the record could hide
   // lost log entries from LoadStoredState.
-  if (core_.log().Contains(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
-  log.BeginAdopting(offer.at,
-                    [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {
-                      applier.Adopt(std::move(files), std::move(done));
-                    });
+  if (core_.log().Contains(offer.at))
+    return applier.InstallSnapshot(std::move(snapshot), std::move(done));
+  log.BeginInstalling(offer.at,
+                      [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {
+                        applier.InstallSnapshot(std::move(files), std::move(done));
+                      });
 }
 
 void Snapshots::Discard(Position at) {

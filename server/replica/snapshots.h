@@ -32,8 +32,8 @@ class Snapshots {
   // Offers the snapshot to the core, which responds by asking for Install or Discard.
   void OnReceived(raft::Envelope envelope, Snapshot snapshot);
   // Calls `installed` on the raft loop once the state machine and the core have the new state.
-  void Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
-             Loop::Task installed);
+  void InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
+                       Loop::Task installed);
   void Discard(Position at);
 
  private:

@@ -93,9 +93,9 @@ class StateMachine {
   virtual raft::Members members() const = 0;  // The configuration at applied(). Thread-safe.
   virtual absl::Status Flush() = 0;  // Advances Durable(). DataLoss if corrupt. Thread-safe.
   // Writes a snapshot at applied() or a later position to the new directory `path`. Thread-safe.
-  virtual absl::StatusOr<Snapshot> Take(const std::string& path) = 0;
+  virtual absl::StatusOr<Snapshot> CreateSnapshot(const std::string& path) = 0;
   // Durably replaces the state with the verified snapshot, and takes ownership of its directory.
-  virtual absl::Status Adopt(const Snapshot& snapshot) = 0;
+  virtual absl::Status InstallSnapshot(const Snapshot& snapshot) = 0;
 };
 
 }  // namespace kv

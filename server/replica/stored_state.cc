@@ -40,7 +40,7 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
                              .applied = applied.index,
                              .commit = floor.mark().commit};
   }
-  const bool was_installing = contents.adopting == applied;
+  const bool was_installing = contents.installing == applied;
   if (was_installing || WasAppliedAhead(self, contents.last(), machine)) {
     if (was_installing) {
       COVER("replica.finish_adoption_at_start");

@@ -14,7 +14,7 @@ constexpr std::string_view kLogKind = "kvd log";
 constexpr std::string_view kFormatKey = "f";
 constexpr std::string_view kHardStateKey = "h";
 constexpr std::string_view kBaseKey = "b";
-constexpr std::string_view kAdoptingKey = "a";
+constexpr std::string_view kInstallingKey = "a";
 constexpr std::string_view kBaseMembersKey = "m";
 constexpr char kEntryPrefix = 'e';
 constexpr std::string_view kEntriesEnd = "f";    // This key sorts after the keys of all entries.
@@ -148,7 +148,7 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
   Contents contents;
   ASSIGN_OR_RETURN(const auto hard_state, ReadPair<HardState>(*view, kHardStateKey, "hard state"));
   ASSIGN_OR_RETURN(const auto base, ReadPair<Position>(*view, kBaseKey, "base"));
-  ASSIGN_OR_RETURN(contents.adopting, ReadPair<Position>(*view, kAdoptingKey, "adopting"));
+  ASSIGN_OR_RETURN(contents.installing, ReadPair<Position>(*view, kInstallingKey, "adopting"));
   if (hard_state) contents.hard_state = *hard_state;
   if (base) contents.base = *base;
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view->Get(kBaseMembersKey));
@@ -211,9 +211,9 @@ absl::Status LogStore::SetBaseMembers(Position base, std::string_view members) {
   return Write(std::move(draft), Sync::kNo);
 }
 
-absl::Status LogStore::BeginAdopting(Position position) {
+absl::Status LogStore::BeginInstalling(Position position) {
   Draft draft{.writes = {}, .hard_state = hard_state_, .base = base_, .last = last_};
-  draft.writes.Put(std::string(kAdoptingKey), EncodePair(position.index, position.term));
+  draft.writes.Put(std::string(kInstallingKey), EncodePair(position.index, position.term));
   return Write(std::move(draft), Sync::kYes);
 }
 
@@ -221,7 +221,7 @@ void LogStore::Reset(Draft& draft, Position position) const {
   KV_CHECK(position.index >= draft.base.index, "the base of the log moved backwards");
   draft.writes.DeleteRange(EntryKey(0), std::string(kEntriesEnd));
   draft.writes.Put(std::string(kBaseKey), EncodePair(position.index, position.term));
-  draft.writes.Delete(std::string(kAdoptingKey));
+  draft.writes.Delete(std::string(kInstallingKey));
   draft.base = position;
   draft.last = position;
 }

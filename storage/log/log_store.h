@@ -28,13 +28,13 @@ class LogStore {
     HardState hard_state;
     Position base;  // The log begins after this position.
     std::vector<EntryPtr> entries;
-    std::optional<Position> adopting;
+    std::optional<Position> installing;
     std::string base_members = {};  // The value of SetBaseMembers for `base`, or empty if unknown.
 
     Position last() const { return entries.empty() ? base : entries.back()->position(); }
     // Whether the log has an entry, or its base, at exactly this position.
     bool Holds(Position position) const;
-    bool empty() const { return hard_state == HardState{} && last() == Position{} && !adopting; }
+    bool empty() const { return hard_state == HardState{} && last() == Position{} && !installing; }
   };
 
   // `database` must have a write-ahead log.
@@ -51,7 +51,7 @@ class LogStore {
   absl::Status DropThrough(Position position);
 
   // Records durably that the snapshot at `position` is about to replace the state.
-  absl::Status BeginAdopting(Position position);
+  absl::Status BeginInstalling(Position position);
 
   // Records the encoded configuration at `base`, so that a member that loses its state can still
   // campaign. Not synced. Load ignores the record if the log has another base.

@@ -774,7 +774,7 @@ void Cluster::After(SimLoop& loop) {
     CheckOldReleaseCanStart(*process->host);
     InvariantsOf(*process->node)
         .AfterApply(process->life, process->host->id, process->node->machine(), scheduler_.now());
-    if (process->host->dies_adopting) DieIfAdopting(*process);
+    if (process->host->dies_installing) DieIfInstalling(*process);
   }
 }
 
@@ -803,9 +803,9 @@ void Cluster::CheckOldReleaseCanStart(const Host& host) {
 }
 
 // Only while it adopts a snapshot is the state ahead of the core's commit index.
-void Cluster::DieIfAdopting(const Process& process) {
+void Cluster::DieIfInstalling(const Process& process) {
   if (process.life.applied <= process.node->replica().core().commit()) return;
-  process.host->dies_adopting = false;
+  process.host->dies_installing = false;
   scheduler_.After(0, [this, number = process.host->number, life = process.number] {
     Host& dying = this->host(number);
     if (dying.up() && dying.process->number == life) Crash(dying);

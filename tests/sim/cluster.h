@@ -101,7 +101,7 @@ struct Host {
   std::string refusal;               // Why it could not start, or why it ended itself.
   bool founder = false;
   bool joins = false;  // Added through the API: its blank disk joins with the member's record.
-  bool dies_adopting = false;    // Crash it, once, when its state is ahead of its log.
+  bool dies_installing = false;  // Crash it, once, when its state is ahead of its log.
   bool rotten = false;           // Its disk is damaged or old: it may refuse to start.
   bool damaged = false;          // It may report damage.
   bool retired = false;          // It never starts again.
@@ -225,7 +225,7 @@ class Cluster {
   void After(SimLoop& loop);
   void Recognize(Process& process);
   void CheckOldReleaseCanStart(const Host& host);
-  void DieIfAdopting(const Process& process);
+  void DieIfInstalling(const Process& process);
   InvariantChecker& InvariantsOf(Node& node);
   const SimDisk* DiskOf(MemberId id);
 

@@ -111,8 +111,8 @@ void Run::Do(Fault fault) {
       return HandOver();
     case Fault::kStop:
       return Stop();
-    case Fault::kDieAdopting:
-      cluster_.hosts()[scheduler_.Below(cluster_.hosts().size())].dies_adopting = true;
+    case Fault::kDieInstalling:
+      cluster_.hosts()[scheduler_.Below(cluster_.hosts().size())].dies_installing = true;
       return;
     case Fault::kTransferToNewborn:
       return TransferToNewborn();

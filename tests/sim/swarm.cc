@@ -260,7 +260,7 @@ Swarm DrawSwarm(uint64_t seed) {
   // Situations that random faults hardly ever produce.
   DrawWeights(
       draw, swarm,
-      {{Fault::kDieAdopting, 8}, {Fault::kTransferToNewborn, 4}, {Fault::kLonelyWriter, 6}});
+      {{Fault::kDieInstalling, 8}, {Fault::kTransferToNewborn, 4}, {Fault::kLonelyWriter, 6}});
   cluster.state_check_interval = draw.OneOf(500, 2000, 60'000) * kMillisecond;
   cluster.acknowledged_interval = kSecond;
   swarm.workload.grants = draw.Sometimes(10);

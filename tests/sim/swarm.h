@@ -38,7 +38,7 @@ enum class Fault : uint8_t {
   kReplace,
   kTransfer,
   kStop,
-  kDieAdopting,
+  kDieInstalling,
   kTransferToNewborn,
   kLonelyWriter,
   kAskMembers,

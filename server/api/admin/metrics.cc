@@ -469,8 +469,8 @@ struct Metrics::State {
   Histogram& snapshot_sent =
       NewHistogram("kvd_snapshot_send_duration_seconds",
                    "Duration of sending a snapshot to a follower.", Doubling(0.1, 14));
-  Histogram& snapshot_adopted =
-      NewHistogram("kvd_snapshot_adopt_duration_seconds",
+  Histogram& snapshot_installed =
+      NewHistogram("kvd_snapshot_install_duration_seconds",
                    "Duration of installing a snapshot from the leader.", Doubling(0.1, 14));
 
   PerPeer<Counter> peer_sent{
@@ -636,8 +636,8 @@ ReplicaMetrics Metrics::ForReplica() {
   metrics.snapshot_sent = [state](bool delivered, absl::Duration took, uint64_t) {
     if (delivered) state->snapshot_sent.Observe(absl::ToDoubleSeconds(took));
   };
-  metrics.snapshot_adopted = [state](absl::Duration took, uint64_t) {
-    state->snapshot_adopted.Observe(absl::ToDoubleSeconds(took));
+  metrics.snapshot_installed = [state](absl::Duration took, uint64_t) {
+    state->snapshot_installed.Observe(absl::ToDoubleSeconds(took));
   };
   metrics.read_failed = [state] { state->reads_failed.Increment(); };
   return metrics;

@@ -98,7 +98,7 @@ std::vector<EntryPtr> Part(const MachineFixture& fixture, size_t from, size_t to
 }
 
 Snapshot TakeFrom(MachineFixture& fixture, const std::string& name) {
-  absl::StatusOr<Snapshot> snapshot = fixture.machine().Take(fixture.path() + "/" + name);
+  absl::StatusOr<Snapshot> snapshot = fixture.machine().CreateSnapshot(fixture.path() + "/" + name);
   INFO(Describe(snapshot.status()));
   REQUIRE(snapshot.ok());
   return *std::move(snapshot);
@@ -144,7 +144,7 @@ TEST_CASE(
   by_snapshot.Apply(Part(by_snapshot, 0, 5), 5);
   const Snapshot snapshot = Transfer(TakeFrom(one_by_one, "taken"), by_snapshot, "incoming");
   CHECK(snapshot.manifest.position == Position{.index = 401, .term = 1});
-  REQUIRE(by_snapshot.machine().Adopt(snapshot).ok());
+  REQUIRE(by_snapshot.machine().InstallSnapshot(snapshot).ok());
   CHECK(by_snapshot.store().applied_state() == one_by_one.store().applied_state());
   by_snapshot.Apply(Part(by_snapshot, 400, 600), 13);
   one_by_one.Apply(Part(one_by_one, 400, 600), 1);
@@ -178,7 +178,8 @@ TEST_CASE("a view survives the adoption of a snapshot, and the old state goes wi
   target.Do(PUT, PutOf("k", "old"));
   {
     const View view = target.store().Latest();
-    REQUIRE(target.machine().Adopt(Transfer(TakeFrom(source, "taken"), target, "in")).ok());
+    REQUIRE(
+        target.machine().InstallSnapshot(Transfer(TakeFrom(source, "taken"), target, "in")).ok());
     CHECK(Value(target.store(), "k") == "new9");
     REQUIRE(view.Get("k").ok());
     CHECK((*view.Get("k"))->value == "old");
@@ -201,10 +202,11 @@ TEST_CASE("a snapshot that does not match its manifest is not adopted") {
   target.Do(PUT, PutOf("k", "old"));
   Snapshot snapshot = Transfer(TakeFrom(source, "taken"), target, "in");
   snapshot.manifest.position.index += 1;
-  CHECK(target.machine().Adopt(snapshot).code() == absl::StatusCode::kDataLoss);
+  CHECK(target.machine().InstallSnapshot(snapshot).code() == absl::StatusCode::kDataLoss);
   CHECK(Value(target.store(), "k") == "old");
   // Its remains do not disturb the next adoption.
-  REQUIRE(target.machine().Adopt(Transfer(TakeFrom(source, "again"), target, "in2")).ok());
+  REQUIRE(
+      target.machine().InstallSnapshot(Transfer(TakeFrom(source, "again"), target, "in2")).ok());
   CHECK(Value(target.store(), "k") == "new");
 }
 
@@ -280,7 +282,7 @@ TEST_CASE("a configuration takes effect with its entry and survives a restart an
   fixture.Open();
   CHECK(fixture.machine().members() == members);
   MachineFixture other;
-  REQUIRE(other.machine().Adopt(Transfer(TakeFrom(fixture, "again"), other, "in")).ok());
+  REQUIRE(other.machine().InstallSnapshot(Transfer(TakeFrom(fixture, "again"), other, "in")).ok());
   CHECK(other.machine().members() == members);
 }
 
@@ -348,7 +350,7 @@ TEST_CASE("STATE names the machine version, however the state has reached it") {
 
   MachineFixture other;
   SECTION("by a snapshot of the leader") {
-    REQUIRE(other.machine().Adopt(Transfer(TakeFrom(raised, "taken"), other, "in")).ok());
+    REQUIRE(other.machine().InstallSnapshot(Transfer(TakeFrom(raised, "taken"), other, "in")).ok());
     CHECK(named(other) == next);
   }
   SECTION("if the member crashed before the database had it") {
@@ -695,7 +697,7 @@ TEST_CASE("a compaction continues on the new state when a snapshot is adopted") 
   target.Do(COMPACT, CompactOf(3));
   bool heard = false;
   target.backend().AwaitCompacted(5, [&heard](const absl::Status& status) { heard = status.ok(); });
-  REQUIRE(target.machine().Adopt(Transfer(TakeFrom(source, "taken"), target, "in")).ok());
+  REQUIRE(target.machine().InstallSnapshot(Transfer(TakeFrom(source, "taken"), target, "in")).ok());
   target.Work();
   CHECK(heard);
 }

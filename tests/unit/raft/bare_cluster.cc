@@ -144,11 +144,11 @@ bool BareCluster::FinishWrite(MemberId id) {
   return true;
 }
 
-bool BareCluster::FinishAdoption(MemberId id) {
+bool BareCluster::FinishInstall(MemberId id) {
   BareMember& member = members_.at(id);
-  if (!member.running() || !member.adoption()) return false;
-  Trace(id, "adopted " + Describe(member.adoption()->at));
-  member.FinishAdoption();
+  if (!member.running() || !member.installation()) return false;
+  Trace(id, "adopted " + Describe(member.installation()->at));
+  member.FinishInstall();
   Collect(id);
   return true;
 }
@@ -257,7 +257,7 @@ void BareCluster::Settle(std::vector<MemberId> ids) {
     for (const MemberId id : ids) {
       if (!IsRunning(id)) continue;
       while (!held_writes_.contains(id) && FinishWrite(id)) moved = true;
-      while (!held_machines_.contains(id) && FinishAdoption(id)) moved = true;
+      while (!held_machines_.contains(id) && FinishInstall(id)) moved = true;
     }
     // What is there now; what it brings about is for the next round.
     const size_t count = network_.size();

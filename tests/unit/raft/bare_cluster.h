@@ -48,9 +48,9 @@ class BareCluster {
   void Read(MemberId id, ReadId read);
   void Step(Envelope envelope);
   void Unreachable(MemberId id, MemberId peer);
-  bool FinishWrite(MemberId id);     // False: there is none.
-  bool FinishAdoption(MemberId id);  // The same.
-  bool Apply(MemberId id);           // The same.
+  bool FinishWrite(MemberId id);    // False: there is none.
+  bool FinishInstall(MemberId id);  // The same.
+  bool Apply(MemberId id);          // The same.
   void Flush(MemberId id);
   void OfferSnapshot(MemberId from, MemberId to);  // On the network as any message.
   void FailSnapshot(MemberId from, MemberId to);

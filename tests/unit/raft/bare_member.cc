@@ -43,8 +43,8 @@ void BareDisk::Drop(Position through) {
   base = through;
 }
 
-void BareDisk::Adopt(Position at, const Members& members) {
-  adopting = at;
+void BareDisk::InstallSnapshot(Position at, const Members& members) {
+  installing = at;
   applied = at;
   applied_members = members;
 }
@@ -57,7 +57,8 @@ StoredState BareDisk::Recover() const {
             .entries = entries,
             .applied = applied.index};
   }
-  KV_CHECK(adopting == applied || MayLack(applied), "the log ends before what the machine applied");
+  KV_CHECK(installing == applied || MayLack(applied),
+           "the log ends before what the machine applied");
   return {.hard_state = hard_state,
           .base = applied,
           .base_members = applied_members,
@@ -86,7 +87,7 @@ void BareMember::Crash() {
   writing_.clear();
   unheard_.clear();
   committed_.clear();
-  adoption_.reset();
+  installation_.reset();
   backlog_.reset();
 }
 
@@ -95,9 +96,9 @@ Output BareMember::Take() {
   KV_CHECK(!output.lost, "the member lost log entries that it had acknowledged");
   if (output.write) writing_.push_back(*output.write);
   committed_.insert(committed_.end(), output.committed.begin(), output.committed.end());
-  if (output.adopt) {
-    KV_CHECK(!adoption_, "one adoption at a time");
-    adoption_ = output.adopt;
+  if (output.install) {
+    KV_CHECK(!installation_, "one adoption at a time");
+    installation_ = output.install;
   }
   // Losing the drop only keeps more log, so it needs no order with the writes.
   if (output.drop) disk_.Drop(*output.drop);
@@ -168,8 +169,8 @@ void BareMember::Flush() {
   core_->DropThrough(applied_);
 }
 
-void BareMember::FinishAdoption() {
-  const SnapshotOffer offer = *std::exchange(adoption_, std::nullopt);
+void BareMember::FinishInstall() {
+  const SnapshotOffer offer = *std::exchange(installation_, std::nullopt);
   const std::optional<Members> members = DecodeMembers(offer.members);
   KV_CHECK(members, "an offer that the core took names its members");
   KV_CHECK(committed_.empty() || committed_.back()->index <= offer.at.index);
@@ -178,11 +179,11 @@ void BareMember::FinishAdoption() {
     disk_.applied = offer.at;
     disk_.applied_members = *members;
   } else {
-    disk_.Adopt(offer.at, *members);
+    disk_.InstallSnapshot(offer.at, *members);
   }
   applied_ = offer.at;
   applied_members_ = *members;
-  core_->SnapshotAdopted(offer.at, *members);
+  core_->SnapshotInstalled(offer.at, *members);
 }
 
 Envelope BareMember::TakeSnapshot(MemberId to) {

@@ -21,7 +21,7 @@ struct BareDisk {
   std::vector<EntryPtr> entries;
   Position applied;         // The machine's.
   Members applied_members;  // As of `applied`.
-  Position adopting;        // The last snapshot whose adoption was begun.
+  Position installing;      // The last snapshot whose adoption was begun.
   bool started = false;     // A member has run on this disk.
 
   Index last_index() const { return base.index + entries.size(); }
@@ -30,7 +30,7 @@ struct BareDisk {
   void Write(const LogUpdate& update);
   void Drop(Position through);
   // Makes the snapshot the machine's state. The log is untouched.
-  void Adopt(Position at, const Members& members);
+  void InstallSnapshot(Position at, const Members& members);
   // Whether recovery accepts a state at this position although the log ends before it.
   bool MayLack(Position position) const {
     return position.index > last_index() && TermAt(last_index()) == position.term;
@@ -64,7 +64,7 @@ class BareMember {
   // Makes the machine durable as it is and lets the core drop its log.
   void Flush();
   // Adopts the snapshot that the core asked for and reports it.
-  void FinishAdoption();
+  void FinishInstall();
   // A snapshot of the machine, in an envelope to `to`. Making it flushes the machine.
   Envelope TakeSnapshot(MemberId to);
 
@@ -75,7 +75,7 @@ class BareMember {
   const std::deque<Write>& writing() const { return writing_; }
   bool has_unheard() const { return !unheard_.empty(); }                // Synced, not reported.
   const std::deque<EntryPtr>& committed() const { return committed_; }  // Not yet applied.
-  const std::optional<SnapshotOffer>& adoption() const { return adoption_; }
+  const std::optional<SnapshotOffer>& installation() const { return installation_; }
   Position applied() const { return applied_; }
 
  private:
@@ -88,7 +88,7 @@ class BareMember {
   std::deque<Write> writing_;
   std::deque<WriteId> unheard_;
   std::deque<EntryPtr> committed_;
-  std::optional<SnapshotOffer> adoption_;
+  std::optional<SnapshotOffer> installation_;
   std::optional<BacklogEntries> backlog_;
   Position applied_;
   Members applied_members_;

@@ -126,7 +126,7 @@ class Vocabulary {
         {"inject", &Vocabulary::Inject},
         {"settle", &Vocabulary::Settle},
         {"persist", &Vocabulary::Persist},
-        {"adopt", &Vocabulary::Adopt},
+        {"adopt", &Vocabulary::InstallSnapshot},
         {"apply", &Vocabulary::Apply},
         {"flush", &Vocabulary::Flush},
         {"hold", &Vocabulary::Hold},
@@ -295,8 +295,8 @@ class Vocabulary {
     }
     if (!any) Say("nothing to persist");
   }
-  void Adopt(const ScriptLine& line) {
-    if (!cluster_.FinishAdoption(Id(line))) Say("nothing to adopt");
+  void InstallSnapshot(const ScriptLine& line) {
+    if (!cluster_.FinishInstall(Id(line))) Say("nothing to adopt");
   }
   void Apply(const ScriptLine& line) {
     if (!cluster_.Apply(Id(line))) Say("nothing to apply");

@@ -163,8 +163,8 @@ std::string Describe(const Output& output) {
   }
   for (const ReadId id : output.dropped_reads) line("dropped read #" + Number(id));
   if (!output.need_snapshot.empty()) line("need snapshot " + JoinIds(output.need_snapshot));
-  if (output.adopt)
-    line("adopt " + Describe(output.adopt->at) + " " + Membership(output.adopt->members));
+  if (output.install)
+    line("adopt " + Describe(output.install->at) + " " + Membership(output.install->members));
   for (const SnapshotOffer& offer : output.refused_snapshots) {
     line("refused snapshot " + Describe(offer.at));
   }

@@ -53,7 +53,7 @@ enum Action : uint8_t {
   kWrite,
   kCollect,
   kApply,
-  kAdopt,
+  kInstall,
   kPropose,
   kRead,
   kFlush,
@@ -99,7 +99,7 @@ Swarm DrawSwarm(SplitMix64& chance) {
   swarm.weights[kWrite] = 40 + chance.Below(300);
   swarm.weights[kCollect] = 100;
   swarm.weights[kApply] = 20 + chance.Below(100);
-  swarm.weights[kAdopt] = 5 + chance.Below(50);
+  swarm.weights[kInstall] = 5 + chance.Below(50);
   swarm.weights[kPropose] = 10 + chance.Below(80);
   swarm.weights[kRead] = sometimes(40);
   swarm.weights[kFlush] = sometimes(40);
@@ -338,10 +338,10 @@ class World {
         if (member.committed().empty()) return;
         member.Apply(1 + chance_.Below(4));
         break;
-      case kAdopt:
-        if (!member.adoption()) return;
+      case kInstall:
+        if (!member.installation()) return;
         Note([&] { return std::to_string(member.id()) + " adopts"; });
-        member.FinishAdoption();
+        member.FinishInstall();
         break;
       case kRead: {
         const ReadId read = ++reads_;
@@ -812,8 +812,8 @@ class World {
       FinishWrite(node);
       moved = true;
     }
-    if (node.member.adoption()) {
-      node.member.FinishAdoption();
+    if (node.member.installation()) {
+      node.member.FinishInstall();
       After(node);
       moved = true;
     }

@@ -521,11 +521,11 @@ TEST_CASE("25 a member that adopts a snapshot does not campaign") {
   cluster.HoldMachine(1);
   Hear(cluster, 2, 1, 2, Offer({.index = 9, .term = 2}, {.voters = {1, 2, 3}}));
   FinishWrites(cluster, 1);
-  REQUIRE(cluster[1].adoption());
+  REQUIRE(cluster[1].installation());
   cluster.Tick(1, 100);
   CHECK(RoleOf(cluster, 1) == Role::kFollower);
   CHECK(CountSent(cluster, 1, "pre-vote-request") == 0);
-  cluster.FinishAdoption(1);
+  cluster.FinishInstall(1);
   cluster.Tick(1, 40);
   CHECK(CountSent(cluster, 1, "pre-vote-request") > 0);
 }
@@ -1057,7 +1057,7 @@ TEST_CASE("107 some entries still wait for this member's disk") {
   SECTION("those after a snapshot") {
     const Position snapshot{.index = 9, .term = 2};
     Hear(cluster, 1, 2, 2, Offer(snapshot, cluster.core(2).members()));
-    REQUIRE(cluster.FinishAdoption(2));
+    REQUIRE(cluster.FinishInstall(2));
     Hear(cluster, 1, 2, 2, AppendOf(snapshot, {command(10, 2)}, 10));
   }
   CHECK(cluster[2].committed().empty());
@@ -1477,7 +1477,7 @@ TEST_CASE("72 a snapshot that is not past the commit index is refused") {
   Hear(cluster, 1, 2, 2, Offer({.index = 2, .term = 2}, members));
   cluster.Settle({2});
   CHECK(cluster.record(2).refused_snapshots.size() == 1);
-  CHECK_FALSE(cluster[2].adoption());
+  CHECK_FALSE(cluster[2].installation());
   CHECK(cluster.core(2).log().last_index() == 3);
   CHECK(LastMatch(cluster, 2) == 3);
 }
@@ -1494,10 +1494,10 @@ TEST_CASE("73 a snapshot of a position in the log commits it and keeps the tail"
 TEST_CASE("74 a snapshot is handed out once its term is durable") {
   BareCluster cluster = Three();
   Hear(cluster, 2, 1, 2, Offer({.index = 9, .term = 2}, {.voters = {1, 2, 3}}));
-  CHECK_FALSE(cluster[1].adoption());
+  CHECK_FALSE(cluster[1].installation());
   cluster.FinishWrite(1);
   CHECK(cluster[1].disk().hard_state.term == 2);
-  CHECK(cluster[1].adoption());
+  CHECK(cluster[1].installation());
 }
 
 TEST_CASE("100 a damaged leader repairs nobody, and reports the health of its followers") {
@@ -1561,9 +1561,9 @@ TEST_CASE("104 a repair waits until the log is durable up to the snapshot") {
   cluster.core(1).SetHealth(Health::kDamaged, true);
   Hear(cluster, 2, 1, 2, AppendOf({.index = 1, .term = 1}, {Command(2, 2)}));
   Hear(cluster, 2, 1, 2, Offer({.index = 2, .term = 2}, {.voters = {1, 2, 3}}));
-  CHECK_FALSE(cluster[1].adoption());
+  CHECK_FALSE(cluster[1].installation());
   FinishWrites(cluster, 1);
-  CHECK(cluster[1].adoption());
+  CHECK(cluster[1].installation());
 }
 
 TEST_CASE("105 a stalled member that wants no repair only stores entries") {
@@ -1585,7 +1585,7 @@ TEST_CASE("75 during the adoption of a snapshot nothing is appended or applied")
   const Members members{.voters = {1, 2, 3}};
   Hear(cluster, 2, 1, 2, Offer({.index = 9, .term = 2}, members));
   FinishWrites(cluster, 1);
-  REQUIRE(cluster[1].adoption());
+  REQUIRE(cluster[1].installation());
   Hear(cluster, 2, 1, 2, AppendOf({.index = 1, .term = 1}, {Command(2, 2)}, 2));
   Hear(cluster, 2, 1, 2, Heartbeat{.commit = 9, .round = 0});
   Hear(cluster, 2, 1, 2, Offer({.index = 12, .term = 2}, members));
@@ -1594,7 +1594,7 @@ TEST_CASE("75 during the adoption of a snapshot nothing is appended or applied")
   CHECK(cluster.core(1).commit() == 1);
   CHECK(cluster.record(1).refused_snapshots.size() == 1);
   CHECK(cluster.record(1).committed.empty());
-  cluster.FinishAdoption(1);
+  cluster.FinishInstall(1);
   CHECK(cluster.core(1).log().base() == Position{.index = 9, .term = 2});
 }
 
@@ -1604,7 +1604,7 @@ TEST_CASE(
   Hear(cluster, 2, 1, 2, Heartbeat{.commit = 1, .round = 0});
   Hear(cluster, 2, 1, 2, Offer({.index = 9, .term = 2}, {.voters = {1, 2, 3}}));
   FinishWrites(cluster, 1);
-  REQUIRE(cluster.FinishAdoption(1));
+  REQUIRE(cluster.FinishInstall(1));
   CHECK(cluster.core(1).log().base() == Position{.index = 9, .term = 2});
   CHECK(cluster.core(1).log().last_index() == 9);
   CHECK(CountSent(cluster, 1, "append-reply") == 0);

@@ -78,7 +78,7 @@ class ListMachine final : public StateMachine {
     durable_ = state_;
     return absl::OkStatus();
   }
-  absl::StatusOr<Snapshot> Take(const std::string& path) override {
+  absl::StatusOr<Snapshot> CreateSnapshot(const std::string& path) override {
     rocksdb::Env* env = rocksdb::Env::Default();
     State state = this->state();
     absl::Status made = CreateDirectory(env, path);
@@ -89,7 +89,7 @@ class ListMachine final : public StateMachine {
     if (!made.ok()) return made;
     return WriteManifest(env, path, state.applied, raft::Encode(state.members));
   }
-  absl::Status Adopt(const Snapshot& snapshot) override {
+  absl::Status InstallSnapshot(const Snapshot& snapshot) override {
     rocksdb::Env* env = rocksdb::Env::Default();
     auto bytes = ReadFile(env, snapshot.path + "/commands");
     if (!bytes.ok()) return bytes.status();
@@ -102,7 +102,7 @@ class ListMachine final : public StateMachine {
     MutexLock lock(mutex_);
     state_ = std::move(state);
     durable_ = state_;
-    ++adopted_;
+    ++installed_;
     return RemoveDirectory(env, snapshot.path);
   }
 
@@ -111,9 +111,9 @@ class ListMachine final : public StateMachine {
     return state_;
   }
   std::vector<std::string> commands() const { return state().commands; }
-  int adopted() const {
+  int installed() const {
     MutexLock lock(mutex_);
-    return adopted_;
+    return installed_;
   }
   int runs() const {
     MutexLock lock(mutex_);
@@ -139,7 +139,7 @@ class ListMachine final : public StateMachine {
   mutable Mutex mutex_;
   State state_ ABSL_GUARDED_BY(mutex_);
   State durable_ ABSL_GUARDED_BY(mutex_);
-  int adopted_ ABSL_GUARDED_BY(mutex_) = 0;
+  int installed_ ABSL_GUARDED_BY(mutex_) = 0;
   int runs_ ABSL_GUARDED_BY(mutex_) = 0;
   size_t run_max_ ABSL_GUARDED_BY(mutex_) = SIZE_MAX;
 };

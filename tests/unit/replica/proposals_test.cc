@@ -190,7 +190,7 @@ TEST_CASE_METHOD(ProposingTrio, "a write that a snapshot hides is unknown, and i
   board.lose_answers = false;
   LeaveBehind(at);
   runtime.RunFor(absl::Seconds(5));
-  REQUIRE(machine(at).adopted() == 1);
+  REQUIRE(machine(at).installed() == 1);
   if (answer_lost) MoveLeader(other);
   CHECK(put->result.error == ReplicaError::kUnknown);
   CHECK(TimesApplied("x") == 1);
@@ -199,7 +199,7 @@ TEST_CASE_METHOD(ProposingTrio, "a write that a snapshot hides is unknown, and i
 TEST_CASE_METHOD(ProposingTrio, "a write that follows a snapshot is answered") {
   const auto put = Send(follower, "x", absl::Seconds(20));
   LeaveBehind(follower);
-  REQUIRE(runtime.RunUntil([&] { return machine(follower).adopted() == 1; }));
+  REQUIRE(runtime.RunUntil([&] { return machine(follower).installed() == 1; }));
   REQUIRE(put->answers == 0);
   // If the follower gets the entry late, it first learns the position from the leader.
   if (GENERATE(true, false)) {
@@ -218,7 +218,7 @@ TEST_CASE_METHOD(ProposingTrio, "a follower that needs a snapshot gets the leade
   LeaveBehind(follower);
   DropMessagesTo({follower});
   REQUIRE(TimesApplied("x") == 1);
-  REQUIRE(machine(follower).adopted() == 0);
+  REQUIRE(machine(follower).installed() == 0);
   CHECK(put->answers == 0);
   LeaveBehind(follower);
   CHECK(Await(put)->result.reply.body == "did x");

@@ -438,7 +438,7 @@ TEST_CASE(
   CHECK(cluster.machine(behind).commands().size() < 10);
   cluster.board.Heal();
   REQUIRE(cluster.AwaitApplied(behind, cluster.machine(leader).applied().index));
-  CHECK(cluster.machine(behind).adopted() == 1);
+  CHECK(cluster.machine(behind).installed() == 1);
   CHECK(cluster.machine(behind).commands() == cluster.machine(leader).commands());
   // It takes part again, also after a crash, and leaves no directory behind.
   CHECK(cluster.Await(cluster.Propose(behind, "after"))->result.error == ReplicaError::kNone);

@@ -71,7 +71,7 @@ TEST_CASE("a crash after the machine adopted a snapshot resets the log to it") {
   Disk disk;
   disk.Open();
   disk.Write({1, 1, 2, 2});
-  REQUIRE(disk.store->BeginAdopting({.index = 9, .term = 2}).ok());
+  REQUIRE(disk.store->BeginInstalling({.index = 9, .term = 2}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 2});
   auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine);
@@ -89,7 +89,7 @@ TEST_CASE("a crash before the machine adopted a snapshot changes nothing") {
   Disk disk;
   disk.Open();
   disk.Write({1, 1, 2, 2});
-  REQUIRE(disk.store->BeginAdopting({.index = 9, .term = 2}).ok());
+  REQUIRE(disk.store->BeginInstalling({.index = 9, .term = 2}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 3, .term = 1});
   auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine);
@@ -149,7 +149,7 @@ TEST_CASE("a state of a term that the log has never seen is an error") {
   Disk disk;
   disk.Open();
   disk.Write({1, 1});
-  REQUIRE(disk.store->BeginAdopting({.index = 9, .term = 3}).ok());
+  REQUIRE(disk.store->BeginInstalling({.index = 9, .term = 3}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 3});
   CHECK(!LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine).ok());

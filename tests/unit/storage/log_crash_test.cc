@@ -24,7 +24,7 @@ struct Model {
   HardState hard_state;
   Position base;
   std::vector<EntryPtr> entries;
-  std::optional<Position> adopting;
+  std::optional<Position> installing;
 
   Position last() const { return entries.empty() ? base : entries.back()->position(); }
   void CutFrom(Index index) {
@@ -43,7 +43,7 @@ std::string Describe(const Model& model) {
   for (const EntryPtr& entry : model.entries) crc = Crc32c(entry->data, crc ^ entry->checksum);
   text += fmt::format(", {} entries to {}@{} crc {:08x}", model.entries.size(), model.last().index,
                       model.last().term, crc);
-  if (model.adopting) text += fmt::format(", adopting {}", model.adopting->index);
+  if (model.installing) text += fmt::format(", adopting {}", model.installing->index);
   return text;
 }
 
@@ -51,13 +51,14 @@ Model ToModel(LogStore::Contents contents) {
   return {.hard_state = contents.hard_state,
           .base = contents.base,
           .entries = std::move(contents.entries),
-          .adopting = contents.adopting};
+          .installing = contents.installing};
 }
 
 // Dropping a prefix is not synced, so the log may have more entries than expected, but only at its
 // beginning.
 bool Matches(const Model& found, const Model& expected) {
-  if (found.hard_state != expected.hard_state || found.adopting != expected.adopting) return false;
+  if (found.hard_state != expected.hard_state || found.installing != expected.installing)
+    return false;
   if (found.base.index > expected.base.index || found.last() != expected.last()) return false;
   for (size_t i = 0; i < expected.entries.size(); ++i) {
     const EntryPtr& same = found.entries[found.entries.size() - expected.entries.size() + i];
@@ -176,7 +177,7 @@ class Workload {
     return log_.store->DropThrough(position);
   }
   // A snapshot from the leader: ahead of the log, or below its end with a term of its own.
-  absl::Status Adopt() {
+  absl::Status InstallSnapshot() {
     LogUpdate promise;
     AddTerm(promise);
     RETURN_IF_ERROR(Commit({std::move(promise)}));
@@ -184,14 +185,14 @@ class Workload {
     const Index ahead = model_.last().index + 1 + dice_.Below(20);
     const Index below = model_.base.index + 1 + dice_.Below(model_.entries.size() + 1);
     const Position position{.index = dice_.Coin() ? ahead : below, .term = model_.hard_state.term};
-    model_.adopting = position;
-    RETURN_IF_ERROR(log_.store->BeginAdopting(position));
+    model_.installing = position;
+    RETURN_IF_ERROR(log_.store->BeginInstalling(position));
     Acknowledge();
     LogUpdate reset;
     reset.reset = position;
     model_.entries.clear();
     model_.base = position;
-    model_.adopting.reset();
+    model_.installing.reset();
     return Commit({std::move(reset)});
   }
   absl::Status TakeStep() {
@@ -205,7 +206,7 @@ class Workload {
       return Commit({std::move(promise)});
     }
     if (draw < 88) return Drop();
-    if (draw < 91) return Adopt();
+    if (draw < 91) return InstallSnapshot();
     return log_.floor->Raise(model_.base.index + dice_.Below(model_.entries.size() + 1),
                              *log_.store);
   }

@@ -66,8 +66,8 @@ std::string Shape(const LogStore::Contents& contents) {
   for (const EntryPtr& entry : contents.entries) {
     text += fmt::format(" {}@{}", entry->index, entry->term);
   }
-  if (contents.adopting) {
-    text += fmt::format(" adopting {}@{}", contents.adopting->index, contents.adopting->term);
+  if (contents.installing) {
+    text += fmt::format(" adopting {}@{}", contents.installing->index, contents.installing->term);
   }
   return text;
 }
@@ -181,7 +181,7 @@ TEST_CASE("a reset deletes all entries and ends the adoption") {
   OpenLog log(disk);
   log.Commit(Promise(4, 1));
   log.Commit(Append(1, {1, 1, 1, 2}));
-  REQUIRE(log.store.BeginAdopting({.index = 3, .term = 4}).ok());
+  REQUIRE(log.store.BeginInstalling({.index = 3, .term = 4}).ok());
   CHECK(AfterPowerLoss(disk) == "t4 v1 base 0@0: 1@1 2@1 3@1 4@2 adopting 3@4");
   log.Commit(ResetTo({.index = 3, .term = 4}));
   CHECK(AfterPowerLoss(disk) == "t4 v1 base 3@4:");

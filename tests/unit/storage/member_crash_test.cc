@@ -155,7 +155,7 @@ class Reference {
       states_.push_back(Describe(***opened));
       if (entry->index % 40 != 0) continue;
       const std::string path = fmt::format("/data/{}", entry->index);
-      REQUIRE((**opened)->Take(path).ok());
+      REQUIRE((**opened)->CreateSnapshot(path).ok());
     }
   }
   const EntryPtr& At(Index index) const { return entries_[index - 2]; }
@@ -248,7 +248,7 @@ class Workload {
   }
   void Close() { member_ = {}; }
   const std::vector<Step>& steps() const { return steps_; }
-  size_t adoptions() const { return adoptions_; }
+  size_t installations() const { return installations_; }
 
  private:
   void Acknowledge() {
@@ -325,10 +325,10 @@ class Workload {
   absl::Status TakeSnapshot() {
     RETURN_IF_ERROR(CreateDirectory(disk_.env(), "/data/outgoing"));
     const std::string path = fmt::format("/data/outgoing/{}", disk_.operations());
-    ASSIGN_OR_RETURN(const Snapshot snapshot, (*member_.machine)->Take(path));
+    ASSIGN_OR_RETURN(const Snapshot snapshot, (*member_.machine)->CreateSnapshot(path));
     return RemoveDirectory(disk_.env(), snapshot.path);
   }
-  absl::Status Adopt() {
+  absl::Status InstallSnapshot() {
     const Index index = (std::max(applied_, committed_) / 40 + 1) * 40;
     if (index >= kLast) return absl::OkStatus();
     ASSIGN_OR_RETURN(const Snapshot snapshot, reference_.CopyTo(disk_, index));
@@ -340,10 +340,10 @@ class Workload {
       RETURN_IF_ERROR(Commit(std::move(promise)));
       Acknowledge();
     }
-    RETURN_IF_ERROR(member_.store->BeginAdopting(position));
+    RETURN_IF_ERROR(member_.store->BeginInstalling(position));
     Acknowledge();
     now_.reset = position;
-    RETURN_IF_ERROR((*member_.machine)->Adopt(snapshot));
+    RETURN_IF_ERROR((*member_.machine)->InstallSnapshot(snapshot));
     now_.flushed = index;
     Acknowledge();
     now_.reset.reset();
@@ -353,7 +353,7 @@ class Workload {
     reset.reset = position;
     RETURN_IF_ERROR(Commit(std::move(reset)));
     applied_ = committed_ = held_ = index;
-    ++adoptions_;
+    ++installations_;
     return absl::OkStatus();
   }
   absl::Status Restart() {
@@ -369,7 +369,7 @@ class Workload {
     if (draw < 75) return Apply();
     if (draw < 84) return FlushAndDrop();
     if (draw < 87) return TakeSnapshot();
-    if (draw < 90) return Adopt();
+    if (draw < 90) return InstallSnapshot();
     if (draw < 92) return Restart();
     return member_.floor->Raise(committed_, *member_.store);
   }
@@ -383,7 +383,7 @@ class Workload {
   Index held_ = 1;  // The log holds the committed entries up to here.
   Index committed_ = 0;
   Index applied_ = 0;
-  size_t adoptions_ = 0;
+  size_t installations_ = 0;
   Member member_;
 };
 
@@ -446,7 +446,7 @@ TEST_CASE("a member recovers log, floor and state after a power cut at any point
   INFO(kv::Describe(ran));
   REQUIRE(ran.ok());
   workload.Close();
-  CHECK(workload.adoptions() > 0);
+  CHECK(workload.installations() > 0);
   const CutCount count =
       CutEverywhere(fmt::format("member, seed {}", seed), disk.trace(), seed, stride,
                     [&](FaultDisk& after, size_t operations) -> Verdict {
@@ -469,7 +469,7 @@ TEST_CASE("a member recovers log, floor and state after a power cut at any point
   std::cout << fmt::format(
       "member, seed {}: {} operations, {} adoptions, {} cuts, {} of them "
       "twice\n",
-      seed, disk.operations(), workload.adoptions(), count.cuts, count.nested);
+      seed, disk.operations(), workload.installations(), count.cuts, count.nested);
 }
 
 TEST_CASE("a member whose state overtakes its log recovers after a power cut at any point") {

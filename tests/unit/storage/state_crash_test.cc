@@ -142,7 +142,7 @@ class StateWorkload {
     now_.snapshot = now_.current;
     return absl::OkStatus();
   }
-  absl::Status Adopt() {
+  absl::Status InstallSnapshot() {
     if (now_.snapshot == 0) return absl::OkStatus();
     const uint64_t position = std::exchange(now_.snapshot, 0);
     Acknowledge();
@@ -169,7 +169,7 @@ class StateWorkload {
     if (draw < 82) return WriteBatch();
     if (draw < 90) return Flush();
     if (draw < 96) return TakeSnapshot();
-    return Adopt();
+    return InstallSnapshot();
   }
 
   FaultDisk& disk_;

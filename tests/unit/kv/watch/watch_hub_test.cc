@@ -230,9 +230,9 @@ class Member {
   void FollowBySnapshot() {
     if (followed_ == first_.entries().size()) return;
     const std::string path = fmt::format("{}/copy", second_.path());
-    auto snapshot = first_.machine().Take(path);
+    auto snapshot = first_.machine().CreateSnapshot(path);
     REQUIRE(snapshot.ok());
-    REQUIRE(second_.machine().Adopt(*snapshot).ok());
+    REQUIRE(second_.machine().InstallSnapshot(*snapshot).ok());
     followed_ = first_.entries().size();
   }
 

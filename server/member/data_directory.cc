@@ -459,7 +459,7 @@ bool DataDirectory::CheckSmallFiles() {
   const auto identity = cluster::ReadIdentity(env_, Path("identity"));
   absl::Status status = identity.status();
   if (status.ok() && !*identity) status = absl::DataLossError(Path("identity") + " is missing");
-  status.Update(Floor::ReadOwner(env_, Path(kFloorFile)).status());
+  status.Update(LogWatermark::ReadOwner(env_, Path(kWatermarkFile)).status());
   if (absl::IsDataLoss(status)) OnLogDamage(status);
   return status.ok();
 }

@@ -46,7 +46,8 @@ absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
   if (read.ok()) facts.identity = read->value_or(cluster::Identity());
   if (!facts.has_member || !IsDamage(read.status())) return read.status();
   facts.identity_error = read.status();
-  const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env, storage.Path(kFloorFile));
+  const absl::StatusOr<LogWatermark::Owner> owner =
+      LogWatermark::ReadOwner(env, storage.Path(kWatermarkFile));
   if (IsTransientDiskError(owner.status())) return owner.status();
   if (!owner.ok()) {
     return WithTagsOf(read.status(),
@@ -140,9 +141,10 @@ absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& l
   ASSIGN_OR_RETURN(contents, data.log->Load());
   if (!log.create_if_missing && contents.empty())
     return absl::DataLossError("the Raft log in " + path + " has lost all its entries");
-  const Floor::Owner owner{.cluster_id = identity.cluster_id, .member_id = identity.member_id};
-  ASSIGN_OR_RETURN(data.floor,
-                   Floor::Open(state.env, path + "/FLOOR", owner, contents, log.read_only));
+  const LogWatermark::Owner owner{.cluster_id = identity.cluster_id,
+                                  .member_id = identity.member_id};
+  ASSIGN_OR_RETURN(data.watermark,
+                   LogWatermark::Open(state.env, path + "/FLOOR", owner, contents, log.read_only));
   return absl::OkStatus();
 }
 
@@ -183,7 +185,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   }
   data.machine = *std::move(machine);
   auto stored = data.log_error.ok()
-                    ? LoadStoredState(id, contents, *data.log, *data.floor, *data.machine)
+                    ? LoadStoredState(id, contents, *data.log, *data.watermark, *data.machine)
                     : data.log_error;
   data.log_error = stored.status();
   if (!stored.ok()) COVER("repair.log_is_damaged_at_start");

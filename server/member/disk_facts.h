@@ -27,7 +27,7 @@ inline constexpr char kRefusedOrdersFile[] = "refused-orders";
 inline constexpr char kRefusedOrdersKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
 inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has fetched it.
-inline constexpr char kFloorFile[] = "member/log/FLOOR";
+inline constexpr char kWatermarkFile[] = "member/log/FLOOR";
 
 // Where a member's data is, and how much memory its databases may use.
 struct StorageOptions {
@@ -60,7 +60,7 @@ struct MemberData {
   absl::Status log_error;    // After damage, `stored` has the entries that remain.
   absl::Status state_error;  // After an error, `machine` is a placeholder or null.
   std::unique_ptr<LogStore> log;
-  std::unique_ptr<Floor> floor;
+  std::unique_ptr<LogWatermark> watermark;
   raft::StoredState stored;
   std::unique_ptr<KvMachine> machine;
   cluster::Unconfirmed unconfirmed{};  // Only a single voter has any.

@@ -143,7 +143,7 @@ void Node::MakeReplica(MemberData data) {
   parts.machine = machine_.get();
   parts.env = context_.env;
   parts.log_store = std::move(data.log);
-  parts.floor = std::move(data.floor);
+  parts.watermark = std::move(data.watermark);
   parts.fatal = [this](const absl::Status& error) { context_.Fail(error); };
   parts.processor_load = config_.processor_load;
   parts.wall_clock = config_.member.now;

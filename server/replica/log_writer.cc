@@ -15,7 +15,7 @@ namespace {
 constexpr size_t kCommitBytesMax = size_t{8} << 20;
 constexpr uint64_t kBufferBytesKept = uint64_t{4} << 20;
 constexpr uint64_t kDroppedPerLeft = 6;
-constexpr absl::Duration kFloorPeriod = absl::Milliseconds(200);
+constexpr absl::Duration kWatermarkPeriod = absl::Milliseconds(200);
 constexpr absl::Duration kSlowSync = absl::Seconds(1);
 
 size_t EntryBytes(const LogUpdate& update) {
@@ -28,7 +28,7 @@ size_t EntryBytes(const LogUpdate& update) {
 
 LogWriter::LogWriter(ReplicaParts& parts, Done done)
     : store_(std::move(parts.log_store)),
-      floor_(std::move(parts.floor)),
+      floor_(std::move(parts.watermark)),
       parts_(parts),
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",
@@ -36,7 +36,7 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
   // Update the watermark even if nothing is written, because existing entries may still commit.
   loop_->Post([this] {
     loop_->AssertCurrent();
-    RaiseFloorLater();
+    RaiseWatermarkLater();
   });
 }
 
@@ -69,7 +69,7 @@ void LogWriter::CommitQueued() {
 
   if (!updates.empty()) {
     absl::Duration begun = parts_.runtime->Uptime();
-    if (!Succeeded(floor_->LowerFor(updates), "lowering the log's floor")) return;
+    if (!Succeeded(watermark_->LowerFor(updates), "lowering the log's floor")) return;
     if (!Succeeded(store_->Commit(updates), "writing the log")) return;
     absl::Duration took = parts_.runtime->Uptime() - begun;
     if (parts_.metrics.log_synced) parts_.metrics.log_synced(took, entries, bytes);
@@ -80,26 +80,26 @@ void LogWriter::CommitQueued() {
   }
   meter_.End(/*synced=*/!updates.empty());
   done_(std::move(writes));
-  RaiseFloorLater();
+  RaiseWatermarkLater();
   if (!queued_.empty()) loop_->Post([] {});  // The next batch writes the rest.
 }
 
-void LogWriter::RaiseFloorLater() {
-  if (floor_due_) return;
-  floor_due_ = true;
-  loop_->PostAfter(kFloorPeriod, [this] {
+void LogWriter::RaiseWatermarkLater() {
+  if (watermark_due_) return;
+  watermark_due_ = true;
+  loop_->PostAfter(kWatermarkPeriod, [this] {
     loop_->AssertCurrent();
-    floor_due_ = false;
-    RaiseFloor();
+    watermark_due_ = false;
+    RaiseWatermark();
     // No write may follow, so repeat until the watermark records the last entry as committed.
-    if (!failed_ && floor_->mark().commit < store_->last().index) RaiseFloorLater();
+    if (!failed_ && watermark_->mark().commit < store_->last().index) RaiseWatermarkLater();
   });
 }
 
-void LogWriter::RaiseFloor() {
+void LogWriter::RaiseWatermark() {
   if (failed_) return;
   const absl::Duration begun = parts_.runtime->Uptime();
-  Succeeded(floor_->Raise(commit_, *store_), "writing the log's floor");
+  Succeeded(watermark_->Raise(commit_, *store_), "writing the log's floor");
   meter_.Exclude(parts_.runtime->Uptime() - begun);
 }
 
@@ -108,7 +108,7 @@ void LogWriter::ProbeDisk() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     meter_.Begin();
-    const bool synced = !failed_ && Succeeded(floor_->Rewrite(), "writing the log's floor");
+    const bool synced = !failed_ && Succeeded(watermark_->Rewrite(), "writing the log's floor");
     meter_.End(synced);
   });
 }
@@ -164,7 +164,7 @@ void LogWriter::Close(Index commit, Loop::Task closed) {
     loop_->AssertCurrent();
     commit_ = commit;
     while (!queued_.empty() && !failed_) CommitQueued();
-    RaiseFloor();
+    RaiseWatermark();
     std::move(closed)();
   });
 }

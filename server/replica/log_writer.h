@@ -58,16 +58,16 @@ class LogWriter {
 
  private:
   void CommitQueued();
-  void RaiseFloor() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
-  void RaiseFloorLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void RaiseWatermark() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void RaiseWatermarkLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   // Returns false if the disk failed, now or earlier. `what` describes the operation.
   bool Succeeded(const absl::Status& status, std::string_view what)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
 
   const std::unique_ptr<LogStore> store_ ABSL_PT_GUARDED_BY(*loop_);
-  const std::unique_ptr<Floor> floor_ ABSL_PT_GUARDED_BY(*loop_);
+  const std::unique_ptr<LogWatermark> watermark_ ABSL_PT_GUARDED_BY(*loop_);
   std::vector<raft::Write> queued_ ABSL_GUARDED_BY(*loop_);
-  bool floor_due_ ABSL_GUARDED_BY(*loop_) = false;
+  bool watermark_due_ ABSL_GUARDED_BY(*loop_) = false;
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;
 
   std::atomic<Index> commit_ = 0;

@@ -16,8 +16,8 @@
 #include "server/replica/network.h"
 #include "server/replica/state_machine.h"
 #include "server/replica/vitals.h"
-#include "storage/log/floor.h"
 #include "storage/log/log_store.h"
+#include "storage/log/log_watermark.h"
 
 namespace kv {
 
@@ -62,7 +62,7 @@ struct ReplicaParts {
   StateMachine* machine = nullptr;
   rocksdb::Env* env = nullptr;          // The file system of ReplicaOptions::data_dir.
   std::unique_ptr<LogStore> log_store;  // The LogWriter takes this and the watermark.
-  std::unique_ptr<Floor> floor;
+  std::unique_ptr<LogWatermark> watermark;
   // Called after a disk failure, and must exit the process. If it returns, the replica acknowledges
   // nothing more. By default it logs the message and aborts.
   std::function<void(const absl::Status& error)> fatal;

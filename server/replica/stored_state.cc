@@ -20,7 +20,7 @@ bool WasAppliedAhead(MemberId self, Position last, const StateMachine& machine) 
 }  // namespace
 
 absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Contents contents,
-                                                  LogStore& store, Floor& floor,
+                                                  LogStore& store, LogWatermark& watermark,
                                                   const StateMachine& machine) {
   Position applied = machine.applied();
   if (contents.hard_state.term < applied.term) {
@@ -38,7 +38,7 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
                              .base_members = machine.members(),
                              .entries = std::move(contents.entries),
                              .applied = applied.index,
-                             .commit = floor.mark().commit};
+                             .commit = watermark.mark().commit};
   }
   const bool was_installing = contents.installing == applied;
   if (was_installing || WasAppliedAhead(self, contents.last(), machine)) {
@@ -49,7 +49,7 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
     }
     std::vector<LogUpdate> updates(1);
     updates[0].reset = applied;
-    RETURN_IF_ERROR(floor.LowerFor(updates));
+    RETURN_IF_ERROR(watermark.LowerFor(updates));
     RETURN_IF_ERROR(store.Commit(updates));
     return raft::StoredState{.hard_state = contents.hard_state,
                              .base = applied,

@@ -9,8 +9,8 @@
 #include "absl/status/statusor.h"
 #include "server/raft/core.h"
 #include "server/replica/state_machine.h"
-#include "storage/log/floor.h"
 #include "storage/log/log_store.h"
+#include "storage/log/log_watermark.h"
 
 namespace kv {
 
@@ -20,8 +20,8 @@ namespace kv {
 // position. Otherwise returns DataLoss. Call it before the loops start, with `contents` read from
 // `store` and checked by LogWatermark::Open.
 absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Contents contents,
-                                          LogStore& store, Floor& floor,
-                                          const StateMachine& machine);
+                                                  LogStore& store, LogWatermark& watermark,
+                                                  const StateMachine& machine);
 
 // Returns the newest configuration in the log, committed or not.
 raft::Members NewestMembers(const raft::StoredState& stored);

@@ -666,8 +666,8 @@ void Cluster::MakeMember(Host& host) {
     LogStore log(*std::move(opened));
     const auto contents = log.Load();
     must(contents.status());
-    must(Floor::Open(env, log_path + "/FLOOR", {.cluster_id = cluster_id_, .member_id = host.id},
-                     *contents)
+    must(LogWatermark::Open(env, log_path + "/FLOOR",
+                            {.cluster_id = cluster_id_, .member_id = host.id}, *contents)
              .status());
     LogUpdate begin;
     begin.hard_state = HardState{.term = cluster::kFoundingPosition.term, .vote = 0};

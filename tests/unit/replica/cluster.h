@@ -75,7 +75,8 @@ class Cluster {
     founding[0].hard_state = HardState{.term = 1, .vote = 0};
     founding[0].reset = Position{.index = 1, .term = 1};
     // The floor file is made beside the empty log, as a member does when it is founded.
-    KV_CHECK(Floor::Open(rocksdb::Env::Default(), FloorPath(member), OwnerOf(id), {}).ok());
+    KV_CHECK(
+        LogWatermark::Open(rocksdb::Env::Default(), WatermarkPath(member), OwnerOf(id), {}).ok());
     KV_CHECK(store->Commit(founding).ok());
     return member;
   }
@@ -86,10 +87,11 @@ class Cluster {
     auto store = std::make_unique<LogStore>(std::make_unique<MemoryDatabase>(&member.disk));
     absl::StatusOr<LogStore::Contents> contents = store->Load();
     KV_CHECK(contents.ok(), Describe(contents.status()));
-    auto floor = Floor::Open(rocksdb::Env::Default(), FloorPath(member), OwnerOf(id), *contents);
-    KV_CHECK(floor.ok(), Describe(floor.status()));
+    auto watermark =
+        LogWatermark::Open(rocksdb::Env::Default(), WatermarkPath(member), OwnerOf(id), *contents);
+    KV_CHECK(watermark.ok(), Describe(watermark.status()));
     absl::StatusOr<raft::StoredState> found =
-        LoadStoredState(id, *std::move(contents), *store, **floor, *member.machine);
+        LoadStoredState(id, *std::move(contents), *store, **watermark, *member.machine);
     KV_CHECK(found.ok(), Describe(found.status()));
     member.network = std::make_unique<FakeNetwork>(&board, id, member.directory);
     Replica::Parts parts;
@@ -98,7 +100,7 @@ class Cluster {
     parts.machine = member.machine.get();
     parts.env = rocksdb::Env::Default();
     parts.log_store = std::move(store);
-    parts.floor = *std::move(floor);
+    parts.watermark = *std::move(watermark);
     parts.wall_clock = member.wall_clock;
     parts.fatal = [&member](const absl::Status& error) {
       member.fatal.emplace_back(kv::Message(error));
@@ -179,8 +181,8 @@ class Cluster {
   std::map<MemberId, Member> members;
 
  private:
-  static std::string FloorPath(const Member& member) { return member.directory + "/FLOOR"; }
-  static Floor::Owner OwnerOf(MemberId id) { return {.cluster_id = 7, .member_id = id}; }
+  static std::string WatermarkPath(const Member& member) { return member.directory + "/FLOOR"; }
+  static LogWatermark::Owner OwnerOf(MemberId id) { return {.cluster_id = 7, .member_id = id}; }
 
   TemporaryDirectory scratch_;
   raft::Members founders_;

@@ -20,9 +20,9 @@ struct Sole {
     auto store = std::make_unique<LogStore>(std::make_unique<test::MemoryDatabase>(&disk));
     absl::StatusOr<LogStore::Contents> contents = store->Load();
     REQUIRE(contents.ok());
-    auto floor = Floor::Open(rocksdb::Env::Default(), scratch.path("FLOOR"),
-                             {.cluster_id = 7, .member_id = 1}, *contents);
-    REQUIRE(floor.ok());
+    auto watermark = LogWatermark::Open(rocksdb::Env::Default(), scratch.path("FLOOR"),
+                                        {.cluster_id = 7, .member_id = 1}, *contents);
+    REQUIRE(watermark.ok());
     std::vector<LogUpdate> founding(1);
     founding[0].hard_state = HardState{.term = 1, .vote = 0};
     founding[0].reset = Position{.index = 1, .term = 1};
@@ -33,7 +33,7 @@ struct Sole {
     parts.machine = &machine;
     parts.env = rocksdb::Env::Default();
     parts.log_store = std::move(store);
-    parts.floor = *std::move(floor);
+    parts.watermark = *std::move(watermark);
     ReplicaOptions options;
     options.tick = absl::Milliseconds(5);
     options.data_dir = scratch.path();

@@ -14,17 +14,17 @@ struct Disk {
   test::MemoryDisk bytes;
   std::unique_ptr<LogStore> store;
   LogStore::Contents contents;
-  std::unique_ptr<Floor> floor;
+  std::unique_ptr<LogWatermark> watermark;
 
   void Open() {
     store = std::make_unique<LogStore>(std::make_unique<test::MemoryDatabase>(&bytes));
     absl::StatusOr<LogStore::Contents> loaded = store->Load();
     REQUIRE(loaded.ok());
     contents = *std::move(loaded);
-    auto opened = Floor::Open(rocksdb::Env::Default(), scratch.path("FLOOR"),
-                              {.cluster_id = 7, .member_id = 1}, contents);
+    auto opened = LogWatermark::Open(rocksdb::Env::Default(), scratch.path("FLOOR"),
+                                     {.cluster_id = 7, .member_id = 1}, contents);
     REQUIRE(opened.ok());
-    floor = *std::move(opened);
+    watermark = *std::move(opened);
   }
   // Entries 2..last of the terms given, after the founding position {1, 1}.
   void Write(std::vector<Term> terms) {
@@ -58,7 +58,7 @@ TEST_CASE("the log is replayed after the machine's position") {
   disk.Write({1, 1, 2, 2});
   disk.Open();
   auto machine = MachineAt({.index = 4, .term = 2});
-  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine);
   REQUIRE(found.ok());
   CHECK(found->applied == 4);
   CHECK(found->base == Position{.index = 1, .term = 1});
@@ -74,7 +74,7 @@ TEST_CASE("a crash after the machine adopted a snapshot resets the log to it") {
   REQUIRE(disk.store->BeginInstalling({.index = 9, .term = 2}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 2});
-  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine);
   REQUIRE(found.ok());
   CHECK(found->applied == 9);
   CHECK(found->base == Position{.index = 9, .term = 2});
@@ -82,7 +82,7 @@ TEST_CASE("a crash after the machine adopted a snapshot resets the log to it") {
   // The reset itself survives: the next start finds a log that begins there.
   disk.Open();
   CHECK(disk.contents.base == Position{.index = 9, .term = 2});
-  CHECK(LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine).ok());
+  CHECK(LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine).ok());
 }
 
 TEST_CASE("a crash before the machine adopted a snapshot changes nothing") {
@@ -92,7 +92,7 @@ TEST_CASE("a crash before the machine adopted a snapshot changes nothing") {
   REQUIRE(disk.store->BeginInstalling({.index = 9, .term = 2}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 3, .term = 1});
-  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine);
   REQUIRE(found.ok());
   CHECK(found->applied == 3);
   CHECK(found->entries.size() == 4);
@@ -104,7 +104,7 @@ TEST_CASE("a log that ends before the state is an error with both positions") {
   disk.Write({1, 1});
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 1});
-  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine);
   REQUIRE(!found.ok());
   CHECK(found.status().code() == absl::StatusCode::kDataLoss);
   std::string sentence(kv::Message(found.status()));
@@ -122,7 +122,7 @@ TEST_CASE("a state may be ahead of the log only if the member could apply withou
   const auto recover = [&disk](Term term, const raft::Members& members, uint32_t version) {
     const auto machine = MachineAt({.index = 9, .term = term}, members);
     machine->SetClusterVersion(version);
-    return LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine).status();
+    return LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine).status();
   };
   const raft::Members three = test::FoundersOf({1, 2, 3});
   CHECK(absl::IsDataLoss(recover(2, three, 1)));
@@ -142,7 +142,7 @@ TEST_CASE("a log with another term at the applied index does not match") {
   disk.Write({1, 1, 1, 1, 2});
   disk.Open();
   auto machine = MachineAt({.index = 4, .term = 2});
-  CHECK(!LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine).ok());
+  CHECK(!LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine).ok());
 }
 
 TEST_CASE("a state of a term that the log has never seen is an error") {
@@ -152,7 +152,7 @@ TEST_CASE("a state of a term that the log has never seen is an error") {
   REQUIRE(disk.store->BeginInstalling({.index = 9, .term = 3}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 3});
-  CHECK(!LoadStoredState(1, disk.contents, *disk.store, *disk.floor, *machine).ok());
+  CHECK(!LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine).ok());
 }
 
 }  // namespace kv

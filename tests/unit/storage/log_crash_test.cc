@@ -8,8 +8,8 @@
 #include <iostream>
 
 #include "base/status.h"
-#include "storage/log/floor.h"
 #include "storage/log/log_store.h"
+#include "storage/log/log_watermark.h"
 #include "tests/support/crash.h"
 #include "tests/support/fault_disk.h"
 #include "tests/support/seed.h"
@@ -17,7 +17,7 @@
 namespace kv::test {
 namespace {
 
-constexpr Floor::Owner kOwner{.cluster_id = 0xc, .member_id = 0xa};
+constexpr LogWatermark::Owner kOwner{.cluster_id = 0xc, .member_id = 0xa};
 
 // The expected or actual content of a log.
 struct Model {
@@ -69,7 +69,7 @@ bool Matches(const Model& found, const Model& expected) {
 
 struct OpenedLog {
   std::unique_ptr<LogStore> store;
-  std::unique_ptr<Floor> floor;
+  std::unique_ptr<LogWatermark> watermark;
   Model found;
 };
 
@@ -84,7 +84,8 @@ absl::StatusOr<OpenedLog> OpenLog(FaultDisk& disk, std::atomic<bool>* broken = n
   ASSIGN_OR_RETURN(auto database, OpenRocksDatabase(disk.env(), "/log", options));
   opened.store = std::make_unique<LogStore>(std::move(database));
   ASSIGN_OR_RETURN(LogStore::Contents contents, opened.store->Load());
-  ASSIGN_OR_RETURN(opened.floor, Floor::Open(disk.env(), "/log/FLOOR", kOwner, contents));
+  ASSIGN_OR_RETURN(opened.watermark,
+                   LogWatermark::Open(disk.env(), "/log/FLOOR", kOwner, contents));
   opened.found = ToModel(std::move(contents));
   return opened;
 }
@@ -115,7 +116,7 @@ class Workload {
     // So that everything above is covered by the floor.
     RETURN_IF_ERROR(Append(3, model_.last().index + 1));
     Acknowledge();
-    return log_.floor->Raise(model_.last().index, *log_.store);
+    return log_.watermark->Raise(model_.last().index, *log_.store);
   }
   void Close() { log_ = {}; }
 
@@ -144,7 +145,7 @@ class Workload {
     update.hard_state = model_.hard_state;
   }
   absl::Status Commit(std::vector<LogUpdate> updates) {
-    RETURN_IF_ERROR(log_.floor->LowerFor(updates));
+    RETURN_IF_ERROR(log_.watermark->LowerFor(updates));
     return log_.store->Commit(updates);
   }
 
@@ -207,8 +208,8 @@ class Workload {
     }
     if (draw < 88) return Drop();
     if (draw < 91) return InstallSnapshot();
-    return log_.floor->Raise(model_.base.index + dice_.Below(model_.entries.size() + 1),
-                             *log_.store);
+    return log_.watermark->Raise(model_.base.index + dice_.Below(model_.entries.size() + 1),
+                                 *log_.store);
   }
 
   FaultDisk& disk_;
@@ -243,13 +244,13 @@ std::string GoOn(OpenedLog opened, FaultDisk& disk) {
   Model expected = opened.found;
   expected.hard_state = *update.hard_state;
   expected.entries.push_back(update.entries[0]);
-  if (const auto status = opened.floor->LowerFor({&update, 1}); !status.ok()) {
+  if (const auto status = opened.watermark->LowerFor({&update, 1}); !status.ok()) {
     return kv::Describe(status);
   }
   if (const auto status = opened.store->Commit({&update, 1}); !status.ok()) {
     return kv::Describe(status);
   }
-  if (const auto status = opened.floor->Raise(0, *opened.store); !status.ok()) {
+  if (const auto status = opened.watermark->Raise(0, *opened.store); !status.ok()) {
     return kv::Describe(status);
   }
   FaultDisk after(disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1));

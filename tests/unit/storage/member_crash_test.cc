@@ -27,7 +27,7 @@
 namespace kv::test {
 namespace {
 
-constexpr Floor::Owner kOwner{.cluster_id = 0xc, .member_id = 1};
+constexpr LogWatermark::Owner kOwner{.cluster_id = 0xc, .member_id = 1};
 constexpr Position kFounding{.index = 1, .term = 1};
 constexpr Index kLast = 260;
 
@@ -181,7 +181,7 @@ class Reference {
 
 struct Member {
   std::unique_ptr<LogStore> store;
-  std::unique_ptr<Floor> floor;
+  std::unique_ptr<LogWatermark> watermark;
   std::unique_ptr<OpenMachine> machine;
   raft::StoredState found;
 };
@@ -199,20 +199,22 @@ absl::StatusOr<Member> OpenMember(FaultDisk& disk, std::atomic<bool>* broken = n
   ASSIGN_OR_RETURN(auto database, OpenRocksDatabase(disk.env(), "/data/log", options));
   member.store = std::make_unique<LogStore>(std::move(database));
   ASSIGN_OR_RETURN(LogStore::Contents contents, member.store->Load());
-  ASSIGN_OR_RETURN(member.floor, Floor::Open(disk.env(), "/data/log/FLOOR", kOwner, contents));
+  ASSIGN_OR_RETURN(member.watermark,
+                   LogWatermark::Open(disk.env(), "/data/log/FLOOR", kOwner, contents));
   const bool founded = !contents.empty();
   ASSIGN_OR_RETURN(member.machine, OpenMachine::Open(disk, !founded, broken));
   if (!founded) {
     LogUpdate begin;
     begin.hard_state = HardState{.term = kFounding.term, .vote = 0};
     begin.reset = kFounding;
-    RETURN_IF_ERROR(member.floor->LowerFor({&begin, 1}));
+    RETURN_IF_ERROR(member.watermark->LowerFor({&begin, 1}));
     RETURN_IF_ERROR(member.store->Commit({&begin, 1}));
     contents.hard_state = *begin.hard_state;
     contents.base = kFounding;
   }
-  ASSIGN_OR_RETURN(member.found, LoadStoredState(kOwner.member_id, std::move(contents),
-                                                 *member.store, *member.floor, **member.machine));
+  ASSIGN_OR_RETURN(member.found,
+                   LoadStoredState(kOwner.member_id, std::move(contents), *member.store,
+                                   *member.watermark, **member.machine));
   return member;
 }
 
@@ -256,7 +258,7 @@ class Workload {
     steps_.push_back(now_);
   }
   absl::Status Commit(LogUpdate update) {
-    RETURN_IF_ERROR(member_.floor->LowerFor({&update, 1}));
+    RETURN_IF_ERROR(member_.watermark->LowerFor({&update, 1}));
     return member_.store->Commit({&update, 1});
   }
   void CutFrom(Index index) {
@@ -371,7 +373,7 @@ class Workload {
     if (draw < 87) return TakeSnapshot();
     if (draw < 90) return InstallSnapshot();
     if (draw < 92) return Restart();
-    return member_.floor->Raise(committed_, *member_.store);
+    return member_.watermark->Raise(committed_, *member_.store);
   }
 
   FaultDisk& disk_;
@@ -491,7 +493,7 @@ TEST_CASE("a member whose state overtakes its log recovers after a power cut at 
       REQUIRE(member.store->Commit({&unsynced, 1}).ok());
       unsynced.entries.clear();
       durable[disk.operations()] = index;
-      REQUIRE(member.floor->Raise(index, *member.store).ok());
+      REQUIRE(member.watermark->Raise(index, *member.store).ok());
     }
     member.machine->Apply({entry});
     member.machine->Work();

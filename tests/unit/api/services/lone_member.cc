@@ -57,16 +57,17 @@ std::unique_ptr<LogStore> OpenLog(const std::string& path) {
       Must(OpenRocksDatabase(rocksdb::Env::Default(), path, options)));
 }
 
-std::unique_ptr<Floor> OpenFloor(const std::string& log_path, const LogStore::Contents& contents) {
-  return Must(Floor::Open(rocksdb::Env::Default(), log_path + "/FLOOR",
-                          {.cluster_id = LoneMember::kClusterId, .member_id = LoneMember::kId},
-                          contents));
+std::unique_ptr<LogWatermark> OpenWatermark(const std::string& log_path,
+                                            const LogStore::Contents& contents) {
+  return Must(LogWatermark::Open(
+      rocksdb::Env::Default(), log_path + "/FLOOR",
+      {.cluster_id = LoneMember::kClusterId, .member_id = LoneMember::kId}, contents));
 }
 
 // Creates the same files as the founding of a cluster.
 void LayLog(const std::string& path) {
   const auto log = OpenLog(path);
-  OpenFloor(path, Must(log->Load()));
+  OpenWatermark(path, Must(log->Load()));
   LogUpdate begin;
   begin.hard_state = HardState{.term = kFounded.term, .vote = 0};
   begin.reset = kFounded;
@@ -94,10 +95,10 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   LayLog(log_path);
   auto log = OpenLog(log_path);
   LogStore::Contents contents = Must(log->Load());
-  auto floor = OpenFloor(log_path, contents);
+  auto watermark = OpenWatermark(log_path, contents);
   machine_ = Must(KvMachine::Open(std::move(machine)));
   raft::StoredState found =
-      Must(LoadStoredState(kId, std::move(contents), *log, *floor, *machine_));
+      Must(LoadStoredState(kId, std::move(contents), *log, *watermark, *machine_));
 
   Replica::Parts parts;
   parts.runtime = &runtime_;
@@ -105,7 +106,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   parts.machine = machine_.get();
   parts.env = env;
   parts.log_store = std::move(log);
-  parts.floor = std::move(floor);
+  parts.watermark = std::move(watermark);
   parts.fatal = [](const absl::Status& error) { throw std::runtime_error(error.ToString()); };
   parts.metrics = metrics_.ForReplica();
   parts.on_leader_change = [this](MemberId) { leases_->OnLeadership(); };

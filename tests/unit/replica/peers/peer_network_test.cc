@@ -783,9 +783,9 @@ TEST_CASE("three replicas on three ports commit proposals made on any of them") 
     auto store = std::make_unique<LogStore>(std::make_unique<test::MemoryDatabase>(&node->disk));
     absl::StatusOr<LogStore::Contents> contents = store->Load();
     REQUIRE(contents.ok());
-    auto floor = Floor::Open(rocksdb::Env::Default(), peer->scratch.path("FLOOR"),
-                             {.cluster_id = 7, .member_id = peer->id}, *contents);
-    REQUIRE(floor.ok());
+    auto watermark = LogWatermark::Open(rocksdb::Env::Default(), peer->scratch.path("FLOOR"),
+                                        {.cluster_id = 7, .member_id = peer->id}, *contents);
+    REQUIRE(watermark.ok());
     std::vector<LogUpdate> founding(1);
     founding[0].hard_state = HardState{.term = 1, .vote = 0};
     founding[0].reset = Position{.index = 1, .term = 1};
@@ -796,7 +796,7 @@ TEST_CASE("three replicas on three ports commit proposals made on any of them") 
     parts.machine = node->machine.get();
     parts.env = rocksdb::Env::Default();
     parts.log_store = std::move(store);
-    parts.floor = *std::move(floor);
+    parts.watermark = *std::move(watermark);
     ReplicaOptions options;
     options.data_dir = peer->scratch.path();
     raft::StoredState found{.hard_state = founding[0].hard_state.value(),

@@ -30,7 +30,7 @@ class RandomRWFile;
 
 namespace kv {
 
-class Floor {
+class LogWatermark {
  public:
   // The member that the log belongs to. Open rejects another member's watermark.
   struct Owner {
@@ -50,13 +50,13 @@ class Floor {
   // against it. `contents` is the result of LogStore::Load, and the log must not have changed
   // since. A missing file is created if the log is empty, and is an error otherwise. With
   // `read_only`, the file is never created or modified.
-  static absl::StatusOr<std::unique_ptr<Floor>> Open(rocksdb::Env* env, const std::string& path,
+  static absl::StatusOr<std::unique_ptr<LogWatermark>> Open(rocksdb::Env* env, const std::string& path,
                                                      Owner owner,
                                                      const LogStore::Contents& contents,
                                                      bool read_only = false);
   // Returns the owner that is recorded in the file. Fails if the file is missing or corrupt.
   static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
-  ~Floor();
+  ~LogWatermark();
 
   // Durably raises the watermark to the current end of `log`, unless it is already there. Entries
   // up to `commit` must be committed. Call it every 200 ms while the log changes, and on clean
@@ -73,7 +73,7 @@ class Floor {
   const Mark& mark() const { return mark_; }
 
  private:
-  Floor(rocksdb::Env* env, std::string path, Owner owner);
+  LogWatermark(rocksdb::Env* env, std::string path, Owner owner);
 
   absl::Status Read();
   absl::Status Create();

@@ -1,4 +1,4 @@
-#include "storage/log/floor.h"
+#include "storage/log/log_watermark.h"
 
 #include <rocksdb/env.h>
 
@@ -13,22 +13,22 @@
 namespace kv {
 namespace {
 
-constexpr std::string_view kFloorKind = "kvd floor";
+constexpr std::string_view kWatermarkKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // The size of a frame and eight integers.
 // Format 1 is rejected, because its `commit` could cover entries about to be overwritten.
-constexpr uint32_t kFloorFormat = 2;
+constexpr uint32_t kWatermarkFormat = 2;
 
 struct Slot {
   uint32_t format = 0;
   uint64_t sequence = 0;
-  Floor::Owner owner;
-  Floor::Mark mark;
+  LogWatermark::Owner owner;
+  LogWatermark::Mark mark;
 };
 
 absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin) {
   ASSIGN_OR_RETURN(const Record record,
-                   DecodeRecord(bytes.substr(0, kRecordBytes), kFloorKind, origin));
+                   DecodeRecord(bytes.substr(0, kRecordBytes), kWatermarkKind, origin));
   ByteReader reader(record.body);
   Slot slot;
   slot.sequence = reader.U64();
@@ -60,7 +60,7 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
     }  // Ignore other errors: they may come from a torn write, which leaves the other slot valid.
   }
   if (!newest) return DataLoss("{} is damaged: the checksums of both its slots are wrong", path);
-  if (newest->format < kFloorFormat) {
+  if (newest->format < kWatermarkFormat) {
     return FailedPrecondition(
         "{} was written by a release that is no longer supported; go through kvd 0.3.0 first, "
         "following its upgrade guide",
@@ -71,39 +71,42 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
 
 }  // namespace
 
-absl::StatusOr<Floor::Owner> Floor::ReadOwner(rocksdb::Env* env, const std::string& path) {
+absl::StatusOr<LogWatermark::Owner> LogWatermark::ReadOwner(rocksdb::Env* env,
+                                                            const std::string& path) {
   ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env, path));
   return newest.owner;
 }
 
-Floor::Floor(rocksdb::Env* env, std::string path, Owner owner)
+LogWatermark::LogWatermark(rocksdb::Env* env, std::string path, Owner owner)
     : env_(env), path_(std::move(path)), owner_(owner) {}
-Floor::~Floor() = default;
+LogWatermark::~LogWatermark() = default;
 
-absl::StatusOr<std::unique_ptr<Floor>> Floor::Open(rocksdb::Env* env, const std::string& path,
-                                                   Owner owner, const LogStore::Contents& contents,
-                                                   bool read_only) {
-  std::unique_ptr<Floor> floor(new Floor(env, path, owner));
+absl::StatusOr<std::unique_ptr<LogWatermark>> LogWatermark::Open(rocksdb::Env* env,
+                                                                 const std::string& path,
+                                                                 Owner owner,
+                                                                 const LogStore::Contents& contents,
+                                                                 bool read_only) {
+  std::unique_ptr<LogWatermark> floor(new LogWatermark(env, path, owner));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (exists) {
     // If the last process died in Write, the newest slot may be visible but not durable. Sync it,
     // so that a power loss cannot undo it after it was used.
     if (!read_only) RETURN_IF_ERROR(SyncFile(env, path));
-    RETURN_IF_ERROR(floor->Read());
-    RETURN_IF_ERROR(floor->Check(contents));
+    RETURN_IF_ERROR(watermark->Read());
+    RETURN_IF_ERROR(watermark->Check(contents));
   } else if (contents.empty() && !read_only) {
-    RETURN_IF_ERROR(floor->Create());
+    RETURN_IF_ERROR(watermark->Create());
   } else {
     return DataLoss("{} is missing, but the Raft log beside it ends at index {} (term {})", path,
                     contents.last().index, contents.last().term);
   }
-  if (read_only) return floor;
-  RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &floor->file_, rocksdb::EnvOptions()),
+  if (read_only) return watermark;
+  RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &watermark->file_, rocksdb::EnvOptions()),
                             fmt::format("cannot open {}", path)));
-  return floor;
+  return watermark;
 }
 
-absl::Status Floor::Raise(Index commit, const LogStore& log) {
+absl::Status LogWatermark::Raise(Index commit, const LogStore& log) {
   const Mark next{.term = log.hard_state().term,
                   .vote = log.hard_state().vote,
                   .commit = std::max(mark_.commit, std::min(commit, log.last().index)),
@@ -112,7 +115,7 @@ absl::Status Floor::Raise(Index commit, const LogStore& log) {
   return Write(next);
 }
 
-absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
+absl::Status LogWatermark::LowerFor(std::span<const LogUpdate> updates) {
   Mark next = mark_;
   const auto lower_to = [&next](Index index) {
     next.commit = std::min(next.commit, index);
@@ -133,7 +136,7 @@ absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
   return Write(next);
 }
 
-absl::Status Floor::Read() {
+absl::Status LogWatermark::Read() {
   ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env_, path_));
   if (newest.owner != owner_) {
     return FailedPrecondition(
@@ -147,14 +150,14 @@ absl::Status Floor::Read() {
   return absl::OkStatus();
 }
 
-absl::Status Floor::Create() {
+absl::Status LogWatermark::Create() {
   sequence_ = 2;
   std::string bytes = EncodeSlot(mark_, 2);
   bytes += EncodeSlot(mark_, 1);
   return WriteFileAtomically(env_, path_, bytes);
 }
 
-absl::Status Floor::Check(const LogStore::Contents& contents) const {
+absl::Status LogWatermark::Check(const LogStore::Contents& contents) const {
   const Position last = contents.last();
   if (last.index < mark_.commit || last.index < mark_.last.index) {
     return DataLoss(
@@ -186,7 +189,7 @@ absl::Status Floor::Check(const LogStore::Contents& contents) const {
   return absl::OkStatus();
 }
 
-absl::Status Floor::Write(const Mark& mark) {
+absl::Status LogWatermark::Write(const Mark& mark) {
   if (file_ == nullptr) return absl::OkStatus();  // Opened read-only.
   const uint64_t sequence = sequence_ + 1;
   const std::string slot = EncodeSlot(mark, sequence);
@@ -199,8 +202,8 @@ absl::Status Floor::Write(const Mark& mark) {
   return absl::OkStatus();
 }
 
-std::string Floor::EncodeSlot(const Mark& mark, uint64_t sequence) const {
-  Record record{.kind = std::string(kFloorKind), .format = kFloorFormat};
+std::string LogWatermark::EncodeSlot(const Mark& mark, uint64_t sequence) const {
+  Record record{.kind = std::string(kWatermarkKind), .format = kWatermarkFormat};
   for (const uint64_t field : {sequence, owner_.cluster_id, owner_.member_id, mark.term, mark.vote,
                                mark.commit, mark.last.index, mark.last.term}) {
     PutU64(record.body, field);

@@ -22,7 +22,7 @@ set_target_properties(kvd_failpoints PROPERTIES
 # The same program as later releases, for tests/system/upgrade. kvd_next has one more machine version.
 # kvd_after_next has two more, and has dropped those of kvd.
 foreach(program kvd_next kvd_after_next)
-  add_executable(${program} EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main> kv/machine_version.cc)
+  add_executable(${program} EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main> kv/cluster_version.cc)
   string(TOUPPER ${program} macro)
   target_compile_definitions(${program} PRIVATE ${macro})
   target_link_libraries(${program} PRIVATE kv_flags kv_app kv_allocator)

@@ -16,7 +16,7 @@ enum Kind : int;
 
 namespace kv {
 
-// `min_version` is the lowest machine version that can apply the command (machine_version.h).
+// `min_version` is the lowest machine version that can apply the command (cluster_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
 // Returns a no-op command whose log entry is always recorded in the Lineage (mvcc/lineage.h).

@@ -234,7 +234,7 @@ absl::StatusOr<KvBackend::Copied> KvBackend::Copy(const std::string& path) {
 absl::StatusOr<KvBackend::Copied> KvBackend::AddManifest(const View& view,
                                                          const std::string& path) {
   ASSIGN_OR_RETURN(const StateMetadata metadata,
-                   StateMetadata::Read(view, options_.machine_version));
+                   StateMetadata::Read(view, options_.max_cluster_version));
   absl::StatusOr<Snapshot> snapshot = WriteManifest(
       options_.env, path, view.applied_state().applied, raft::Encode(metadata.members));
   CheckSourceFiles(snapshot.status());

@@ -65,7 +65,7 @@ class KvBackend {
   struct Copied {
     Snapshot snapshot;
     AppliedState head;
-    uint32_t cluster_version = kInitialMachineVersion;
+    uint32_t cluster_version = kInitialClusterVersion;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
   // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.

@@ -78,12 +78,12 @@ std::string EncodeVersion(uint32_t version) {
 absl::Status CreateMvcc(Database& database, Position at, const raft::Members& members) {
   return Mvcc::Create(database, at,
                       {{std::string(kMembersRow), raft::Encode(members)},
-                       {std::string(kClusterVersionRow), EncodeVersion(kInitialMachineVersion)}});
+                       {std::string(kClusterVersionRow), EncodeVersion(kInitialClusterVersion)}});
 }
 
 absl::Status CheckBlank(const KvMachineOptions& options) {
   ASSIGN_OR_RETURN(const auto version,
-                   StateDirectory::ReadMachineVersion(options.env, options.data_dir));
+                   StateDirectory::ReadClusterVersion(options.env, options.data_dir));
   if (!version) return absl::OkStatus();
   return AlreadyExists("{} already contains the state of a member; use an empty data directory",
                        options.data_dir);
@@ -178,7 +178,7 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
   RETURN_IF_ERROR(CreateMvcc(*database, at, members));
   database.reset();
-  return directory.Switch(kInitialMachineVersion);
+  return directory.Switch(kInitialClusterVersion);
 }
 
 absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Position at,
@@ -206,7 +206,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                                {std::string(kRestoreRecordRow), record.Encode()}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> map, OpenMvcc(options, database));
   ASSIGN_OR_RETURN(const StateMetadata metadata,
-                   StateMetadata::Read(map->Latest(), options.machine_version));
+                   StateMetadata::Read(map->Latest(), options.max_cluster_version));
   // OpenMvcc wrote to the database. Flush before Switch makes it the current state.
   RETURN_IF_ERROR(map->Flush());
   return directory.Switch(metadata.cluster_version);
@@ -218,9 +218,9 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
   ASSIGN_OR_RETURN(StateMetadata metadata,
-                   StateMetadata::Read(map->Latest(), options.machine_version));
+                   StateMetadata::Read(map->Latest(), options.max_cluster_version));
   // Record the version in the STATE file, which lacks it after OpenSnapshot or a manual edit.
-  RETURN_IF_ERROR(directory.RaiseMachineVersion(metadata.cluster_version));
+  RETURN_IF_ERROR(directory.RaiseClusterVersion(metadata.cluster_version));
   return std::unique_ptr<KvMachine>(
       new KvMachine(std::move(options), std::move(directory), std::move(map), std::move(metadata)));
 }
@@ -235,7 +235,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineO
   RETURN_IF_ERROR(CreateMvcc(*database, at, members));
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
   ASSIGN_OR_RETURN(StateMetadata metadata,
-                   StateMetadata::Read(map->Latest(), options.machine_version));
+                   StateMetadata::Read(map->Latest(), options.max_cluster_version));
   return std::unique_ptr<KvMachine>(
       new KvMachine(std::move(options), std::move(directory), std::move(map), std::move(metadata)));
 }
@@ -244,7 +244,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOpti
                                                                    const Snapshot& snapshot) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(directory.Link(snapshot).status());
-  RETURN_IF_ERROR(directory.Switch(kInitialMachineVersion));
+  RETURN_IF_ERROR(directory.Switch(kInitialClusterVersion));
   RETURN_IF_ERROR(RemoveDirectory(options.env, snapshot.path));
   return Open(std::move(options));
 }
@@ -467,7 +467,7 @@ Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
 absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
-  RETURN_IF_ERROR(CheckFormat(command, options_.machine_version));
+  RETURN_IF_ERROR(CheckFormat(command, options_.max_cluster_version));
   // Only the leader may propose these two: CLUSTER_VERSION stops outdated members, and
   // DECLARE_USERS needs the consent of a quorum.
   const bool of_leader = command->kind == kvd::internal::CLUSTER_VERSION ||
@@ -499,9 +499,9 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
   if (request.version() > pending_.cluster_version) {
     // Update the STATE file before the database, so that a crash never leaves the database newer. A
     // release that is too old then sees the version in STATE and refuses to start.
-    RequireDisk(directory_.RaiseMachineVersion(request.version()));
+    RequireDisk(directory_.RaiseClusterVersion(request.version()));
     const absl::Status supported =
-        CheckCanApply("the cluster", request.version(), options_.machine_version);
+        CheckCanApply("the cluster", request.version(), options_.max_cluster_version);
     KV_CHECK(supported.ok(), Message(supported));
     pending_.cluster_version = request.version();
     batch.SetMetadata(kClusterVersionRow, EncodeVersion(request.version()));
@@ -579,7 +579,7 @@ absl::Status KvMachine::InstallSnapshot(const Snapshot& snapshot) {
         applied.term);
   }
   ASSIGN_OR_RETURN(StateMetadata metadata,
-                   StateMetadata::Read(next->Latest(), options_.machine_version));
+                   StateMetadata::Read(next->Latest(), options_.max_cluster_version));
   ASSIGN_OR_RETURN(const auto sources, next->Latest().GetMetadata(kSourcesRow));
   RETURN_IF_ERROR(
       next->SetLocalMetadata(kSourcesRow, sources.value_or("") + EncodeU64(snapshot.sender)));

@@ -11,8 +11,8 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "base/keyed_hash.h"
+#include "server/kv/cluster_version.h"
 #include "server/kv/lease_commands.h"
-#include "server/kv/machine_version.h"
 #include "server/kv/state_damage.h"
 #include "server/kv/state_directory.h"
 
@@ -20,8 +20,9 @@ namespace kv {
 
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
-  std::string data_dir;                        // Must exist. See state_directory.h for its layout.
-  uint32_t machine_version = kMachineVersion;  // The member stops if the cluster needs a newer one.
+  std::string data_dir;  // Must exist. See state_directory.h for its layout.
+  uint32_t max_cluster_version =
+      kMaxClusterVersion;  // The member stops if the cluster needs a newer one.
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;
   size_t record_cache_bytes = size_t{52} << 20;

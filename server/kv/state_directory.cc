@@ -8,7 +8,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "base/text.h"
-#include "server/kv/machine_version.h"
+#include "server/kv/cluster_version.h"
 #include "storage/disk/files.h"
 
 namespace kv {
@@ -58,29 +58,29 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
     return DataLoss(
         "{} is damaged: it does not contain the name of a state directory and its version", path);
   }
-  return State{.name = name, .machine_version = *version};
+  return State{.name = name, .cluster_version = *version};
 }
 
-absl::Status StateDirectory::WriteStateFile(State& state, uint32_t machine_version) {
+absl::Status StateDirectory::WriteStateFile(State& state, uint32_t cluster_version) {
   // A member that replays an old log passes through versions that its next start would refuse.
-  machine_version = std::max(machine_version, kOldestMachineVersion);
-  const std::string version = VersionSuffix(machine_version);
+  cluster_version = std::max(cluster_version, kMinClusterVersion);
+  const std::string version = VersionSuffix(cluster_version);
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));
-  state.machine_version = machine_version;
+  state.cluster_version = cluster_version;
   return absl::OkStatus();
 }
 
-absl::StatusOr<std::optional<uint32_t>> StateDirectory::ReadMachineVersion(
+absl::StatusOr<std::optional<uint32_t>> StateDirectory::ReadClusterVersion(
     rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const State state, ReadStateFile(env, data_dir));
   if (state.name.empty()) return std::nullopt;
-  return state.machine_version;
+  return state.cluster_version;
 }
 
-absl::Status StateDirectory::RaiseMachineVersion(uint32_t machine_version) {
+absl::Status StateDirectory::RaiseClusterVersion(uint32_t cluster_version) {
   KV_CHECK(current_ != nullptr, "there is no current state");
-  if (machine_version <= current_->machine_version || options_.read_only) return absl::OkStatus();
-  return WriteStateFile(*current_, machine_version);
+  if (cluster_version <= current_->cluster_version || options_.read_only) return absl::OkStatus();
+  return WriteStateFile(*current_, cluster_version);
 }
 
 absl::Status StateDirectory::RemoveOthers(const std::string& kept) const {
@@ -131,7 +131,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenAt(name));
   if (!options_.read_only) RETURN_IF_ERROR(RemoveOthers(name));
   current_ = std::move(next_);
-  current_->machine_version = state.machine_version;
+  current_->cluster_version = state.cluster_version;
   return database;
 }
 
@@ -167,10 +167,10 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Link(const Snapshot& s
   return OpenAt(NameOf(1));
 }
 
-absl::Status StateDirectory::Switch(uint32_t machine_version) {
+absl::Status StateDirectory::Switch(uint32_t cluster_version) {
   KV_CHECK(next_ != nullptr, "there is no new state directory");
   RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
-  RETURN_IF_ERROR(WriteStateFile(*next_, machine_version));
+  RETURN_IF_ERROR(WriteStateFile(*next_, cluster_version));
   if (current_ != nullptr) *current_->replaced = true;
   current_ = std::move(next_);
   return absl::OkStatus();

@@ -6,7 +6,7 @@
 //
 // Only the directory that STATE names is valid. Others are left over from a crash; the next start
 // removes them. STATE is replaced by rename. The version that this class writes is never below that
-// of the database, or below kOldestMachineVersion. Not thread-safe.
+// of the database, or below kMinClusterVersion. Not thread-safe.
 #pragma once
 
 #include <atomic>
@@ -38,11 +38,11 @@ class StateDirectory {
 
   // The machine version that STATE in `data_dir` names; nothing if there is no STATE. Opens no
   // database and changes nothing. Fails if STATE is unreadable or malformed.
-  static absl::StatusOr<std::optional<uint32_t>> ReadMachineVersion(rocksdb::Env* env,
+  static absl::StatusOr<std::optional<uint32_t>> ReadClusterVersion(rocksdb::Env* env,
                                                                     const std::string& data_dir);
-  // Durably raises the version in the STATE file to at least `machine_version`. Call it before
+  // Durably raises the version in the STATE file to at least `cluster_version`. Call it before
   // writing that version to the database.
-  absl::Status RaiseMachineVersion(uint32_t machine_version);
+  absl::Status RaiseClusterVersion(uint32_t cluster_version);
 
   // Opens the current state and removes other state directories.
   absl::StatusOr<std::shared_ptr<Database>> Open();
@@ -59,7 +59,7 @@ class StateDirectory {
   absl::StatusOr<std::shared_ptr<Database>> Link(const Snapshot& snapshot);
   // Makes the database of Create, Place or Link the current state, durably. The old directory is
   // removed when its database is closed.
-  absl::Status Switch(uint32_t machine_version);
+  absl::Status Switch(uint32_t cluster_version);
   // Moves the older states into the directory `path`, replacing its content. Call it after Switch.
   absl::Status KeepOlderIn(const std::string& path);
   // Returns DataLoss unless STATE in `data_dir` names a state directory. Thread-safe.
@@ -68,7 +68,7 @@ class StateDirectory {
  private:
   struct State {
     std::string name;
-    uint32_t machine_version = 1;
+    uint32_t cluster_version = 1;
     // Set by Switch on the old state. Its errors are then ignored, and closing it deletes it.
     std::shared_ptr<std::atomic<bool>> replaced = std::make_shared<std::atomic<bool>>(false);
   };
@@ -76,7 +76,7 @@ class StateDirectory {
   std::string PathOf(const std::string& name) const { return data_dir_ + "/" + name; }
   // Returns the content of STATE. The name is empty if there is no such file.
   static absl::StatusOr<State> ReadStateFile(rocksdb::Env* env, const std::string& data_dir);
-  absl::Status WriteStateFile(State& state, uint32_t machine_version);
+  absl::Status WriteStateFile(State& state, uint32_t cluster_version);
   absl::Status RemoveOthers(const std::string& kept) const;
   absl::StatusOr<std::shared_ptr<Database>> OpenAt(const std::string& name, bool create = false);
 

@@ -9,7 +9,7 @@
 
 namespace kv {
 
-absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t machine_version) {
+absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max_cluster_version) {
   StateMetadata metadata;
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view.GetMetadata(kMembersRow));
   std::optional<raft::Members> decoded;
@@ -23,7 +23,7 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t mac
   metadata.maintenance = std::move(maintenance);
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
   if (version) metadata.cluster_version = ByteReader(*version).U32();
-  RETURN_IF_ERROR(CheckCanApply("the state", metadata.cluster_version, machine_version));
+  RETURN_IF_ERROR(CheckCanApply("the state", metadata.cluster_version, max_cluster_version));
   ASSIGN_OR_RETURN(metadata.lineage, Lineage::Read(view));
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));

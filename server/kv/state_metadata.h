@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "absl/status/statusor.h"
-#include "server/kv/machine_version.h"
+#include "server/kv/cluster_version.h"
 #include "server/kv/maintenance.h"
 #include "server/kv/users.h"
 #include "server/raft/members.h"
@@ -26,11 +26,11 @@ inline constexpr std::string_view kSourcesRow = "sources";
 
 // Copies share the objects behind the pointers, so a change must replace such an object.
 struct StateMetadata {
-  // Fails if a row is damaged, or if the cluster version is above `machine_version`.
-  static absl::StatusOr<StateMetadata> Read(const View& view, uint32_t machine_version);
+  // Fails if a row is damaged, or if the cluster version is above `max_cluster_version`.
+  static absl::StatusOr<StateMetadata> Read(const View& view, uint32_t max_cluster_version);
 
   raft::Members members;
-  uint32_t cluster_version = kInitialMachineVersion;
+  uint32_t cluster_version = kInitialClusterVersion;
   std::shared_ptr<const MaintenanceState> maintenance;
   std::shared_ptr<const Users> users;
   std::shared_ptr<const TokenEnds> token_ends;

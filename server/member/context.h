@@ -39,7 +39,7 @@ struct MemberOptions {
   bool peer_urls_are_guessed = false;
   std::vector<std::string> client_urls;  // Advertised to clients.
   std::string version;                   // The release of this build.
-  uint32_t machine_version = kMachineVersion;
+  uint32_t max_cluster_version = kMaxClusterVersion;
 
   std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
   // Set if the members find each other instead of using `initial_cluster`. With discovery, a

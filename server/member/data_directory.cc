@@ -346,7 +346,7 @@ KvMachineOptions DataDirectory::MachineOptions() {
   return {
       .env = env_,
       .data_dir = Path("member"),
-      .machine_version = config_.machine_version,
+      .max_cluster_version = config_.max_cluster_version,
       .memtable_bytes = storage_.memtable_bytes,
       .block_cache_bytes = storage_.block_cache_bytes,
       .record_cache_bytes = storage_.record_cache_bytes,

@@ -67,7 +67,7 @@ absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, Di
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
   if (!restore) return absl::OkStatus();
-  if (!facts.machine_version) facts.machine_version = restore->options.machine_version;
+  if (!facts.cluster_version) facts.cluster_version = restore->options.max_cluster_version;
   if (!facts.identity.initialized) {
     ASSIGN_OR_RETURN(const Snapshot snapshot,
                      VerifySnapshot(env, restore->snapshot, restore->options.checksums));
@@ -89,16 +89,16 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
     facts.lacks_layout = !has_layout;
   }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, storage.Path("member")));
-  const auto version = StateDirectory::ReadMachineVersion(env, storage.Path("member"));
+  const auto version = StateDirectory::ReadClusterVersion(env, storage.Path("member"));
   if (!IsDamage(version.status())) {  // Opening the state reports the damage.
-    ASSIGN_OR_RETURN(facts.machine_version, version);
+    ASSIGN_OR_RETURN(facts.cluster_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
   // The volume of a removed member may be from any earlier release, because it missed the upgrades
   // since. Its state is never opened again, so an old version must not keep it from rejoining.
   if (facts.identity.state == cluster::State::kRemoved &&
-      facts.machine_version < kOldestMachineVersion) {
-    facts.machine_version.reset();
+      facts.cluster_version < kMinClusterVersion) {
+    facts.cluster_version.reset();
   }
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
@@ -194,11 +194,11 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
 }
 
 KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
-                               uint32_t machine_version) {
+                               uint32_t max_cluster_version) {
   KvMachineOptions options;
   options.env = env;
   options.data_dir = storage.Path("member");
-  options.machine_version = machine_version;
+  options.max_cluster_version = max_cluster_version;
   options.memtable_bytes = storage.memtable_bytes;
   options.block_cache_bytes = storage.block_cache_bytes;
   options.record_cache_bytes = storage.record_cache_bytes;

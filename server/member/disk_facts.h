@@ -77,7 +77,7 @@ absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& l
 MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
                           const KvMachineOptions& state);
 KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
-                               uint32_t machine_version);
+                               uint32_t cluster_version);
 
 struct DiskFacts {
   absl::Status error;         // If this is set, the other facts are incomplete.
@@ -85,7 +85,7 @@ struct DiskFacts {
   bool lacks_layout = false;  // The etcd layout is wanted, but is missing or incomplete.
   bool has_member = false;    // member/ exists. Only this says whether there is a member here.
   bool moved_aside = false;   // removed-<id>/ has the data of the identity's member.
-  std::optional<uint32_t> machine_version;  // Of the state, or else of the restored backup.
+  std::optional<uint32_t> cluster_version;  // Of the state, or else of the restored backup.
 
   // A new disk is BLANK, and has no uuid. A lost identity is a MEMBER with the ids of the log.
   cluster::Identity identity;

@@ -24,11 +24,11 @@ constexpr absl::Duration kResponseTime = absl::Seconds(1);
 // Returns the version that the cluster can have whether or not all members are connected: the
 // newest one that its founders support. A member that joined later doesn't know the founders.
 uint32_t FoundingVersion(const cluster::Identity& identity, uint32_t own) {
-  if (!identity.record) return kOldestMachineVersion;
+  if (!identity.record) return kMinClusterVersion;
   uint32_t version = own;
   for (const cluster::Founder& founder : identity.record->founders())
-    version = std::min(version, founder.machine_version());
-  return std::max(version, kOldestMachineVersion);
+    version = std::min(version, founder.max_cluster_version());
+  return std::max(version, kMinClusterVersion);
 }
 
 }  // namespace
@@ -124,8 +124,8 @@ void Node::MakeReplica(MemberData data) {
                      .name = config_.member.name,
                      .node_uuid = identity().node_uuid,
                      .boot_epoch = identity().boot_epoch,
-                     .machine_version = config_.member.machine_version,
-                     .oldest_machine_version = kOldestMachineVersion,
+                     .max_cluster_version = config_.member.machine_version,
+                     .min_cluster_version = kMinClusterVersion,
                      .peer_urls = disk_.peer_urls()};
   ReplicaOptions options = config_.replica;
   options.data_dir = disk_.Path("member");

@@ -31,7 +31,7 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
   RETURN_IF_ERROR(VerifySnapshot(context.env, path).status());
   RestoreOptions restore{.cluster_id = facts.self.cluster_id(),
                          .revision = copied.head.revision,
-                         .machine_version = copied.cluster_version,
+                         .cluster_version = copied.cluster_version,
                          .bump = kRevisionBump,
                          .mark_compacted = true,
                          .above = highest_in_backups};

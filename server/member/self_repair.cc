@@ -108,7 +108,7 @@ void SelfRepair::ReadAgain() {
     bool state = false;
     if (finding.kind == StateDamage::Kind::kLost) {
       const auto opened = KvMachine::Open(
-          ReadOnlyState(context_.env, disk_.storage(), context_.config.machine_version));
+          ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
       state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
     } else if (finding.kind != StateDamage::Kind::kNone) {
       state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&

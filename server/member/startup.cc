@@ -217,7 +217,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .token_hash = cluster::HashToken(options_.bootstrap.token),
                                     .config_hash = {},
                                     .version = config.version,
-                                    .machine_version = config.machine_version,
+                                    .max_cluster_version = config.max_cluster_version,
                                     .cluster_exists = options_.bootstrap.cluster_exists,
                                     .backup = disk_.backup(),
                                     .log_damaged = disk_.log_damaged(),

@@ -63,8 +63,8 @@ struct LocalIdentity {
   std::string name{};
   std::string node_uuid{};
   uint64_t boot_epoch = 0;               // The number of starts on this data directory.
-  uint32_t machine_version = 1;          // The highest cluster version that this build supports.
-  uint32_t oldest_machine_version = 0;   // Peers that don't support this version are rejected.
+  uint32_t max_cluster_version = 1;      // The highest cluster version that this build supports.
+  uint32_t min_cluster_version = 0;      // Peers that don't support this version are rejected.
   std::vector<std::string> peer_urls{};  // The URLs at which other members reach this process.
 };
 

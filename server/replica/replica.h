@@ -136,7 +136,9 @@ class Replica {
 
   MemberId id() const { return self_.member_id; }
   uint64_t cluster_id() const { return self_.cluster_id; }
-  uint32_t machine_version() const { return self_.machine_version; }  // The newest it supports.
+  uint32_t max_cluster_version() const {
+    return self_.max_cluster_version;
+  }  // The newest it supports.
   ReplicaStatus Status() const;
   // term(), leader() and leading() are cheap: each reads one atomic.
   Term term() const { return board_->term(); }

@@ -13,7 +13,7 @@ namespace kv {
 namespace {
 
 // The newest machine version that can be exported. A newer state may have data that would be lost.
-constexpr uint32_t kExportedMachineVersion = 4;
+constexpr uint32_t kExportedClusterVersion = 4;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kSentBytesMax = size_t{1} << 20;  // gRPC clients accept 4 MiB by default.
 constexpr size_t kStepEvents = 4096;
@@ -173,11 +173,11 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
                                        const OnProgress& progress) {
   ASSIGN_OR_RETURN(SnapshotInfo info,
                    ReadSnapshotFile(env, path, CheckSha256::kYes, scratch + "/state", progress));
-  if (info.header.machine_version > kExportedMachineVersion) {
+  if (info.header.cluster_version > kExportedClusterVersion) {
     return FailedPrecondition(
         "{} needs machine version {}, but this kvctl converts at most version {}; use the kvctl of "
         "the release that made it",
-        path, info.header.machine_version, kExportedMachineVersion);
+        path, info.header.cluster_version, kExportedClusterVersion);
   }
   ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
   ASSIGN_OR_RETURN(const Mvcc* store, state.Read());

@@ -36,7 +36,7 @@ Record Encode(const RestoreOptions& options) {
   PutU8(record.body, options.mark_compacted ? 1 : 0);
   PutBytes(record.body, options.sha256);
   PutU8(record.body, options.checksums == Checksums::kAllFiles ? 1 : 0);
-  PutU32(record.body, options.machine_version);
+  PutU32(record.body, options.cluster_version);
   return record;
 }
 
@@ -49,7 +49,7 @@ absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& p
   options.mark_compacted = reader.U8() != 0;
   options.sha256 = std::string(reader.Bytes());
   options.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
-  options.machine_version = reader.U32();
+  options.cluster_version = reader.U32();
   if (!record.WasFullyParsedBy(reader)) {
     return DataLoss(
         "{} is damaged: it has the wrong length; empty the data directory and run \"kvctl snapshot "
@@ -97,7 +97,7 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
   options.bump = options.BumpFor(options.revision);
   options.sha256 = info.sha256;
   options.checksums = info.checksums;
-  options.machine_version = info.header.machine_version;
+  options.cluster_version = info.header.cluster_version;
   return info;
 }
 

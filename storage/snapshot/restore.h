@@ -44,7 +44,7 @@ struct RestoreOptions {
   Revision revision = 1;
   std::string sha256{};  // SnapshotInfo::sha256. Empty if the data does not come from a file.
   Checksums checksums = Checksums::kAllFiles;
-  uint32_t machine_version = 1;
+  uint32_t cluster_version = 1;
   // The first revision of the new cluster is `revision` + `bump`.
   uint64_t bump = 0;
   // If true, reads below the new cluster's first revision are rejected as compacted.

@@ -65,7 +65,7 @@ absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
   ByteReader reader(record.body);
   SnapshotFileHeader header;
   header.cluster_id = reader.U64();
-  header.machine_version = reader.U32();
+  header.cluster_version = reader.U32();
   header.revision = static_cast<Revision>(reader.U64());
   header.compacted = static_cast<Revision>(reader.U64());
   header.keys = static_cast<int64_t>(reader.U64());
@@ -149,7 +149,7 @@ std::string OriginOf(uint64_t cluster_id) {
 std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header) {
   Record record{.kind = std::string(kSnapshotFileKind)};
   PutU64(record.body, header.cluster_id);
-  PutU32(record.body, header.machine_version);
+  PutU32(record.body, header.cluster_version);
   PutU64(record.body, static_cast<uint64_t>(header.revision));
   PutU64(record.body, static_cast<uint64_t>(header.compacted));
   PutU64(record.body, static_cast<uint64_t>(header.keys));
@@ -256,7 +256,7 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
         progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
   if (target.empty()) return info;
-  if (info.header.machine_version == 1)
+  if (info.header.cluster_version == 1)
     RETURN_IF_ERROR(RequireFileChecksums(env, path, target, info.header.manifest));
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
                                       EncodeManifest(info.header.manifest)));

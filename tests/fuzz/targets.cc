@@ -72,7 +72,7 @@ class FuzzedMember final : private ProcessHooks {
                    .forget = [refuse](uint64_t, auto done) { refuse(std::move(done)); }};
     services_.emplace(options, parts);
     KV_CHECK(services_->Start().ok(), "the client port does not open");
-    Propose(RaiseClusterVersion(kMachineVersion));  // Waits until the member is the leader.
+    Propose(RaiseClusterVersion(kMaxClusterVersion));  // Waits until the member is the leader.
   }
   ~FuzzedMember() override {
     services_->Stop(absl::ZeroDuration());

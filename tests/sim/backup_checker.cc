@@ -26,7 +26,7 @@ absl::Time TimeOfDay(Time time) {
 backup::ReplayOptions ScratchDisk::ForReplay(const Cluster& cluster) {
   return {.env = disk.env(),
           .directory = "/replay",
-          .machine_version = cluster.options().machine_version,
+          .max_cluster_version = cluster.options().max_cluster_version,
           .open_database = disk.opener()};
 }
 
@@ -335,7 +335,7 @@ void BackupChecker::CompareWithLog() {
   KvMachineOptions options;
   options.env = scratch.disk.env();
   options.data_dir = "/reference";
-  options.machine_version = cluster_.options().machine_version;
+  options.max_cluster_version = cluster_.options().max_cluster_version;
   options.record_cache_bytes = size_t{64} << 10;
   options.work = [](absl::AnyInvocable<void()&&>) {};
   options.on_background_error = [](const absl::Status& error) { FailRun(Message(error)); };

@@ -227,7 +227,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     return absl::FromUnixSeconds(1'800'000'000) + absl::Nanoseconds(scheduler_.now()) + error;
   };
   config.member.machine_version =
-      host.machine_version != 0 ? host.machine_version : options_.machine_version;
+      host.max_cluster_version != 0 ? host.max_cluster_version : options_.max_cluster_version;
   if (host.election_ticks != 0) config.replica.raft.election_ticks = host.election_ticks;
   const auto at = static_cast<size_t>(host.number - 1);
   if (at < options_.leader_priorities.size())
@@ -368,7 +368,7 @@ std::string Cluster::TakeBackup(Host& host) {
   auto copied = host.backend().Copy("/backup");
   KV_CHECK(copied.ok(), Describe(copied.status()));
   SnapshotFileHeader header{.cluster_id = cluster_id_,
-                            .machine_version = copied->cluster_version,
+                            .cluster_version = copied->cluster_version,
                             .revision = copied->head.revision,
                             .compacted = copied->head.compacted,
                             .keys = copied->head.keys,

@@ -60,7 +60,7 @@ struct ClusterOptions {
   bool trace = false;
   bool trace_wire = false;  // The timeline also shows every envelope.
   // Of the members. The default plays the next release.
-  uint32_t machine_version = kMachineVersion + 1;
+  uint32_t max_cluster_version = kMaxClusterVersion + 1;
   std::vector<uint32_t> leader_priorities;  // Of the first hosts. Other hosts have the default.
   // If set, members run with --auth-users-file=users, and read their files with it.
   std::function<absl::StatusOr<std::string>(int host, const std::string& path)> read_file = {};
@@ -101,13 +101,13 @@ struct Host {
   std::string refusal;               // Why it could not start, or why it ended itself.
   bool founder = false;
   bool joins = false;  // Added through the API: its blank disk joins with the member's record.
-  bool dies_installing = false;  // Crash it, once, when its state is ahead of its log.
-  bool rotten = false;           // Its disk is damaged or old: it may refuse to start.
-  bool damaged = false;          // It may report damage.
-  bool retired = false;          // It never starts again.
-  uint64_t disk_bytes = 0;       // Size of its disk, as far as the API knows. 0: no limit.
-  int election_ticks = 0;        // From its next start on. 0: as ClusterOptions says.
-  uint32_t machine_version = 0;  // Likewise.
+  bool dies_installing = false;      // Crash it, once, when its state is ahead of its log.
+  bool rotten = false;               // Its disk is damaged or old: it may refuse to start.
+  bool damaged = false;              // It may report damage.
+  bool retired = false;              // It never starts again.
+  uint64_t disk_bytes = 0;           // Size of its disk, as far as the API knows. 0: no limit.
+  int election_ticks = 0;            // From its next start on. 0: as ClusterOptions says.
+  uint32_t max_cluster_version = 0;  // Likewise.
 
   bool up() const { return process != nullptr; }
   bool serving() const { return process != nullptr && process->serving(); }

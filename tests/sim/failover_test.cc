@@ -63,7 +63,7 @@ TEST_CASE("a restarted member withholds its vote only while the cluster may have
   CAPTURE(version);
   Story story(3, 7, [version](ClusterOptions& options) {
     options.real_links = true;
-    options.machine_version = version;
+    options.max_cluster_version = version;
   });
   Host& old = story.Leader();
   Host& voter = story.Follower();

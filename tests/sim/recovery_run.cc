@@ -357,7 +357,7 @@ void RecoveryRun::Restore(uint64_t cluster_id, const backup::Target& target) {
   auto planner = backup::Planner::Open({&store_, cluster_id, {}}).value();
   const backup::ReplayOptions options{.env = first.disk->env(),
                                       .target = target,
-                                      .machine_version = cluster_.options().machine_version,
+                                      .max_cluster_version = cluster_.options().max_cluster_version,
                                       .open_database = first.disk->opener()};
   RestoreOptions order{.bump = kRevisionBump, .mark_compacted = true};
   KV_CHECK(backup::BeginAboveClusters(store_, order).ok());

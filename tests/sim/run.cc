@@ -57,7 +57,7 @@ bool HasPreferredLeader(Cluster& cluster) {
 
 RunResult Run::Execute() {
   for (Host& host : cluster_.hosts()) {
-    if (swarm_.upgrade_after) host.machine_version = kMachineVersion;
+    if (swarm_.upgrade_after) host.max_cluster_version = kMaxClusterVersion;
   }
   // No network faults while the cluster is founded: slots_test.cc and tests/unit/member/cluster
   // test that.

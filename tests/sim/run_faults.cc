@@ -235,10 +235,11 @@ void Run::DieAhead() {
 
 // Restarts the founders with the new release, one after the other.
 void Run::Upgrade() {
-  const auto old = std::ranges::find(cluster_.hosts(), kMachineVersion, &Host::machine_version);
+  const auto old =
+      std::ranges::find(cluster_.hosts(), kMaxClusterVersion, &Host::max_cluster_version);
   if (!faulty_ || old == cluster_.hosts().end()) return;
   if (cluster_.tracing()) cluster_.Note(&*old, "is upgraded");
-  old->machine_version = 0;
+  old->max_cluster_version = 0;
   if (old->up()) {
     cluster_.Crash(*old);
     cluster_.Start(*old);

@@ -755,7 +755,7 @@ TEST_CASE("a small disk stops writes only while the quorum needs it, and raises 
 }
 
 TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is down") {
-  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = 3; });
+  Story story(3, 7, [](ClusterOptions& options) { options.max_cluster_version = 3; });
   Cluster& cluster = story.cluster();
   story.RunFor(2 * kSecond);
   Host& leader = story.Leader();
@@ -785,7 +785,7 @@ TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is
 TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have raised it") {
   for (const uint32_t version : {3U, 4U}) {
     Story story(3, 7, [version](ClusterOptions& options) {
-      options.machine_version = version;
+      options.max_cluster_version = version;
       TinyLog(options);
     });
     Cluster& cluster = story.cluster();
@@ -808,7 +808,7 @@ TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have rais
 TEST_CASE("a new cluster keeps an alarm that is raised in its first seconds") {
   // On a slow network, the members know their leader well before they know the cluster version.
   Story story(3, 7, [](ClusterOptions& options) {
-    options.machine_version = 4;
+    options.max_cluster_version = 4;
     options.wire.delay.least = 80 * kMillisecond;
   });
   Host& leader = story.Leader();
@@ -1431,29 +1431,32 @@ TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster n
 }
 
 TEST_CASE("the cluster's machine version rises after the last member is upgraded") {
-  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = kMachineVersion; });
+  Story story(3, 7,
+              [](ClusterOptions& options) { options.max_cluster_version = kMaxClusterVersion; });
   for (Host& host : story.cluster().hosts()) {
     story.RunFor(5 * kSecond);
-    CHECK(story.Leader().machine().cluster_version() == kMachineVersion);
+    CHECK(story.Leader().machine().cluster_version() == kMaxClusterVersion);
     story.cluster().Crash(host);
-    host.machine_version = kMachineVersion + 1;
+    host.max_cluster_version = kMaxClusterVersion + 1;
     story.cluster().Start(host);
     story.AwaitCaughtUp(host);
     story.PutMany(story.Leader(), 3);
   }
   story.cluster().Await(
       "the next version",
-      [&] { return story.Leader().machine().cluster_version() > kMachineVersion; }, 30 * kSecond);
+      [&] { return story.Leader().machine().cluster_version() > kMaxClusterVersion; },
+      30 * kSecond);
   story.PutMany(story.Leader(), 3);
   story.CheckHistory();
 }
 
 TEST_CASE("a member exits if its disk is full when the machine version rises") {
-  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = kMachineVersion; });
+  Story story(3, 7,
+              [](ClusterOptions& options) { options.max_cluster_version = kMaxClusterVersion; });
   story.PutMany(story.Leader(), 3);
   for (Host& host : story.cluster().hosts()) {
     story.cluster().Crash(host);
-    host.machine_version = kMachineVersion + 1;
+    host.max_cluster_version = kMaxClusterVersion + 1;
     story.cluster().Start(host);
   }
   // The follower has the new version in its log, but applies it only when its disk is full.
@@ -1461,9 +1464,10 @@ TEST_CASE("a member exits if its disk is full when the machine version rises") {
   follower.process->runtime->Hold(LoopKind::kApply);
   story.cluster().Await(
       "the next version",
-      [&] { return story.Leader().machine().cluster_version() > kMachineVersion; }, 30 * kSecond);
+      [&] { return story.Leader().machine().cluster_version() > kMaxClusterVersion; },
+      30 * kSecond);
   story.RunFor(kSecond);
-  REQUIRE(follower.machine().cluster_version() == kMachineVersion);
+  REQUIRE(follower.machine().cluster_version() == kMaxClusterVersion);
   follower.disk->SetFull(true);
   follower.process->runtime->Release(LoopKind::kApply);
   story.cluster().Await("the follower to exit", [&] { return !follower.up(); }, kSecond);
@@ -1471,7 +1475,7 @@ TEST_CASE("a member exits if its disk is full when the machine version rises") {
   follower.disk->SetFull(false);
   story.cluster().Start(follower);
   story.AwaitCaughtUp(follower);
-  CHECK(follower.machine().cluster_version() == kMachineVersion + 1);
+  CHECK(follower.machine().cluster_version() == kMaxClusterVersion + 1);
   story.CheckHistory();
 }
 

@@ -81,8 +81,8 @@ void ForgeVerdict(Story& story, Host& forger, const Host& victim) {
 }
 
 TEST_CASE("a verdict that the leader did not issue stops no member") {
-  const uint32_t version = GENERATE(3U, kMachineVersion);
-  Story story(3, 7, [version](ClusterOptions& options) { options.machine_version = version; });
+  const uint32_t version = GENERATE(3U, kMaxClusterVersion);
+  Story story(3, 7, [version](ClusterOptions& options) { options.max_cluster_version = version; });
   REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
   story.AwaitAllCaughtUp();
   Host& forger = story.Follower(0);
@@ -95,8 +95,8 @@ TEST_CASE("a verdict that the leader did not issue stops no member") {
 }
 
 TEST_CASE("a verdict that can't be verified counts only while the leader may run 0.3.0") {
-  const uint32_t version = GENERATE(3U, kMachineVersion);
-  Story story(3, 7, [version](ClusterOptions& options) { options.machine_version = version; });
+  const uint32_t version = GENERATE(3U, kMaxClusterVersion);
+  Story story(3, 7, [version](ClusterOptions& options) { options.max_cluster_version = version; });
   Host& wrong = story.Follower();
   Falsify(story, wrong);
   story.Leader().process->network->Handle(

@@ -188,7 +188,7 @@ void DrawSickMembers(uint64_t seed, Swarm& swarm) {
   Draw draw(seed ^ 0x51c4);
   DrawWeights(draw, swarm, {{Fault::kStarve, 8}, {Fault::kDieAhead, 16}});
   const uint64_t versions = draw.Below(8);
-  if (versions == 0) swarm.cluster.machine_version = kMachineVersion;
+  if (versions == 0) swarm.cluster.max_cluster_version = kMaxClusterVersion;
   if (versions == 1) swarm.upgrade_after = draw.OneOf(1, 3, 5) * kSecond;
   if (draw.Below(3) > 0) return;
   swarm.cluster.leader_priorities.resize(kHostsMax);

@@ -77,7 +77,7 @@ struct Swarm {
   bool tenants = false;  // Users are enabled.
   bool hoarder = false;  // A client opens calls and does not read them.
   Time faults_for = 20 * kSecond;
-  // If set, the founders begin with kMachineVersion, and are upgraded after this time.
+  // If set, the founders begin with kMaxClusterVersion, and are upgraded after this time.
   std::optional<Time> upgrade_after;
   bool members_by_api = false;  // Members are changed through the API only.
   Delay between_faults{.least = 50 * kMillisecond, .spread = 2 * kSecond};

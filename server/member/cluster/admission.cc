@@ -46,17 +46,17 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
     return FailedPrecondition(
         "its --initial-cluster-token differs from that of the cluster; use the same token");
   }
-  if (request.machine_version() < facts.cluster_version) {
+  if (request.max_cluster_version() < facts.cluster_version) {
     return FailedPrecondition(
         "its release ({}) only supports machine version {}, but the cluster uses {}; install a "
         "newer release",
-        request.version(), request.machine_version(), facts.cluster_version);
+        request.version(), request.max_cluster_version(), facts.cluster_version);
   }
-  if (request.oldest_machine_version() > facts.cluster_version) {
+  if (request.min_cluster_version() > facts.cluster_version) {
     return FailedPrecondition(
         "its release ({}) supports no machine version below {}, but the cluster uses {}; install "
         "the release of the other members",
-        request.version(), request.oldest_machine_version(), facts.cluster_version);
+        request.version(), request.min_cluster_version(), facts.cluster_version);
   }
   return absl::OkStatus();
 }

@@ -9,7 +9,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "proto/internal/protocol.h"
-#include "server/kv/machine_version.h"
+#include "server/kv/cluster_version.h"
 #include "server/member/cluster/hello.h"
 
 namespace kv::cluster {
@@ -26,7 +26,7 @@ bool SameFounders(const Founders& left, const Founders& right) {
     return a.name() == b.name() && a.node_uuid() == b.node_uuid() &&
            std::ranges::equal(a.peer_urls(), b.peer_urls()) &&
            std::ranges::equal(a.client_urls(), b.client_urls()) && a.backup() == b.backup() &&
-           a.machine_version() == b.machine_version();
+           a.max_cluster_version() == b.max_cluster_version();
   });
 }
 
@@ -77,7 +77,7 @@ NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
   status.mutable_peer_urls()->Assign(options.peer_urls.begin(), options.peer_urls.end());
   status.mutable_client_urls()->Assign(options.client_urls.begin(), options.client_urls.end());
   if (identity.cluster_id == 0) status.set_backup(options.backup);
-  status.set_machine_version(options.machine_version);
+  status.set_max_cluster_version(options.max_cluster_version);
   return status;
 }
 
@@ -88,7 +88,7 @@ Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer
   founder.mutable_peer_urls()->Assign(peer_urls.begin(), peer_urls.end());
   *founder.mutable_client_urls() = status.client_urls();
   founder.set_backup(status.backup());
-  founder.set_machine_version(status.machine_version());
+  founder.set_max_cluster_version(status.max_cluster_version());
   return founder;
 }
 
@@ -197,8 +197,8 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
   request.mutable_peer_urls()->Assign(options_.peer_urls.begin(), options_.peer_urls.end());
   request.mutable_client_urls()->Assign(options_.client_urls.begin(), options_.client_urls.end());
   request.set_version(options_.version);
-  request.set_machine_version(options_.machine_version);
-  request.set_oldest_machine_version(kOldestVersionToJoin);
+  request.set_max_cluster_version(options_.max_cluster_version);
+  request.set_min_cluster_version(kOldestVersionToJoin);
   request.set_token_hash(options_.token_hash);
   request.set_added(!discovery_);
   if (!discovery_) return request;

@@ -84,7 +84,7 @@ struct BootstrapOptions {
   std::string token_hash;
   std::string config_hash;  // The result of HashConfiguration. Empty under discovery.
   std::string version;
-  uint32_t machine_version = 1;
+  uint32_t max_cluster_version = 1;
   bool cluster_exists = false;  // --initial-cluster-state=existing
   std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
   bool log_damaged = false;     // The disk is stale, but may have writes that no other disk has.

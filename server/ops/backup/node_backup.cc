@@ -36,8 +36,8 @@ class FileOrStoreSource final : public BackupSource {
     SnapshotExtractor file =
         OpenSnapshotFile(context.env, from, {.history = !restore.mark_compacted});
     return AddRestore(context.env,
-                      WithVersionCheck(std::move(file), context.config.machine_version), data_dir,
-                      restore);
+                      WithVersionCheck(std::move(file), context.config.max_cluster_version),
+                      data_dir, restore);
   }
 
  private:

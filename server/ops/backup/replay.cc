@@ -127,7 +127,7 @@ absl::Status Replay::OpenBase() {
   KvMachineOptions machine;
   machine.env = options_.env;
   machine.data_dir = options_.directory;
-  machine.machine_version = options_.machine_version;
+  machine.max_cluster_version = options_.max_cluster_version;
   machine.memtable_bytes = kReplayBufferBytes;
   machine.block_cache_bytes = kReplayBufferBytes;
   machine.record_cache_bytes = kReplayBufferBytes;
@@ -158,7 +158,7 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
     const LoggedEntry entry = *TakeEntry(rest);
     if (entry.at.index <= at.index) continue;
     if (entry.term < at.term) return mismatch(entry.at.index);
-    RETURN_IF_ERROR(CheckRaise(entry, options_.machine_version));
+    RETURN_IF_ERROR(CheckRaise(entry, options_.max_cluster_version));
     at = {entry.at.index, entry.term};
     batch.push_back({MakeEntry(at.index, at.term, entry.kind, std::string(entry.data))});
     if (changes_ != nullptr) changes_->points.push_back(entry.at);

@@ -26,7 +26,7 @@ struct ReplayOptions {
   bool verify = false;
   std::function<void(const Plan&)> on_plan = [](const Plan&) {};
   OnProgress progress = IgnoreProgress;
-  uint32_t machine_version = kMachineVersion;
+  uint32_t max_cluster_version = kMaxClusterVersion;
   OpenDatabase open_database = {};  // If empty, the replay uses RocksDB.
 };
 

@@ -51,10 +51,10 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
     }
     options.directory = target + ".replay";
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
-    RETURN_IF_ERROR(CheckMachineVersion("the backup", replay->store().cluster_version(),
-                                        options.machine_version));
+    RETURN_IF_ERROR(CheckClusterVersion("the backup", replay->store().cluster_version(),
+                                        options.max_cluster_version));
     ASSIGN_OR_RETURN(const KvBackend::Copied copied, replay->backend().Copy(target));
-    info.header.machine_version = copied.cluster_version;
+    info.header.cluster_version = copied.cluster_version;
     info.header.revision = copied.head.revision;
     info.header.keys = copied.head.keys;
     info.sha256 = HexSha256(fmt::format("{} {} {}", info.header.cluster_id,
@@ -71,7 +71,7 @@ SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest) {
   return
       [read = std::move(read), newest](const std::string& target) -> absl::StatusOr<SnapshotInfo> {
         ASSIGN_OR_RETURN(SnapshotInfo info, read(target));
-        RETURN_IF_ERROR(CheckMachineVersion("the backup", info.header.machine_version, newest));
+        RETURN_IF_ERROR(CheckClusterVersion("the backup", info.header.cluster_version, newest));
         return info;
       };
 }

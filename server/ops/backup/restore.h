@@ -18,7 +18,7 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options);
 absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& options);
 
 // Like `read`, but refuses a source whose machine version this release does not support.
-SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest = kMachineVersion);
+SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest = kMaxClusterVersion);
 
 // Describes the plan for operators: "cluster 1f2e up to revision 9 (…), from the base at …".
 std::string DescribePlan(const Repository& repository, const Plan& plan);

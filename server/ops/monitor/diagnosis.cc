@@ -575,11 +575,11 @@ void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public
                   fullest.declared() ? "in the setting `quotas`" : "with `kvctl quota set`"));
 }
 
-kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t machine_version, bool confirmed) {
+kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_version, bool confirmed) {
   kvd::v1::Upgrade upgrade;
-  upgrade.set_machine_version(machine_version);
-  const auto is_newer = [machine_version](const MemberStatus& member) {
-    return member.machine_version() > machine_version;
+  upgrade.set_machine_version(cluster_version);
+  const auto is_newer = [cluster_version](const MemberStatus& member) {
+    return member.machine_version() > cluster_version;
   };
   if (std::ranges::none_of(cluster.members(), is_newer)) return upgrade;
   upgrade.set_in_progress(true);

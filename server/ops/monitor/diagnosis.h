@@ -33,10 +33,10 @@ void DiagnoseClients(kvd::v1::ClusterStatusResponse& cluster, bool names_clients
 void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,
                     kvd::v1::ClusterStatusResponse& cluster);
 
-// Reports the progress of a rolling upgrade. `machine_version` is the cluster version that this
+// Reports the progress of a rolling upgrade. `cluster_version` is the cluster version that this
 // member has applied. `confirmed` means that a linearizable read has shown it to be current.
 kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
-                                 uint32_t machine_version, bool confirmed);
+                                 uint32_t cluster_version, bool confirmed);
 
 // The status at a process that does not serve clients. `reason` may be empty.
 kvd::v1::ClusterStatusResponse DiagnoseWaiting(std::string_view reason);

@@ -298,7 +298,7 @@ MemberStatus Monitor::OwnStatus() const {
                   : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
                                                        : MemberStatus::FOLLOWER);
   status.set_version(std::string(kKvdVersion));
-  status.set_machine_version(parts_.replica->machine_version());
+  status.set_max_cluster_version(parts_.replica->max_cluster_version());
   status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
   status.set_term(replica.core.term);
   status.set_leader_id(replica.core.leader);

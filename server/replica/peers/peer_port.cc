@@ -31,7 +31,7 @@ LocalIdentity IdentityIn(const pb::Handshake& theirs) {
           .name = theirs.name(),
           .node_uuid = theirs.node_uuid(),
           .boot_epoch = theirs.boot_epoch(),
-          .machine_version = theirs.machine_version(),
+          .max_cluster_version = theirs.max_cluster_version(),
           .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()}};
 }
 
@@ -199,7 +199,7 @@ void PeerPort::FillHandshake(const PeerAddress* dialed, pb::Handshake* handshake
   handshake->set_name(self_.name);
   handshake->set_node_uuid(self_.node_uuid);
   handshake->set_boot_epoch(self_.boot_epoch);
-  handshake->set_machine_version(self_.machine_version);
+  handshake->set_max_cluster_version(self_.max_cluster_version);
   handshake->mutable_peer_urls()->Assign(self_.peer_urls.begin(), self_.peer_urls.end());
   handshake->set_last_index(last_index);
   handshake->set_version(options_.version);
@@ -227,12 +227,12 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
     return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),
                        theirs.cluster_id(), self_.name, self_.cluster_id);
   }
-  if (theirs.machine_version() < self_.oldest_machine_version) {
+  if (theirs.max_cluster_version() < self_.min_cluster_version) {
     return fmt::format(
         "incompatible versions: {} runs kvd {}, which supports machine version {} at most, but {} "
         "needs at least {}; upgrade all members one minor release at a time",
-        theirs.name(), theirs.version(), theirs.machine_version(), self_.name,
-        self_.oldest_machine_version);
+        theirs.name(), theirs.version(), theirs.max_cluster_version(), self_.name,
+        self_.min_cluster_version);
   }
   if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
     return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());

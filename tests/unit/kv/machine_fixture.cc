@@ -41,7 +41,7 @@ std::vector<std::string> KeysOfLease(const KvStore& store, int64_t lease) {
 MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   options_.env = env;
   options_.data_dir = path();
-  options_.machine_version = kVersion;
+  options_.max_cluster_version = kVersion;
   options_.memtable_bytes = size_t{4} << 20;
   options_.record_cache_bytes = record_cache_bytes;
   options_.batch_cost_max = uint64_t{16} << 10;

@@ -245,7 +245,7 @@ TEST_CASE("a missing or invalid state directory is refused") {
   std::ofstream(state) << "../../etc\n";
   CHECK(refusal().find("does not contain the name of a state directory") != std::string::npos);
   const auto version = [&fixture] {
-    return StateDirectory::ReadMachineVersion(fixture.options().env, fixture.options().data_dir);
+    return StateDirectory::ReadClusterVersion(fixture.options().env, fixture.options().data_dir);
   };
   CHECK(version().status().code() == absl::StatusCode::kDataLoss);
   std::filesystem::remove(state);
@@ -320,7 +320,7 @@ TEST_CASE("a command takes effect only once the cluster has the version that it 
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
   KvMachineOptions older = fixture.options();
-  older.machine_version = 1;
+  older.max_cluster_version = 1;
   CHECK(Describe(KvMachine::Open(older).status()).find("this release is too old") !=
         std::string::npos);
 }
@@ -328,18 +328,18 @@ TEST_CASE("a command takes effect only once the cluster has the version that it 
 TEST_CASE("STATE names a supported version while a member replays a log through older ones") {
   MachineFixture fixture;
   kvd::internal::ClusterVersion version;
-  version.set_version(kOldestMachineVersion - 1);
+  version.set_version(kMinClusterVersion - 1);
   REQUIRE(fixture.Do(CLUSTER_VERSION, version).status.ok());
   fixture.CrashAndRecover();
   CHECK(fixture.machine().cluster_version() == version.version());
-  CHECK(StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value() ==
-        kOldestMachineVersion);
+  CHECK(StateDirectory::ReadClusterVersion(fixture.options().env, fixture.path()).value() ==
+        kMinClusterVersion);
 }
 
 TEST_CASE("STATE names the machine version, however the state has reached it") {
-  const uint32_t next = kOldestMachineVersion + 1;
+  const uint32_t next = kMinClusterVersion + 1;
   const auto named = [](const MachineFixture& fixture) {
-    return StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value();
+    return StateDirectory::ReadClusterVersion(fixture.options().env, fixture.path()).value();
   };
   MachineFixture raised;
   kvd::internal::ClusterVersion version;
@@ -430,7 +430,7 @@ TEST_CASE("a member stops when the cluster needs a newer machine version") {
     } catch (const Stopped& stopped) {
       why = stopped.why;
     }
-    CHECK(StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value() ==
+    CHECK(StateDirectory::ReadClusterVersion(fixture.options().env, fixture.path()).value() ==
           version.version());
   }
   TheCheckHook() = nullptr;

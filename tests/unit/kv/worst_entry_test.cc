@@ -106,7 +106,7 @@ class Experiment {
     REQUIRE(KvMachine::Create(options, {.index = 1, .term = 1}, members).ok());
     machine_ = KvMachine::Open(options).value();
     kvd::internal::ClusterVersion version;
-    version.set_version(kMachineVersion);
+    version.set_version(kMaxClusterVersion);
     etcdserverpb::LeaseGrantRequest grant;
     grant.set_id(kLease);
     Apply({EncodeCommand(kvd::internal::CLUSTER_VERSION, version),
@@ -210,7 +210,7 @@ class Experiment {
     for (int64_t left = shape_.ranges; left-- > 0;)
       AddRange(txn, shape_.growing ? shape_.Key(left) : "k");
     return EncodeCommand(kvd::internal::TXN, txn) +
-           EncodeLimits({.deletion_bytes = kDeletionBytes}, kMachineVersion);
+           EncodeLimits({.deletion_bytes = kDeletionBytes}, kMaxClusterVersion);
   }
 
   const Shape shape_;

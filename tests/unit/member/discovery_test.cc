@@ -306,7 +306,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   REQUIRE(copied.ok());
   SnapshotFileSource source(slots.disk("kvd-1").env(), copied->snapshot,
                             {.cluster_id = 7,
-                             .machine_version = copied->cluster_version,
+                             .cluster_version = copied->cluster_version,
                              .revision = copied->head.revision,
                              .compacted = copied->head.compacted,
                              .keys = copied->head.keys,

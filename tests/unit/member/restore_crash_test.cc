@@ -110,7 +110,7 @@ Taken TakeBackup() {
   etcdserverpb::LeaseGrantRequest grant;
   grant.set_id(kLease);
   grant.set_ttl(1000);
-  Must(lone.Do(kvd::internal::LEASE_GRANT, grant, kOldestMachineVersion));
+  Must(lone.Do(kvd::internal::LEASE_GRANT, grant, kMinClusterVersion));
   for (int round = 0; round < 2; ++round) {
     for (int i = 0; i < kKeys; ++i) {
       Must(lone.Put(fmt::format("key{}", i), fmt::format("value {} of {}", round, i),
@@ -121,7 +121,7 @@ Taken TakeBackup() {
   Must(copied.status());
   Taken taken{.bytes = {}, .head = copied->head, .cluster_id = lone.node().identity().cluster_id};
   SnapshotFileHeader header{.cluster_id = taken.cluster_id,
-                            .machine_version = copied->cluster_version,
+                            .cluster_version = copied->cluster_version,
                             .revision = copied->head.revision,
                             .compacted = copied->head.compacted,
                             .keys = copied->head.keys,

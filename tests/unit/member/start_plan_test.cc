@@ -41,8 +41,9 @@ DiskFacts ChooseFacts(Choices& choose) {
   DiskFacts facts;
   facts.error = choose.Among({sound, io, foreign});
   facts.of_etcd = choose.Either();
-  facts.machine_version = choose.Among({kMachineVersion, kMachineVersion + 1});
-  if (!facts.error.ok() || facts.of_etcd || facts.machine_version > kMachineVersion) return facts;
+  facts.cluster_version = choose.Among({kMaxClusterVersion, kMaxClusterVersion + 1});
+  if (!facts.error.ok() || facts.of_etcd || facts.cluster_version > kMaxClusterVersion)
+    return facts;
   facts.restore_interrupted = choose.Either();
   facts.restore_error = choose.Among({sound, io, damaged});
   if (facts.restore_error.ok() && choose.Either()) {

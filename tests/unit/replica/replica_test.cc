@@ -611,7 +611,7 @@ TEST_CASE("the leader raises the cluster's version when all members have announc
       cluster.members.at(to).network->handlers().peer_identified(
           {.member_id = from,
            .node_uuid = "uuid" + std::to_string(from),
-           .machine_version = from == 2 ? 5U : 6U});
+           .max_cluster_version = from == 2 ? 5U : 6U});
     }
   }
   cluster.runtime.RunFor(absl::Seconds(2));

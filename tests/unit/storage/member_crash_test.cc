@@ -98,7 +98,7 @@ class OpenMachine {
     };
     if (found) {
       ASSIGN_OR_RETURN(const auto version,
-                       StateDirectory::ReadMachineVersion(options.env, options.data_dir));
+                       StateDirectory::ReadClusterVersion(options.env, options.data_dir));
       if (!version) RETURN_IF_ERROR(KvMachine::Create(options, kFounding, Founders()));
     }
     ASSIGN_OR_RETURN(opened->machine_, KvMachine::Open(options));

@@ -41,7 +41,7 @@ Snapshot MakeState(FaultDisk& disk) {
 std::string MakeBackup(FaultDisk& disk) {
   Snapshot snapshot = MakeState(disk);
   SnapshotFileHeader header{.cluster_id = kClusterId,
-                            .machine_version = 2,
+                            .cluster_version = 2,
                             .revision = 41,
                             .compacted = 12,
                             .keys = 100,
@@ -79,7 +79,7 @@ TEST_CASE("a backup contains its snapshot and ends with the checksum that etcd's
   Must(backup.status());
   CHECK(backup->bytes == bytes.size() - 32);
   CHECK(backup->header.cluster_id == kClusterId);
-  CHECK(backup->header.machine_version == 2);
+  CHECK(backup->header.cluster_version == 2);
   CHECK(backup->header.revision == 41);
   CHECK(backup->header.compacted == 12);
   CHECK(backup->header.keys == 100);

@@ -118,7 +118,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
                                                      .name = "lone",
                                                      .node_uuid = std::string(32, 'a'),
                                                      .boot_epoch = 1,
-                                                     .machine_version = kMachineVersion},
+                                                     .max_cluster_version = kMaxClusterVersion},
                                        replica, std::move(parts), std::move(found));
   leases_ = std::make_unique<LeaseManager>(runtime_, store(), *replica_, options_.election_timeout,
                                            metrics_.ForLeases());

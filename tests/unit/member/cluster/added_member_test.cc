@@ -14,7 +14,7 @@ JoinDecision JoinAsAdded(const raft::Members& members, std::string uuid, std::st
   request.set_node_uuid(std::move(uuid));
   request.add_peer_urls(std::move(url));
   request.add_client_urls("http://d:2379");
-  request.set_machine_version(1);
+  request.set_max_cluster_version(1);
   request.set_added(true);
   JoinFacts facts;
   facts.token_hash = "token";

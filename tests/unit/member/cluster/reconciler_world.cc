@@ -278,7 +278,7 @@ void ReconcilerWorld::JudgePromoted(MemberId id) {
 }
 
 JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& token,
-                                   uint32_t machine_version) {
+                                   uint32_t max_cluster_version) {
   Disk& disk = FindOrCreate(name);
   if (leader_ == 0 || !IsUp(leader_) || !HasQuorum()) {
     return {.kind = JoinAnswer::RETRY, .reason = "no leader", .member_id = 0, .change = {}};
@@ -288,7 +288,7 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
   request.set_node_uuid(disk.uuid);
   request.add_peer_urls("http://" + disk.slot);
   request.set_version("1");
-  request.set_machine_version(machine_version);
+  request.set_max_cluster_version(max_cluster_version);
   request.set_token_hash(token);
   const VoterLimit limit = PublishedBy(disk);
   request.set_max_voters(static_cast<uint32_t>(limit.max_voters));

@@ -51,7 +51,7 @@ class ReconcilerWorld {
   void CountNobody() { counted_ = false; }
 
   JoinDecision Join(const std::string& disk, const std::string& token = "token",
-                    uint32_t machine_version = 3);
+                    uint32_t max_cluster_version = 3);
   void Leave(const std::string& disk);
   Permits::Decision AskPermit(const std::string& disk, PermitReason reason);
   void Tick();  // Advances by one second.

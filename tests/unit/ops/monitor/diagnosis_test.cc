@@ -142,7 +142,7 @@ TEST_CASE("a rollback is promised only while the machine version cannot have ris
       member.set_machine_version(version);
     }
     const std::string text =
-        DiagnoseUpgrade(cluster, /*machine_version=*/1, confirmed).ShortDebugString();
+        DiagnoseUpgrade(cluster, /*cluster_version=*/1, confirmed).ShortDebugString();
     return text.substr(text.find("machine_version"));  // Newer releases of protobuf add a prefix.
   };
   CHECK(diagnose({1, 1, kDown}, true) == "machine_version: 1");

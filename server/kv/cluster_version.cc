@@ -1,4 +1,4 @@
-#include "server/kv/machine_version.h"
+#include "server/kv/cluster_version.h"
 
 #include "base/status.h"
 
@@ -9,19 +9,19 @@ constexpr uint32_t kNewestOfRelease = 4;
 
 // server/CMakeLists.txt defines these macros to imitate later releases for the upgrade tests.
 #if defined(KVD_AFTER_NEXT)
-const uint32_t kMachineVersion = kNewestOfRelease + 2;
-const uint32_t kOldestMachineVersion = kNewestOfRelease + 1;
-const uint32_t kOldestVersionToJoin = kOldestMachineVersion;
+const uint32_t kMaxClusterVersion = kNewestOfRelease + 2;
+const uint32_t kMinClusterVersion = kNewestOfRelease + 1;
+const uint32_t kOldestVersionToJoin = kMinClusterVersion;
 #else
 #if defined(KVD_NEXT)
-const uint32_t kMachineVersion = kNewestOfRelease + 1;
+const uint32_t kMaxClusterVersion = kNewestOfRelease + 1;
 #else
-const uint32_t kMachineVersion = kNewestOfRelease;
+const uint32_t kMaxClusterVersion = kNewestOfRelease;
 #endif
-const uint32_t kOldestMachineVersion = kOldestOfRelease;
+const uint32_t kMinClusterVersion = kOldestOfRelease;
 // A 0.3.0 leader keeps its cluster at the initial version for as long as a founder is missing, and
 // that founder's replacement may already run this release.
-const uint32_t kOldestVersionToJoin = kInitialMachineVersion;
+const uint32_t kOldestVersionToJoin = kInitialClusterVersion;
 #endif
 
 absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t newest) {
@@ -32,13 +32,13 @@ absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t 
       subject, version, newest);
 }
 
-absl::Status CheckMachineVersion(std::string_view subject, uint32_t version, uint32_t newest) {
-  if (version != kInitialMachineVersion && version < kOldestMachineVersion) {
+absl::Status CheckClusterVersion(std::string_view subject, uint32_t version, uint32_t newest) {
+  if (version != kInitialClusterVersion && version < kMinClusterVersion) {
     return FailedPrecondition(
         "{} needs machine version {}, but this release is too new: it supports no version below "
         "{}; go through kvd 0.3.0 first: start or restore the data with that release, and run it "
         "on all members until \"kvctl status\" shows no upgrade in progress",
-        subject, version, kOldestMachineVersion);
+        subject, version, kMinClusterVersion);
   }
   return CheckCanApply(subject, version, newest);
 }

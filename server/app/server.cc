@@ -249,7 +249,7 @@ NodeConfig Server::MakeNodeConfig() {
   backup_store_.AddTo(node);
   node.member.now = absl::Now;
   node.storage.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
-  node.processor_load = [this] { return processor_.load(); };
+  node.cpu_load = [this] { return cpu_.load(); };
   node.storage.disk_was_full = RestartedForFullDisk();
   TheDiskErrorHook() = [this](const absl::Status& error) {
     const auto text =
@@ -305,7 +305,7 @@ void Server::WatchDisk() {
   ReserveDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
-  processor_.Measure(now);  // It shares this timer, which saves an idle member a wake-up.
+  cpu_.Measure(now);  // It shares this timer, which saves an idle member a wake-up.
   if (hang && now - disk_reported_ >= kDiskReportInterval) {
     disk_reported_ = now;
     spdlog::warn("slow disk: {}{}", hang->text,

@@ -22,11 +22,11 @@
 #include "server/api/services/waiting_port.h"
 #include "server/app/backup_store.h"
 #include "server/app/config/config.h"
+#include "server/app/cpu_meter.h"
 #include "server/app/directory_watch.h"
 #include "server/app/login_sources.h"
 #include "server/app/platform.h"
 #include "server/app/port_security.h"
-#include "server/app/processor_meter.h"
 #include "server/member/cluster/shutdown_driver.h"
 #include "server/member/node.h"
 #include "server/member/process_hooks.h"
@@ -107,7 +107,7 @@ class Server final : private ProcessHooks {
   std::atomic<bool> failed_ = false;
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
-  ProcessorMeter processor_;
+  CpuMeter cpu_;
   DirectoryWatch directory_{config_};  // Check runs on `directory_loop_`, because it may block.
   const std::unique_ptr<Loop> directory_loop_ = runtime_.NewSequence("directory-watch");
   // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.

@@ -234,10 +234,12 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
                                    .permitted = held ? held->member_id() : 0};
   for (const MemberId id : core.members.All()) {
     if (!core.members.IsVoter(id) && !IsStandby(core.members, id)) continue;
-    const bool known = status.vitals && status.vitals->members.contains(id);
-    const Vitals vitals = known ? status.vitals->members.at(id) : Vitals{.available = false};
-    if (!vitals.available) facts.unfit.insert(id);
-    if (vitals.slow || (vitals.disk && vitals.disk->IsTooSmallFor(machine_.data_bytes())))
+    const bool known = status.health_stats && status.health_stats->members.contains(id);
+    const HealthStats health_stats =
+        known ? status.health_stats->members.at(id) : HealthStats{.available = false};
+    if (!health_stats.available) facts.unfit.insert(id);
+    if (health_stats.slow ||
+        (health_stats.disk && health_stats.disk->IsTooSmallFor(machine_.data_bytes())))
       facts.weak.insert(id);
   }
   cluster::Reconciler::Output output = leadership_->reconciler.Tick(facts);

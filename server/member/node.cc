@@ -145,7 +145,7 @@ void Node::MakeReplica(MemberData data) {
   parts.log_store = std::move(data.log);
   parts.watermark = std::move(data.watermark);
   parts.fatal = [this](const absl::Status& error) { context_.Fail(error); };
-  parts.processor_load = config_.processor_load;
+  parts.cpu_load = config_.cpu_load;
   parts.wall_clock = config_.member.now;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     return AcknowledgedIndex(*machine->store().maintenance(), member);

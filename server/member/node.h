@@ -45,7 +45,7 @@ struct NodeConfig : StartOptions {
   ReplicaOptions replica;  // Node sets `data_dir` and the fields after it, except `command_suffix`.
   std::vector<BackgroundTask::Factory> tasks;
 
-  std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
+  std::function<CpuLoad()> cpu_load;  // It must not block. May be empty.
   ReplicaMetrics metrics;
   LeaseMetrics lease_metrics;
 };

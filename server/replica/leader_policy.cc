@@ -28,33 +28,33 @@ absl::Duration BackOffAfter(int failures) {
   return absl::Seconds(15 << std::min(failures, kFailuresMax));
 }
 
-bool SyncIsOverdue(const Vitals& vitals) {
-  const absl::Duration usual = std::min(vitals.sync_time.value_or(kSlowDisk), kSevereDelay);
-  return vitals.sync_pending > std::max(kSlowDisk, 2 * usual);
+bool SyncIsOverdue(const HealthStats& health_stats) {
+  const absl::Duration usual = std::min(health_stats.sync_time.value_or(kSlowDisk), kSevereDelay);
+  return health_stats.sync_pending > std::max(kSlowDisk, 2 * usual);
 }
 
 // Returns the delay for kDisk or kApply. Unlike DelayOf, it also shows a single long sync.
-absl::Duration CurrentDelay(SlowCause cause, const Vitals& vitals) {
-  if (cause == SlowCause::kApply) return vitals.apply_delay.value_or(absl::ZeroDuration());
-  return std::max(vitals.sync_time.value_or(absl::ZeroDuration()), vitals.sync_pending);
+absl::Duration CurrentDelay(SlowCause cause, const HealthStats& health_stats) {
+  if (cause == SlowCause::kApply) return health_stats.apply_delay.value_or(absl::ZeroDuration());
+  return std::max(health_stats.sync_time.value_or(absl::ZeroDuration()), health_stats.sync_pending);
 }
 
 bool IsHealthy(MemberId id, const LeaderPolicy::Facts& facts) {
-  const auto at = facts.vitals.find(id);
-  return at != facts.vitals.end() && at->second.available && !at->second.slow &&
-         !FindSlowness(id, facts.vitals, facts.members);
+  const auto at = facts.health_stats.find(id);
+  return at != facts.health_stats.end() && at->second.available && !at->second.slow &&
+         !FindSlowness(id, facts.health_stats, facts.members);
 }
 
 bool ReachesQuorum(MemberId id, const LeaderPolicy::Facts& facts) {
-  return facts.vitals.contains(id) &&
-         VotersReached(id, facts.vitals, facts.members) > facts.members.voters.size() / 2;
+  return facts.health_stats.contains(id) &&
+         VotersReached(id, facts.health_stats, facts.members) > facts.members.voters.size() / 2;
 }
 
 // Ranks a voter as a successor, for every cause. A greater value is better.
 std::tuple<bool, size_t, uint32_t> RankOf(MemberId id, const LeaderPolicy::Facts& facts) {
   if (!ReachesQuorum(id, facts)) return {};
-  return {IsHealthy(id, facts), VotersReached(id, facts.vitals, facts.members),
-          facts.vitals.at(id).priority};
+  return {IsHealthy(id, facts), VotersReached(id, facts.health_stats, facts.members),
+          facts.health_stats.at(id).priority};
 }
 
 bool IsConnected(const raft::FollowerStatus& follower) {
@@ -88,7 +88,7 @@ void LeaderPolicy::Observe(Facts& facts) {
   const absl::Duration now = facts.now;
   ObserveSlowness(facts);
   ObserveCooldown(facts);
-  Vitals& own = facts.vitals.at(self_);
+  HealthStats& own = facts.health_stats.at(self_);
   if (own.slow) backoff_until_ = now + BackOffAfter(failures_);
   own.backoff_expired = now >= backoff_until_;
   // Forget one failure for every kFailureLifetime spent outside backoff.
@@ -107,14 +107,14 @@ void LeaderPolicy::Observe(Facts& facts) {
 void LeaderPolicy::ObserveSlowness(Facts& facts) {
   std::erase_if(peaks_, [&](const auto& peak) { return !facts.members.IsVoter(peak.first.first); });
   for (auto& [key, peak] : peaks_) peak *= kPeakDecay;
-  for (const auto& [id, vitals] : facts.vitals) {
+  for (const auto& [id, health_stats] : facts.health_stats) {
     if (id == self_ || !facts.members.IsVoter(id)) continue;
     for (const SlowCause cause : {SlowCause::kDisk, SlowCause::kApply}) {
       absl::Duration& peak = peaks_[{id, cause}];
-      peak = std::max(peak, CurrentDelay(cause, vitals));
+      peak = std::max(peak, CurrentDelay(cause, health_stats));
     }
   }
-  const Slowness found = FindSlowness(self_, facts.vitals, facts.members);
+  const Slowness found = FindSlowness(self_, facts.health_stats, facts.members);
   // Once this member is reported as an outlier, its stall can no longer be dismissed as routine.
   const bool reported = slowness_.outlier && outlier_rounds_ >= kSlowRounds;
   slow_rounds_ = found ? slow_rounds_ + 1 : 0;
@@ -122,7 +122,7 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
   hung_rounds_ = facts.disk_hangs ? hung_rounds_ + 1 : 0;
   const bool routine = !reported && IsRoutineStall(found, outlier_rounds_, facts);
   slowness_ = routine ? Slowness() : found;
-  facts.vitals.at(self_).slow = slow_rounds_ >= kSlowRounds ? slowness_ : Slowness();
+  facts.health_stats.at(self_).slow = slow_rounds_ >= kSlowRounds ? slowness_ : Slowness();
 }
 
 // Identical disks stall at different times, for example when RocksDB flushes, so each would look
@@ -130,7 +130,7 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
 // recently had a similar stall, unless this one has already lasted kRoutineStallRounds.
 bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts& facts) const {
   if (rounds >= kRoutineStallRounds) return false;
-  return std::ranges::any_of(facts.vitals, [&](const auto& member) {
+  return std::ranges::any_of(facts.health_stats, [&](const auto& member) {
     const auto peak = peaks_.find({member.first, stall.cause});
     return peak != peaks_.end() && peak->second * kOutlierFactor > stall.delay &&
            CurrentDelay(stall.cause, member.second) * kOutlierFactor <= stall.delay;
@@ -139,10 +139,9 @@ bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts
 
 void LeaderPolicy::ObserveCooldown(Facts& facts) {
   const absl::Duration now = facts.now;
-  Vitals& own = facts.vitals.at(self_);
-  if (std::max(own.processor.use, own.processor.throttled) >= kLoaded)
-    loaded_until_ = now + kLoadMemory;
-  for (const auto& [id, other] : facts.vitals) {
+  HealthStats& own = facts.health_stats.at(self_);
+  if (std::max(own.cpu.use, own.cpu.throttled) >= kLoaded) loaded_until_ = now + kLoadMemory;
+  for (const auto& [id, other] : facts.health_stats) {
     if (id == self_ || now + other.cooldown <= std::max(now, cooldown_until_)) continue;
     cooldown_until_ = now + std::min(other.cooldown, kCooldown);
     overload_ = other.overload;
@@ -166,7 +165,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedCause(const Facts& fac
   };
   if (facts.shutting_down) return because(Cause::kShutdown, "is stopping");
   if (!facts.remaining.empty()) return because(Cause::kRemoval, "is leaving the cluster");
-  const Slowness hang{SlowCause::kDisk, facts.vitals.at(self_).sync_pending};
+  const Slowness hang{SlowCause::kDisk, facts.health_stats.at(self_).sync_pending};
   // Raft notices the end of a hang only at its next tick, so check that the sync is still running.
   if (facts.disk_hangs && hang.delay >= election_timeout_ &&
       !IsRoutineStall(hang, hung_rounds_, facts)) {
@@ -209,7 +208,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransfer(const Fact
   // Wait longer if a voter with a higher priority may be ready soon, to avoid a second transfer.
   const bool better_voter_exists = std::ranges::any_of(facts.members.voters, [&](MemberId id) {
     return IsHealthy(id, facts) &&
-           facts.vitals.at(id).priority > facts.vitals.at(transfer->to).priority;
+           facts.health_stats.at(id).priority > facts.health_stats.at(transfer->to).priority;
   });
   const int required_rounds = better_voter_exists ? 2 * kPriorityRounds : kPriorityRounds;
   if (candidate_rounds_ < required_rounds) return std::nullopt;
@@ -220,8 +219,8 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestVoluntaryTransfer(const 
                                                                           bool ready_only) const {
   // Avoid a member in backoff, unless the alternative has priority 0 and would soon step down.
   const auto key = [&](MemberId id) {
-    const Vitals& vitals = facts.vitals.at(id);
-    return std::pair(vitals.backoff_expired && vitals.priority > 0, RankOf(id, facts));
+    const HealthStats& health_stats = facts.health_stats.at(id);
+    return std::pair(health_stats.backoff_expired && health_stats.priority > 0, RankOf(id, facts));
   };
   std::optional<Transfer> best;
   for (const MemberId id : facts.members.voters) {
@@ -238,19 +237,19 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestVoluntaryTransfer(const 
 std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransferTo(MemberId to,
                                                                         const Facts& facts) const {
   const auto name = [&](MemberId id) { return MemberDisplayName(facts.members, id); };
-  Vitals own = facts.vitals.at(self_);
+  HealthStats own = facts.health_stats.at(self_);
   if (slowness_.outlier) {
     own.slow = slowness_;
-    const auto delay = DelayOf(slowness_.cause, to, facts.vitals, facts.members);
+    const auto delay = DelayOf(slowness_.cause, to, facts.health_stats, facts.members);
     if (delay && *delay * kOutlierFactor <= slowness_.delay) {
       return Transfer{to, Cause::kSlow,
                       fmt::format("{} has {}", name(self_), DescribeSlowness(own))};
     }
   }
-  const uint32_t priority = facts.vitals.at(to).priority;
+  const uint32_t priority = facts.health_stats.at(to).priority;
   // A voter that the successor can't reach would have no leader, and its clients no service.
-  const bool reaches_fewer = VotersReached(to, facts.vitals, facts.members) <
-                             VotersReached(self_, facts.vitals, facts.members);
+  const bool reaches_fewer = VotersReached(to, facts.health_stats, facts.members) <
+                             VotersReached(self_, facts.health_stats, facts.members);
   if (priority <= own.priority || reaches_fewer) return std::nullopt;
   return Transfer{to, Cause::kPriority,
                   fmt::format("{} has a higher leader priority ({}) than {} ({})", name(to),
@@ -264,10 +263,10 @@ Slowness LeaderPolicy::SlownessThatCaused(const Transfer& transfer) const {
 // Load moves with the leadership, so after one transfer under load, only a real fault (a much worse
 // delay, or a newly slow disk) justifies another.
 bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts) const {
-  if (facts.now >= loaded_until_ || facts.vitals.at(self_).priority == 0) return false;
+  if (facts.now >= loaded_until_ || facts.health_stats.at(self_).priority == 0) return false;
   const Slowness slow = SlownessThatCaused(transfer);
   // A member with priority 0 would soon transfer the leadership back.
-  if (facts.vitals.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
+  if (facts.health_stats.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;
   return slow.delay < std::max(kSevereDelay, kOutlierFactor * overload_.delay);
@@ -276,13 +275,13 @@ bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts)
 bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) const {
   // The successor's election waits for the disks of a quorum, even if their stall is routine.
   const bool own_disk_is_slow =
-      FindSlowness(self_, facts.vitals, facts.members).cause == SlowCause::kDisk;
+      FindSlowness(self_, facts.health_stats, facts.members).cause == SlowCause::kDisk;
   const auto can_vote_promptly = [&](MemberId id) {
     if (id == self_ && own_disk_is_slow) return false;
     if (id != self_ && !facts.up_to_date.contains(id)) return false;
-    return !facts.vitals.contains(id) || !SyncIsOverdue(facts.vitals.at(id));
+    return !facts.health_stats.contains(id) || !SyncIsOverdue(facts.health_stats.at(id));
   };
-  const Vitals& next = facts.vitals.at(transfer.to);
+  const HealthStats& next = facts.health_stats.at(transfer.to);
   if (next.sync_age > kFreshSync) return false;
   // A successor in backoff is still better than a slow leader. But a leader that has failed before
   // waits out its own backoff, or a fault that follows the leadership would cause endless
@@ -325,13 +324,13 @@ MemberId LeaderPolicy::PreferredSuccessor(const Facts& facts) const {
   return best;
 }
 
-ClusterVitals LeaderPolicy::Summarize(const Facts& facts) const {
-  const Vitals& own = facts.vitals.at(self_);
+ClusterHealthStats LeaderPolicy::Summarize(const Facts& facts) const {
+  const HealthStats& own = facts.health_stats.at(self_);
   const bool quorum_is_healthy =
       raft::IsQuorum(facts.members, [&](MemberId id) { return IsHealthy(id, facts); });
   const std::optional<Transfer> better = BestVoluntaryTransfer(facts, /*ready_only=*/false);
   const bool falls_behind = own.slow.outlier && quorum_is_healthy;
-  return {.members = facts.vitals,
+  return {.members = facts.health_stats,
           .falls_behind = falls_behind ? "the member has " + DescribeSlowness(own) : "",
           .yields_leadership = better ? better->reason : ""};
 }

@@ -18,7 +18,7 @@
 #include <vector>
 
 #include "server/raft/core.h"
-#include "server/replica/vitals.h"
+#include "server/replica/health_stats.h"
 
 namespace kv {
 
@@ -30,7 +30,7 @@ class LeaderPolicy {
   struct Facts {
     absl::Duration now{};
     raft::Members members{};
-    VitalsByMember vitals{};  // Includes this member.
+    HealthStatsByMember health_stats{};  // Includes this member.
     raft::Health health = raft::Health::kSound;
     bool shutting_down = false;
 
@@ -65,7 +65,7 @@ class LeaderPolicy {
   MemberId PreferredSuccessor(const Facts& facts) const;
   // Whether to ask the other members for a test sync, so that idle disks get a fresh measurement.
   bool wants_probes() const { return candidate_rounds_ > 0; }
-  ClusterVitals Summarize(const Facts& facts) const;
+  ClusterHealthStats Summarize(const Facts& facts) const;
 
  private:
   void ObserveSlowness(Facts& facts);

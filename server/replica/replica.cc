@@ -9,11 +9,11 @@
 #include "base/coverage.h"
 #include "base/status.h"
 #include "proto/internal/peer.pb.h"
+#include "server/replica/health_stats_exchange.h"
 #include "server/replica/membership_changes.h"
 #include "server/replica/proposals.h"
 #include "server/replica/reads.h"
 #include "server/replica/snapshots.h"
-#include "server/replica/vitals_exchange.h"
 
 namespace kv {
 namespace {
@@ -101,9 +101,9 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   proposals_ = std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_);
   reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
-  vitals_ = std::make_unique<VitalsExchange>(
-      options_, VitalsExchange::Parts{parts_, *loop_, core_, *peers_, *log_, *applier_,
-                                      flusher_->pacer(), *board_});
+  health_stats_ = std::make_unique<HealthStatsExchange>(
+      options_, HealthStatsExchange::Parts{parts_, *loop_, core_, *peers_, *log_, *applier_,
+                                           flusher_->pacer(), *board_});
 }
 
 // Stops the raft and log loops before any field is destroyed, because they post to the other loops.
@@ -147,7 +147,7 @@ void Replica::Start() {
     const LocalIdentity* before = peers_->IdentityOf(peer.member_id);
     if (before != nullptr && before->boot_epoch < peer.boot_epoch) {
       core_.PeerDown(peer.member_id);
-      vitals_->OnPeerRestart();
+      health_stats_->OnPeerRestart();
     }
     peers_->OnHandshake(std::move(peer));
     peers_->SetMembers(core_.members());
@@ -206,9 +206,9 @@ void Replica::ServeCalls() {
                                         loop_->AssertCurrent();
                                         changes_->Serve(request, std::move(caller));
                                       });
-  ServeCall<pb::VitalsRequest>(kVitalsCall, [this](auto& request, PeerCompletion caller) {
+  ServeCall<pb::HealthStatsRequest>(kHealthStatsCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
-    caller.Answer(vitals_->Serve(request.probe_disk()));
+    caller.Answer(health_stats_->Serve(request.probe_disk()));
   });
   ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
@@ -359,7 +359,7 @@ void Replica::TickLater() {
     loop_->AssertCurrent();
     core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
     if (parts_.machine->cluster_version() >= kApplyAheadVersion) core_.AllowApplyAhead();
-    vitals_->OnTick(std::max(loop_->Now(), due) - due);
+    health_stats_->OnTick(std::max(loop_->Now(), due) - due);
     core_.Tick();
     proposals_->OnTick();
     loop_->OnTick();
@@ -513,7 +513,7 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   loop_->WakeUp();
   if (status.removed) spdlog::warn("raft: this member was removed from the cluster");
   peers_->SetMembers(status.members);
-  vitals_->OnStatusChange(status);
+  health_stats_->OnStatusChange(status);
   const MemberId before = leader();
   board_->PublishCore(status, loop_->Now());
   if (status.leader == before) return;
@@ -614,14 +614,14 @@ bool Replica::answers_delayed() const { return loop_->answers_delayed(); }
 void Replica::AnnounceStop() {
   loop_->Post([this] {
     loop_->AssertCurrent();
-    vitals_->SetStopping();
+    health_stats_->SetStopping();
   });
 }
 
 void Replica::AnnounceRemoval(std::set<MemberId> remaining) {
   loop_->Post([this, remaining = std::move(remaining)]() mutable {
     loop_->AssertCurrent();
-    vitals_->OnRemovalDue(std::move(remaining));
+    health_stats_->OnRemovalDue(std::move(remaining));
   });
 }
 
@@ -633,7 +633,7 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     shutdown_ = Shutdown{loop_->Now() + drain, std::move(stopped)};
     proposals_->Drain();
     changes_->Drain();
-    vitals_->OnShutdown();
+    health_stats_->OnShutdown();
     // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
     if (core_.status().successor != 0) {
       shutdown_->election_deadline = loop_->Now() + options_.raft.election_ticks * options_.tick;

@@ -37,7 +37,7 @@ class Proposals;
 class RaftLoop;
 class Reads;
 class Snapshots;
-class VitalsExchange;
+class HealthStatsExchange;
 
 class Replica {
  public:
@@ -239,7 +239,7 @@ class Replica {
   std::unique_ptr<Proposals> proposals_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<Reads> reads_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<MembershipChanges> changes_ ABSL_PT_GUARDED_BY(*loop_);
-  std::unique_ptr<VitalsExchange> vitals_ ABSL_PT_GUARDED_BY(*loop_);
+  std::unique_ptr<HealthStatsExchange> health_stats_ ABSL_PT_GUARDED_BY(*loop_);
 };
 
 }  // namespace kv

@@ -13,9 +13,9 @@
 #include "absl/time/time.h"
 #include "base/runtime/runtime.h"
 #include "server/raft/core.h"
+#include "server/replica/health_stats.h"
 #include "server/replica/network.h"
 #include "server/replica/state_machine.h"
-#include "server/replica/vitals.h"
 #include "storage/log/log_store.h"
 #include "storage/log/log_watermark.h"
 
@@ -80,8 +80,8 @@ struct ReplicaParts {
   // On the leader, called once for each committed entry that is not applied yet, in log order. Runs
   // on the raft loop. May be empty.
   std::function<void(const Entry&)> on_committed;
-  std::function<ProcessorLoad()> processor_load;  // Runs on the raft loop. May be empty.
-  std::function<absl::Time()> wall_clock;         // If empty, this member has no cluster time.
+  std::function<CpuLoad()> cpu_load;       // Runs on the raft loop. May be empty.
+  std::function<absl::Time()> wall_clock;  // If empty, this member has no cluster time.
   ReplicaMetrics metrics;
 };
 

@@ -36,9 +36,9 @@ void StatusBoard::PublishFollowers(const raft::Core& core) {
   status_.followers_commit = core.commit();
 }
 
-void StatusBoard::PublishVitals(ClusterVitals vitals) {
+void StatusBoard::PublishHealthStats(ClusterHealthStats health_stats) {
   MutexLock lock(mutex_);
-  status_.vitals = std::make_shared<const ClusterVitals>(std::move(vitals));
+  status_.health_stats = std::make_shared<const ClusterHealthStats>(std::move(health_stats));
 }
 
 void StatusBoard::PublishClockOrigin(absl::Time origin) {

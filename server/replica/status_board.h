@@ -10,7 +10,7 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/raft/core.h"
-#include "server/replica/vitals.h"
+#include "server/replica/health_stats.h"
 
 namespace kv {
 
@@ -30,7 +30,7 @@ struct ReplicaStatus {
   std::vector<raft::FollowerStatus> followers;       // The leader's view, at most one tick old.
   Index followers_commit = 0;                        // The commit index when `followers` was taken.
   // Pointers, so that copying the status is cheap. Each is null until its first value is published.
-  std::shared_ptr<const ClusterVitals> vitals;
+  std::shared_ptr<const ClusterHealthStats> health_stats;
   std::shared_ptr<const LeaderTransfer> last_transfer;
 };
 
@@ -41,7 +41,7 @@ class StatusBoard {
   void PublishCore(const raft::CoreStatus& core, absl::Duration now);
   void PublishLog(const raft::Core& core);
   void PublishFollowers(const raft::Core& core);
-  void PublishVitals(ClusterVitals vitals);
+  void PublishHealthStats(ClusterHealthStats health_stats);
   void PublishTransfer(LeaderTransfer transfer);
   void PublishClockOrigin(absl::Time origin);                   // See ClusterClock::origin.
   void PublishDisk(DiskSpace disk);                             // Any thread may call it.

@@ -345,8 +345,9 @@ void Run::CheckRest() {
     if (host.up()) ++others;
   }
   // Once a second, each member asks each other member for its vitals.
-  const uint64_t vitals = others * (members - 1) * static_cast<uint64_t>(20 * timeout / kSecond);
-  const uint64_t most = 100 + ticks * 4 * (members + others) + vitals;
+  const uint64_t health_stats =
+      others * (members - 1) * static_cast<uint64_t>(20 * timeout / kSecond);
+  const uint64_t most = 100 + ticks * 4 * (members + others) + health_stats;
   if (cluster_.wire().messages() - before <= most) return;
   std::string kinds;
   const auto& sent = cluster_.invariants().sent();

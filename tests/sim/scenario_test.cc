@@ -1508,8 +1508,8 @@ TEST_CASE("a running sync does not make a slow disk look faster") {
     story.RunFor(100 * kMillisecond);
     if (round < 10) continue;  // The median still has the syncs of the fast disk.
     CAPTURE(sync_ms, round);
-    const Vitals vitals = host.replica().Status().vitals->members.at(host.id);
-    REQUIRE(vitals.sync_time >= absl::Milliseconds(sync_ms - 100));
+    const HealthStats health_stats = host.replica().Status().health_stats->members.at(host.id);
+    REQUIRE(health_stats.sync_time >= absl::Milliseconds(sync_ms - 100));
   }
 }
 

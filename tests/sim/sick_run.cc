@@ -67,9 +67,9 @@ SickRun::SickRun(uint64_t seed, bool trace, bool trace_wire)
     config.storage.measure_disk = [&host] {
       return DiskSpace{.free = host.disk->full() ? 0 : uint64_t{1} << 40};
     };
-    config.processor_load = [&host] {
+    config.cpu_load = [&host] {
       const bool busy = host.process->runtime->delay(LoopKind::kRaft).least == kOverloadDelay;
-      return ProcessorLoad{.use = busy ? 1.0 : 0.01};
+      return CpuLoad{.use = busy ? 1.0 : 0.01};
     };
   };
 }

@@ -53,11 +53,11 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
 
 std::string MillisecondsText(double ms) { return fmt::format("{:.{}f} ms", ms, ms < 10 ? 1 : 0); }
 
-std::string VitalsTable(const kvd::v1::ClusterStatusResponse& status, const Style& style) {
+std::string HealthStatsTable(const kvd::v1::ClusterStatusResponse& status, const Style& style) {
   const auto percent = [](double share) { return fmt::format("{:.0f} %", 100 * share); };
   std::vector<Row> rows;
   for (const kvd::v1::MemberStatus& member : status.members()) {
-    const kvd::v1::MemberVitals& v = member.vitals();
+    const kvd::v1::MemberHealthStats& v = member.vitals();
     const char* none = member.has_vitals() ? "-" : "unknown";
     std::vector<std::string> trips;
     for (const auto& trip : v.round_trips())
@@ -301,7 +301,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
       PrintMembers(rows, session.style());
       if (revision > 0) Print(fmt::format("Revision: {}\n", revision));
       Print(BackupLine(diagnosis) + RepairLines(diagnosis) + UpgradeLine(diagnosis.upgrade()));
-      Print(VitalsTable(diagnosis, session.style()));
+      Print(HealthStatsTable(diagnosis, session.style()));
       if (diagnosis.events().empty()) break;
       Print("\nRecent events (`kvctl events` lists all):\n" +
             EventLines(diagnosis, kEventsInStatus));

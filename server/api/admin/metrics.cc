@@ -349,27 +349,27 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
 }
 
 void AddSpeed(const Gauges& g, MetricsPage& page) {
-  if (!g.replica.vitals) return;
-  const Vitals& vitals = g.replica.vitals->members.at(g.member_id);
+  if (!g.replica.health_stats) return;
+  const HealthStats& health_stats = g.replica.health_stats->members.at(g.member_id);
   for (const char* cause : {"disk", "processor", "link", "apply"}) {
     page.AddGauge("kvd_member_slow", "1 if the status reports this member as slow for this cause.",
-                  ReportedCause(vitals.slow, g.slow_tolerance) == cause, {{"cause", cause}});
+                  ReportedCause(health_stats.slow, g.slow_tolerance) == cause, {{"cause", cause}});
   }
-  if (vitals.sync_time) {
+  if (health_stats.sync_time) {
     page.AddGauge(
         "kvd_disk_sync_seconds",
         "Recent median time of a log sync. A sync that hangs counts once it exceeds the median.",
-        absl::ToDoubleSeconds(*vitals.sync_time));
+        absl::ToDoubleSeconds(*health_stats.sync_time));
   }
-  if (vitals.processor_delay) {
-    page.AddGauge("kvd_processor_delay_seconds", "Recent median delay of this member's timers.",
-                  absl::ToDoubleSeconds(*vitals.processor_delay));
+  if (health_stats.cpu_delay) {
+    page.AddGauge("kvd_cpu_delay_seconds", "Recent median delay of this member's timers.",
+                  absl::ToDoubleSeconds(*health_stats.cpu_delay));
   }
   page.AddGauge(
-      "kvd_processor_throttled_ratio",
+      "kvd_cpu_throttled_ratio",
       "Share of the time for which a CPU limit stops the process; 0 if no limit is known.",
-      vitals.processor.throttled.value_or(0));
-  if (const std::optional<absl::Duration>& skew = g.replica.vitals->clock_skew) {
+      health_stats.cpu.throttled.value_or(0));
+  if (const std::optional<absl::Duration>& skew = g.replica.health_stats->clock_skew) {
     page.AddGauge("kvd_clock_skew_seconds",
                   "How far this member's clock is ahead of the cluster time; negative if behind.",
                   absl::ToDoubleSeconds(*skew));

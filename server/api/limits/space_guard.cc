@@ -125,9 +125,9 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
 void SpaceGuard::Measure() {
   const MemberId self = parts_.replica->id();
   const raft::Members members = parts_.store->members();
-  const auto reported = parts_.replica->Status().vitals;
-  VitalsByMember vitals = reported ? reported->members : VitalsByMember();
-  vitals[self].disk = MeasureOwnDisk();
+  const auto reported = parts_.replica->Status().health_stats;
+  HealthStatsByMember health_stats = reported ? reported->members : HealthStatsByMember();
+  health_stats[self].disk = MeasureOwnDisk();
   parts_.replica->SetFullStandby(IsFullStandby());
   std::erase_if(voter_disks_, [&](const auto& disk) { return !members.IsVoter(disk.first); });
   std::vector<DiskSpace> disks;
@@ -136,11 +136,11 @@ void SpaceGuard::Measure() {
   ptrdiff_t needed = std::ssize(members.voters) / 2 + 1;
   for (const MemberId id : members.voters) {
     const auto reaches = [id](const auto& other) { return other.second.round_trips.contains(id); };
-    if (const std::optional<DiskSpace>& disk = vitals[id].disk) {
+    if (const std::optional<DiskSpace>& disk = health_stats[id].disk) {
       disks.push_back(*disk);
       present.push_back(id);
       voter_disks_[id].space = *disk;
-    } else if (needed > 1 && std::ranges::any_of(vitals, reaches)) {
+    } else if (needed > 1 && std::ranges::any_of(health_stats, reaches)) {
       --needed;  // Only other members can reach this voter. Assume that it has room.
     } else {
       absent.push_back(id);

@@ -127,11 +127,11 @@ class Services::Running {
 
   // gRPC health ignores this check, because a client with one endpoint would stop sending requests.
   absl::Status CheckKeepsUp() const {
-    const auto vitals = parts_.replica->Status().vitals;
-    if (vitals == nullptr || vitals->falls_behind.empty()) return absl::OkStatus();
-    const absl::Duration delay = vitals->members.at(parts_.replica->id()).slow.delay;
+    const auto health_stats = parts_.replica->Status().health_stats;
+    if (health_stats == nullptr || health_stats->falls_behind.empty()) return absl::OkStatus();
+    const absl::Duration delay = health_stats->members.at(parts_.replica->id()).slow.delay;
     if (delay < options_.slow_tolerance) return absl::OkStatus();
-    return absl::UnavailableError(vitals->falls_behind);
+    return absl::UnavailableError(health_stats->falls_behind);
   }
 
   void EachSecond() {
@@ -166,12 +166,12 @@ class Services::Running {
     *status.mutable_memory() = ReadMemory();
     status.set_spare_memory_bytes(
         std::min(options_.large_deletion_bytes_max, memory_guard_.available_bytes() / 2));
-    const auto vitals = parts_.replica->Status().vitals;
-    if (vitals != nullptr) status.set_yields_leadership(vitals->yields_leadership);
-    if (vitals != nullptr && vitals->clock_skew &&
-        absl::AbsDuration(*vitals->clock_skew) > kClockSkewMax) {
+    const auto health_stats = parts_.replica->Status().health_stats;
+    if (health_stats != nullptr) status.set_yields_leadership(health_stats->yields_leadership);
+    if (health_stats != nullptr && health_stats->clock_skew &&
+        absl::AbsDuration(*health_stats->clock_skew) > kClockSkewMax) {
       status.add_warnings(
-          DescribeClockSkew(*vitals->clock_skew, parts_.replica->ClusterTime().has_value()));
+          DescribeClockSkew(*health_stats->clock_skew, parts_.replica->ClusterTime().has_value()));
     }
     if (parts_.admin.describe) parts_.admin.describe(status);
     const absl::Status audit = services_.audit().CheckNoLinesLost();

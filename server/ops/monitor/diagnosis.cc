@@ -269,33 +269,34 @@ void AddStall(const kvd::v1::LongRequest& request, Cluster& cluster) {
              "should be cheap, check the disks of the members.");
 }
 
-const char* HowToSpeedUp(const kvd::v1::MemberVitals& vitals) {
-  if (vitals.slow_cause() == "apply") {
+const char* HowToSpeedUp(const kvd::v1::MemberHealthStats& health_stats) {
+  if (health_stats.slow_cause() == "apply") {
     return "Check how fast its disk reads and writes. If all members are slow, `kvctl top --by "
            "client` shows the load.";
   }
-  if (vitals.slow_cause() == "disk") {
+  if (health_stats.slow_cause() == "disk") {
     return "Look for an IOPS limit of its volume, and for other programs that use the disk. `kvctl "
            "top --by client` shows the load.";
   }
-  if (vitals.slow_cause() == "link") {
+  if (health_stats.slow_cause() == "link") {
     return "Check the network between it and the other members. If its distance explains the "
            "delay, set its `--slow-member-tolerance` above that delay.";
   }
-  return vitals.processor_throttled() > 0 ? "Raise or remove the CPU limit of its container. "
-                                            "`kvctl top --by client` shows the load."
-                                          : "Look for other programs that use the processors of "
-                                            "its machine. `kvctl top --by client` shows the load.";
+  return health_stats.processor_throttled() > 0
+             ? "Raise or remove the CPU limit of its container. "
+               "`kvctl top --by client` shows the load."
+             : "Look for other programs that use the processors of "
+               "its machine. `kvctl top --by client` shows the load.";
 }
 
 void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
   const std::string& name = member.name();
-  const kvd::v1::MemberVitals& vitals = member.vitals();
-  const bool stall_explains = vitals.slow_cause() == "apply" && FindStall(cluster) != nullptr;
-  if (!vitals.slow_cause().empty() && !stall_explains) {
+  const kvd::v1::MemberHealthStats& health_stats = member.vitals();
+  const bool stall_explains = health_stats.slow_cause() == "apply" && FindStall(cluster) != nullptr;
+  if (!health_stats.slow_cause().empty() && !stall_explains) {
     AddProblem(cluster, Problem::WARNING,
-               fmt::format("member {} has {}", name, vitals.slow_description()),
-               HowToSpeedUp(vitals));
+               fmt::format("member {} has {}", name, health_stats.slow_description()),
+               HowToSpeedUp(health_stats));
   }
   if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
     AddProblem(
@@ -335,7 +336,8 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
                "Replace its files. kvd loads them without a restart.");
   }
   for (const std::string& warning : member.warnings()) {
-    if (vitals.slow_cause() == "disk" && warning.starts_with("slow disk")) continue;  // Said above.
+    if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk"))
+      continue;  // Said above.
     AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
   }
 }

@@ -12,7 +12,7 @@
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/kv/maintenance.h"
 #include "server/raft/members.h"
-#include "server/replica/vitals.h"
+#include "server/replica/health_stats.h"
 #include "storage/mvcc/restore_record.h"
 
 namespace kv::api {

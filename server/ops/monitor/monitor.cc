@@ -63,22 +63,22 @@ void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) 
   status.mutable_client_urls()->Assign(record.client_urls.begin(), record.client_urls.end());
 }
 
-void AddVitals(const Vitals& vitals, const raft::Members& members, absl::Duration tolerance,
-               kvd::v1::MemberVitals& wire) {
+void AddHealthStats(const HealthStats& health_stats, const raft::Members& members,
+                    absl::Duration tolerance, kvd::v1::MemberHealthStats& wire) {
   const auto ms = [](absl::Duration time) { return absl::ToDoubleMilliseconds(time); };
-  if (vitals.sync_time) wire.set_sync_ms(ms(*vitals.sync_time));
-  if (vitals.processor_delay) wire.set_processor_delay_ms(ms(*vitals.processor_delay));
-  if (vitals.processor.use) wire.set_processor_use(*vitals.processor.use);
-  if (vitals.processor.throttled) wire.set_processor_throttled(*vitals.processor.throttled);
-  for (const auto& [id, time] : vitals.round_trips) {
-    kvd::v1::MemberVitals::RoundTrip& trip = *wire.add_round_trips();
+  if (health_stats.sync_time) wire.set_sync_ms(ms(*health_stats.sync_time));
+  if (health_stats.cpu_delay) wire.set_processor_delay_ms(ms(*health_stats.cpu_delay));
+  if (health_stats.cpu.use) wire.set_processor_use(*health_stats.cpu.use);
+  if (health_stats.cpu.throttled) wire.set_processor_throttled(*health_stats.cpu.throttled);
+  for (const auto& [id, time] : health_stats.round_trips) {
+    kvd::v1::MemberHealthStats::RoundTrip& trip = *wire.add_round_trips();
     trip.set_to(MemberDisplayName(members, id));
     trip.set_ms(ms(time));
   }
   std::sort(wire.mutable_round_trips()->begin(), wire.mutable_round_trips()->end(),
             [](const auto& a, const auto& b) { return a.to() < b.to(); });
-  wire.set_slow_cause(ReportedCause(vitals.slow, tolerance));
-  if (!wire.slow_cause().empty()) wire.set_slow_description(DescribeSlowness(vitals));
+  wire.set_slow_cause(ReportedCause(health_stats.slow, tolerance));
+  if (!wire.slow_cause().empty()) wire.set_slow_description(DescribeSlowness(health_stats));
 }
 
 void AddLongRequest(const Entry& entry, MemberStatus& status) {
@@ -328,10 +328,10 @@ MemberStatus Monitor::OwnStatus() const {
   for (const raft::FollowerStatus& follower : replica.followers) {
     if (follower.active && replica.core.leader == id) status.add_active_follower_ids(follower.id);
   }
-  if (replica.vitals) {
-    AddVitals(replica.vitals->members.at(id), replica.core.members, parts_.slow_tolerance,
-              *status.mutable_vitals());
-    const EntryPtr& entry = replica.vitals->long_entry;
+  if (replica.health_stats) {
+    AddHealthStats(replica.health_stats->members.at(id), replica.core.members,
+                   parts_.slow_tolerance, *status.mutable_vitals());
+    const EntryPtr& entry = replica.health_stats->long_entry;
     if (entry && entry->index == parts_.store->applying()) AddLongRequest(*entry, status);
   }
   services_.describe(status);

@@ -30,7 +30,7 @@ struct ClusterWithClocks : Cluster {
     }
   }
   int64_t SkewMinutes(MemberId id) {
-    return absl::ToInt64Minutes(1.01 * replica(id).Status().vitals->clock_skew.value());
+    return absl::ToInt64Minutes(1.01 * replica(id).Status().health_stats->clock_skew.value());
   }
 
   std::map<MemberId, absl::Duration> errors;
@@ -71,7 +71,7 @@ TEST_CASE_METHOD(ClusterWithClocks, "a member that starts alone has no cluster t
   Start(1);
   runtime.RunFor(absl::Seconds(3));
   CHECK_FALSE(replica(1).ClusterTime());
-  CHECK_FALSE(replica(1).Status().vitals->clock_skew);
+  CHECK_FALSE(replica(1).Status().health_stats->clock_skew);
 }
 
 TEST_CASE_METHOD(ClusterWithClocks, "two clocks that disagree don't start the cluster time") {

@@ -12,7 +12,7 @@ using Cause = LeaderPolicy::Cause;
 
 // Three policies that exchange their vitals once a second. Member 1 leads at first.
 struct Policies {
-  using Fault = std::function<void(MemberId, Vitals&)>;
+  using Fault = std::function<void(MemberId, HealthStats&)>;
   Policies() {
     facts.members.voters = {1, 2, 3};
     facts.up_to_date = {1, 2, 3};
@@ -28,16 +28,16 @@ struct Policies {
     for (int i = 0; i < seconds; ++i) {
       facts.now += absl::Seconds(1);
       for (auto& [id, policy] : policies) {
-        Vitals& vitals = facts.vitals[id];
-        vitals = {.sync_time = Milliseconds(2),
-                  .sync_age = {},
-                  .processor_delay = Milliseconds(1),
-                  .apply_delay = Milliseconds(1),
-                  .priority = vitals.priority};
+        HealthStats& health_stats = facts.health_stats[id];
+        health_stats = {.sync_time = Milliseconds(2),
+                        .sync_age = {},
+                        .cpu_delay = Milliseconds(1),
+                        .apply_delay = Milliseconds(1),
+                        .priority = health_stats.priority};
         for (const MemberId to : {id % 3 + 1, (id + 1) % 3 + 1}) {
-          vitals.round_trips[to] = id == 1 || to == 1 ? distance_of_1 : Milliseconds(2);
+          health_stats.round_trips[to] = id == 1 || to == 1 ? distance_of_1 : Milliseconds(2);
         }
-        if (fault) fault(id, vitals);
+        if (fault) fault(id, health_stats);
         facts.stable_leader = id == leader;
         policy.Observe(facts);
       }
@@ -55,15 +55,15 @@ struct Policies {
   bool Ready(MemberId id) const { return policies.at(id).Summarize(facts).falls_behind.empty(); }
 
   static Fault Disks(std::set<MemberId> ids, int ms = 300) {
-    return [=](MemberId id, Vitals& vitals) {
-      if (ids.contains(id)) vitals.sync_time = Milliseconds(ms);
+    return [=](MemberId id, HealthStats& health_stats) {
+      if (ids.contains(id)) health_stats.sync_time = Milliseconds(ms);
     };
   }
   Fault LateLeader(double use, int ms) {
-    return [=, this](MemberId id, Vitals& vitals) {
+    return [=, this](MemberId id, HealthStats& health_stats) {
       if (id != leader) return;
-      vitals.processor.use = use;
-      vitals.processor_delay = Milliseconds(ms);
+      health_stats.cpu.use = use;
+      health_stats.cpu_delay = Milliseconds(ms);
     };
   }
 
@@ -75,7 +75,7 @@ struct Policies {
 };
 
 TEST_CASE_METHOD(Policies, "a leader that stays slow hands over to the highest priority") {
-  facts.vitals[1].priority = facts.vitals[3].priority = 2;
+  facts.health_stats[1].priority = facts.health_stats[3].priority = 2;
   Fault fault;
   std::string text;
   SECTION("disk") {
@@ -87,12 +87,14 @@ TEST_CASE_METHOD(Policies, "a leader that stays slow hands over to the highest p
     text = "a slow processor (its work waits 220 ms)";
   }
   SECTION("CPU limit") {
-    fault = [](MemberId id, Vitals& vitals) { vitals.processor.throttled = id == 1 ? 0.9 : 0; };
+    fault = [](MemberId id, HealthStats& health_stats) {
+      health_stats.cpu.throttled = id == 1 ? 0.9 : 0;
+    };
     text = "a slow processor (its CPU limit throttles it up to 90 % of the time)";
   }
   SECTION("apply loop") {
-    fault = [](MemberId id, Vitals& vitals) {
-      vitals.apply_delay = vitals.last_apply_delay = Milliseconds(id == 1 ? 300 : 1);
+    fault = [](MemberId id, HealthStats& health_stats) {
+      health_stats.apply_delay = health_stats.last_apply_delay = Milliseconds(id == 1 ? 300 : 1);
     };
     text = "a slow apply loop (entries wait 300 ms to be applied or flushed)";
   }
@@ -105,25 +107,25 @@ TEST_CASE_METHOD(Policies, "a leader that stays slow hands over to the highest p
   CHECK(Run(1, fault) == 1);
   CHECK(leader == 3);
   CHECK_FALSE(Ready(1));
-  CHECK(DescribeSlowness(facts.vitals[1]) == text);
+  CHECK(DescribeSlowness(facts.health_stats[1]) == text);
 }
 
 TEST_CASE_METHOD(Policies, "small or common delays move nothing") {
   CHECK(Run(60, Disks({1}, 90)) == 0);
   CHECK(Run(60, Disks({1, 2, 3})) == 0);
-  CHECK_FALSE(facts.vitals[1].slow);
+  CHECK_FALSE(facts.health_stats[1].slow);
   CHECK(Run(60, Disks({1, 2, 3}, 1000)) == 0);
-  CHECK(facts.vitals[1].slow);
+  CHECK(facts.health_stats[1].slow);
   CHECK(Ready(1));
 }
 
 TEST_CASE_METHOD(Policies, "a slow member stays ready if the quorum needs it") {
   Run(10, Disks({2, 3}));
-  CHECK(facts.vitals[2].slow);
+  CHECK(facts.health_stats[2].slow);
   CHECK(Ready(2));
   Run(10, Disks({2}));
   CHECK_FALSE(Ready(2));
-  facts.vitals.erase(3);
+  facts.health_stats.erase(3);
   CHECK(Ready(2));
 }
 
@@ -136,17 +138,18 @@ TEST_CASE_METHOD(Policies, "distance alone moves no leadership") {
 TEST_CASE_METHOD(Policies, "identical disks that stall at different times are not slow in turn") {
   const SlowCause cause = GENERATE(SlowCause::kDisk, SlowCause::kApply);
   const int64_t period = GENERATE(45, 480);
-  const Fault stalls = [&](MemberId id, Vitals& vitals) {
+  const Fault stalls = [&](MemberId id, HealthStats& health_stats) {
     const int64_t phase = static_cast<int64_t>(id) * period / 3;
     if ((absl::ToInt64Seconds(facts.now) + phase) % period >= 10) return;
-    if (cause == SlowCause::kDisk) vitals.sync_time = Milliseconds(800);
-    if (cause == SlowCause::kApply) vitals.apply_delay = vitals.last_apply_delay = absl::Seconds(4);
+    if (cause == SlowCause::kDisk) health_stats.sync_time = Milliseconds(800);
+    if (cause == SlowCause::kApply)
+      health_stats.apply_delay = health_stats.last_apply_delay = absl::Seconds(4);
   };
   // The very first stall can't be told from a fault.
   CHECK(Run(static_cast<int>(period), stalls) <= 1);
   for (int second = 0; second < 3600; ++second) {
     REQUIRE(Run(1, stalls) == 0);
-    for (const auto& [id, vitals] : facts.vitals) REQUIRE_FALSE(vitals.slow);
+    for (const auto& [id, health_stats] : facts.health_stats) REQUIRE_FALSE(health_stats.slow);
   }
 }
 
@@ -164,22 +167,24 @@ TEST_CASE_METHOD(Policies, "the stalls of other members don't excuse a sick lead
 }
 
 TEST_CASE_METHOD(Policies, "slow reads on all members move nothing, even if they vary") {
-  const Fault reads = [&](MemberId id, Vitals& vitals) {
+  const Fault reads = [&](MemberId id, HealthStats& health_stats) {
     const bool lull = absl::ToInt64Seconds(facts.now) / 6 % 5 == static_cast<int64_t>(id) + 1;
-    vitals.apply_delay = vitals.last_apply_delay = Milliseconds(lull ? 50 : 900);
+    health_stats.apply_delay = health_stats.last_apply_delay = Milliseconds(lull ? 50 : 900);
   };
   CHECK(Run(3600, reads) == 0);
 }
 
 TEST_CASE_METHOD(Policies, "only a slow leader hands over to a member that reaches fewer voters") {
-  const Fault cut = [](MemberId id, Vitals& vitals) { vitals.round_trips.erase(5 - id); };
-  facts.vitals[2].priority = 2;
+  const Fault cut = [](MemberId id, HealthStats& health_stats) {
+    health_stats.round_trips.erase(5 - id);
+  };
+  facts.health_stats[2].priority = 2;
   CHECK(Run(60, cut) == 0);
   SECTION("the link returns") { CHECK(Run(10) == 1); }
   SECTION("the leader becomes slow") {
-    CHECK(Run(10, [&](MemberId id, Vitals& vitals) {
-            cut(id, vitals);
-            Disks({1})(id, vitals);
+    CHECK(Run(10, [&](MemberId id, HealthStats& health_stats) {
+            cut(id, health_stats);
+            Disks({1})(id, health_stats);
           }) == 1);
   }
   CHECK(leader == 2);
@@ -187,10 +192,10 @@ TEST_CASE_METHOD(Policies, "only a slow leader hands over to a member that reach
 
 TEST_CASE_METHOD(Policies, "the reach of a successor counts more than its priority") {
   const MemberId last_lost = GENERATE(1U, 3U);
-  facts.vitals[2].priority = kLeaderPriorityMax;
-  Run(3, [&](MemberId id, Vitals& vitals) {
-    Disks({1})(id, vitals);
-    for (MemberId to = 1; id == 2 && to <= last_lost; ++to) vitals.round_trips.erase(to);
+  facts.health_stats[2].priority = kLeaderPriorityMax;
+  Run(3, [&](MemberId id, HealthStats& health_stats) {
+    Disks({1})(id, health_stats);
+    for (MemberId to = 1; id == 2 && to <= last_lost; ++to) health_stats.round_trips.erase(to);
   });
   CHECK(leader == 3);
   CHECK(policies.at(1).PreferredSuccessor(facts) == 3);
@@ -199,7 +204,7 @@ TEST_CASE_METHOD(Policies, "the reach of a successor counts more than its priori
 }
 
 TEST_CASE_METHOD(Policies, "ten minutes of overload cause one transfer") {
-  facts.vitals[1].priority = GENERATE(1U, 2U);
+  facts.health_stats[1].priority = GENERATE(1U, 2U);
   int transfers = 0;
   for (int i = 0; i < 30; ++i) transfers += Run(20, LateLeader(1.5, i % 3 == 2 ? 1 : 60 + 10 * i));
   CHECK(transfers == 1);
@@ -214,11 +219,11 @@ TEST_CASE_METHOD(Policies, "the cooldown does not keep a sick successor") {
 }
 
 TEST_CASE_METHOD(Policies, "the back-off of a preferred member grows, and decays") {
-  facts.vitals[1].priority = 2;
+  facts.health_stats[1].priority = 2;
   const bool only_as_leader = GENERATE(true, false);
-  const Fault fault = [&](MemberId id, Vitals& vitals) {
+  const Fault fault = [&](MemberId id, HealthStats& health_stats) {
     const bool sick = only_as_leader ? leader == 1 : absl::ToInt64Seconds(facts.now) % 100 < 20;
-    if (sick) Disks({1})(id, vitals);
+    if (sick) Disks({1})(id, health_stats);
   };
   CHECK(Run(3600, fault) <= 16);
   Run(970);
@@ -240,27 +245,30 @@ TEST_CASE_METHOD(Policies, "a transfer that fails is repeated ever less often") 
 }
 
 TEST_CASE_METHOD(Policies, "priority 0 leads only until another member can") {
-  facts.vitals[2].priority = facts.vitals[3].priority = 0;
+  facts.health_stats[2].priority = facts.health_stats[3].priority = 0;
   CHECK(Run(60, Disks({1})) == 1);
   CHECK(Run(60) == 1);
   CHECK(leader == 1);
 }
 
 TEST_CASE_METHOD(Policies, "the leader waits a little for the highest priority") {
-  facts.vitals[2].priority = 2;
-  facts.vitals[3].priority = 3;
+  facts.health_stats[2].priority = 2;
+  facts.health_stats[3].priority = 3;
   facts.up_to_date = {2};
   CHECK(Run(9) == 0);
   CHECK(Run(1) == 1);
 }
 
 TEST_CASE_METHOD(Policies, "a successor must show that it can lead") {
-  facts.vitals[2].priority = 2;
-  CHECK(Run(30, [](MemberId id, Vitals& vitals) { vitals.available = id != 2; }) == 0);
-  CHECK(Run(30, [](MemberId, Vitals& vitals) { vitals.sync_age = absl::Seconds(5); }) == 0);
+  facts.health_stats[2].priority = 2;
+  CHECK(Run(30, [](MemberId id, HealthStats& health_stats) { health_stats.available = id != 2; }) ==
+        0);
+  CHECK(Run(30, [](MemberId, HealthStats& health_stats) {
+          health_stats.sync_age = absl::Seconds(5);
+        }) == 0);
   CHECK(policies.at(1).wants_probes());
-  CHECK(Run(30, [](MemberId id, Vitals& vitals) {
-          vitals.sync_pending = Milliseconds(id == 2 ? 400 : 0);
+  CHECK(Run(30, [](MemberId id, HealthStats& health_stats) {
+          health_stats.sync_pending = Milliseconds(id == 2 ? 400 : 0);
         }) == 0);
   facts.up_to_date = {3};
   CHECK(Run(30) == 0);
@@ -272,7 +280,7 @@ TEST_CASE_METHOD(Policies, "a successor must show that it can lead") {
 // Member 1 leads, both followers have caught up, and member 3 has the higher priority of the two.
 struct ForcedTransfers : Policies {
   ForcedTransfers() {
-    facts.vitals[1].priority = facts.vitals[3].priority = 2;
+    facts.health_stats[1].priority = facts.health_stats[3].priority = 2;
     facts.commit = 10;
     for (const MemberId id : {2U, 3U}) {
       facts.followers.push_back({.id = id,
@@ -287,7 +295,7 @@ struct ForcedTransfers : Policies {
     if (cause == Cause::kRemoval) facts.remaining = {2, 3};
     if (cause == Cause::kHungDisk) {
       facts.disk_hangs = true;
-      facts.vitals[1].sync_pending = absl::Seconds(3);
+      facts.health_stats[1].sync_pending = absl::Seconds(3);
     }
     if (cause == Cause::kDamage) facts.health = raft::Health::kDamaged;
   }
@@ -308,7 +316,7 @@ TEST_CASE_METHOD(ForcedTransfers, "every forced transfer goes to the best voter 
     follower(3).state = raft::Progress::State::kProbe;
   }
   SECTION("not a damaged one") { follower(3).health = raft::Health::kDamaged; }
-  SECTION("not one that is stopping") { facts.vitals[3].available = false; }
+  SECTION("not one that is stopping") { facts.health_stats[3].available = false; }
   SECTION("not a learner") { facts.members.voters = {1, 2}; }
   CHECK(Successor() == 2);
 }
@@ -338,11 +346,13 @@ TEST_CASE_METHOD(ForcedTransfers, "a failed forced transfer is retried after a p
 }
 
 TEST_CASE_METHOD(ForcedTransfers, "a sync counts as hung once it is far longer than the others'") {
-  Run(1, [](MemberId id, Vitals& vitals) { vitals.sync_pending = absl::Seconds(id == 2 ? 3 : 0); });
+  Run(1, [](MemberId id, HealthStats& health_stats) {
+    health_stats.sync_pending = absl::Seconds(id == 2 ? 3 : 0);
+  });
   Run(60);
   Force(Cause::kHungDisk);
   CHECK(Successor() == 0);
-  facts.vitals[1].sync_pending = absl::Seconds(12);
+  facts.health_stats[1].sync_pending = absl::Seconds(12);
   CHECK(Successor() == 3);
 }
 

@@ -17,14 +17,14 @@
 #include "server/replica/status_board.h"
 
 namespace kvd::internal {
-class VitalsResponse;
+class HealthStatsResponse;
 }
 
 namespace kv {
 
-inline constexpr char kVitalsCall[] = "vitals";
+inline constexpr char kHealthStatsCall[] = "vitals";
 
-class VitalsExchange {
+class HealthStatsExchange {
  public:
   struct Parts {
     const ReplicaParts& replica;
@@ -36,7 +36,7 @@ class VitalsExchange {
     const Pacer& pacer;
     StatusBoard& board;
   };
-  VitalsExchange(const ReplicaOptions& options, Parts parts);
+  HealthStatsExchange(const ReplicaOptions& options, Parts parts);
 
   void OnTick(absl::Duration lateness);
   void OnStatusChange(const raft::CoreStatus& status);
@@ -48,7 +48,7 @@ class VitalsExchange {
   // On the leader, these two start a leadership transfer before returning, if one is possible.
   void OnShutdown();
   void OnRemovalDue(std::set<MemberId> remaining);
-  std::string Serve(bool probe_disk);  // Returns a serialized VitalsResponse.
+  std::string Serve(bool probe_disk);  // Returns a serialized HealthStatsResponse.
 
  private:
   using Window = std::deque<absl::Duration>;  // The last samples, oldest first.
@@ -60,13 +60,13 @@ class VitalsExchange {
 
   void Measure();
   void Publish();
-  Vitals& Refresh();  // Updates the values that need no sampling, and returns this member's.
+  HealthStats& Refresh();  // Updates the values that need no sampling, and returns this member's.
   void ProbeDisk();
   void Poll(MemberId id, bool probe_disk);
   void OnAnswer(MemberId id, absl::Duration sent_at, const absl::StatusOr<std::string>& answer);
   bool ReadOwnClock();  // Returns false if this member has no wall clock.
   void ReadClocks(MemberId id, absl::Duration sent_at,
-                  const kvd::internal::VitalsResponse& response);
+                  const kvd::internal::HealthStatsResponse& response);
   void UpdateClusterTime();
   void TransferIfDue(MemberId just_answered = 0);
 

@@ -1,4 +1,4 @@
-#include "server/replica/vitals.h"
+#include "server/replica/health_stats.h"
 
 #include <fmt/format.h>
 
@@ -9,7 +9,7 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kSlowProcessor = absl::Milliseconds(50);
+constexpr absl::Duration kSlowCpu = absl::Milliseconds(50);
 constexpr absl::Duration kSlowLink = absl::Milliseconds(250);  // Above cross-region latency.
 constexpr absl::Duration kSlowApplyLoop = absl::Milliseconds(250);
 // The period of a cgroup CPU limit. Timers can align with it and so hide the throttling delay.
@@ -17,18 +17,18 @@ constexpr absl::Duration kThrottlePeriod = absl::Milliseconds(100);
 
 }  // namespace
 
-std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const VitalsByMember& all,
+std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const HealthStatsByMember& all,
                                       const raft::Members& members) {
-  const Vitals& vitals = all.at(id);
-  if (cause == SlowCause::kDisk) return vitals.sync_time;
-  if (cause == SlowCause::kApply) return vitals.apply_delay;
-  if (cause == SlowCause::kProcessor) {
-    if (!vitals.processor.throttled || !vitals.processor_delay) return vitals.processor_delay;
-    return std::max(*vitals.processor_delay, *vitals.processor.throttled * kThrottlePeriod);
+  const HealthStats& health_stats = all.at(id);
+  if (cause == SlowCause::kDisk) return health_stats.sync_time;
+  if (cause == SlowCause::kApply) return health_stats.apply_delay;
+  if (cause == SlowCause::kCpu) {
+    if (!health_stats.cpu.throttled || !health_stats.cpu_delay) return health_stats.cpu_delay;
+    return std::max(*health_stats.cpu_delay, *health_stats.cpu.throttled * kThrottlePeriod);
   }
   std::vector<absl::Duration> trips;
   if (members.IsVoter(id)) trips.push_back(absl::ZeroDuration());  // The trip to itself.
-  for (const auto& [peer, trip] : vitals.round_trips) {
+  for (const auto& [peer, trip] : health_stats.round_trips) {
     if (members.IsVoter(peer)) trips.push_back(trip);
   }
   std::ranges::sort(trips);
@@ -36,18 +36,18 @@ std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const Vitals
   return quorum_rank < trips.size() ? std::optional(trips[quorum_rank]) : std::nullopt;
 }
 
-size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members& members) {
+size_t VotersReached(MemberId id, const HealthStatsByMember& all, const raft::Members& members) {
   return static_cast<size_t>(std::ranges::count_if(members.voters, [&](MemberId voter) {
     return voter == id || all.at(id).round_trips.contains(voter);
   }));
 }
 
-Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members) {
+Slowness FindSlowness(MemberId id, const HealthStatsByMember& all, const raft::Members& members) {
   // Check the CPU first, because a starved member also measures long syncs and round trips. Check
   // the apply loop last, because any of the other causes can delay it.
   Slowness severe;
   for (const auto& [cause, limit] :
-       {std::pair(SlowCause::kProcessor, kSlowProcessor), std::pair(SlowCause::kDisk, kSlowDisk),
+       {std::pair(SlowCause::kCpu, kSlowCpu), std::pair(SlowCause::kDisk, kSlowDisk),
         std::pair(SlowCause::kLink, kSlowLink), std::pair(SlowCause::kApply, kSlowApplyLoop)}) {
     const std::optional<absl::Duration> delay = DelayOf(cause, id, all, members);
     if (!delay || *delay < limit) continue;
@@ -65,17 +65,17 @@ Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Member
   return severe;
 }
 
-std::string DescribeSlowness(const Vitals& vitals) {
-  const SlowCause cause = vitals.slow.cause;
-  const int64_t ms = absl::ToInt64Milliseconds(vitals.slow.delay);
-  const double throttled = vitals.processor.throttled.value_or(0);
+std::string DescribeSlowness(const HealthStats& health_stats) {
+  const SlowCause cause = health_stats.slow.cause;
+  const int64_t ms = absl::ToInt64Milliseconds(health_stats.slow.delay);
+  const double throttled = health_stats.cpu.throttled.value_or(0);
   if (cause == SlowCause::kNone) return "";
   if (cause == SlowCause::kDisk) return fmt::format("a slow disk (a sync takes {} ms)", ms);
   if (cause == SlowCause::kLink) return fmt::format("a slow link (a round trip takes {} ms)", ms);
   if (cause == SlowCause::kApply) {
     return fmt::format("a slow apply loop (entries wait {} ms to be applied or flushed)", ms);
   }
-  if (throttled * kThrottlePeriod < kSlowProcessor) {
+  if (throttled * kThrottlePeriod < kSlowCpu) {
     return fmt::format("a slow processor (its work waits {} ms)", ms);
   }
   return fmt::format("a slow processor (its CPU limit throttles it up to {:.0f} % of the time)",

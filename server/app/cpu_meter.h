@@ -8,11 +8,11 @@
 #include "base/file.h"
 #include "base/mutex.h"
 #include "server/app/config/cgroup.h"
-#include "server/replica/vitals.h"
+#include "server/replica/health_stats.h"
 
 namespace kv {
 
-class ProcessorMeter {
+class CpuMeter {
  public:
   // Call it once a second, on a sequence, because it reads files. It looks the control group up
   // again, because a process can be moved; without a CPU limit, only at every fifth call.
@@ -32,7 +32,7 @@ class ProcessorMeter {
                  next.group.throttled_periods_us - last->group.throttled_periods_us);
     load_.throttled = std::min(1.0, static_cast<double>(stopped) / us);
   }
-  ProcessorLoad load() const {  // Thread-safe.
+  CpuLoad load() const {  // Thread-safe.
     MutexLock lock(mutex_);
     return load_;
   }
@@ -46,7 +46,7 @@ class ProcessorMeter {
   uint64_t calls_ = 0;
   std::optional<Sample> last_;
   mutable Mutex mutex_;
-  ProcessorLoad load_ ABSL_GUARDED_BY(mutex_);
+  CpuLoad load_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

@@ -1,4 +1,4 @@
-#include "server/replica/vitals_exchange.h"
+#include "server/replica/health_stats_exchange.h"
 
 #include <spdlog/spdlog.h>
 
@@ -13,8 +13,8 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr absl::Duration kVitalsRound = absl::Seconds(1);
-constexpr absl::Duration kVitalsTimeout = absl::Seconds(3);
+constexpr absl::Duration kHealthStatsRound = absl::Seconds(1);
+constexpr absl::Duration kHealthStatsTimeout = absl::Seconds(3);
 constexpr absl::Duration kLongFlush = absl::Seconds(2);
 constexpr size_t kSamplesKept = 5;
 
@@ -32,60 +32,59 @@ uint32_t ToWireMicros(absl::Duration time) {
   return static_cast<uint32_t>(std::clamp<int64_t>(absl::ToInt64Microseconds(time), 0, UINT32_MAX));
 }
 
-void EncodeSlowness(const Slowness& slowness, pb::VitalsResponse::Slowness* out) {
+void EncodeSlowness(const Slowness& slowness, pb::HealthStatsResponse::Slowness* out) {
   out->set_cause(static_cast<uint32_t>(slowness.cause));
   out->set_delay(ToWireMicros(slowness.delay));
   out->set_outlier(slowness.outlier);
 }
 
-Slowness DecodeSlowness(const pb::VitalsResponse::Slowness& in) {
+Slowness DecodeSlowness(const pb::HealthStatsResponse::Slowness& in) {
   if (in.cause() > static_cast<uint32_t>(SlowCause::kApply)) return {};
   return {static_cast<SlowCause>(in.cause()), absl::Microseconds(in.delay()), in.outlier()};
 }
 
-Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) {
-  Vitals vitals{.sync_age = absl::Microseconds(in.sync_age()),
-                .sync_pending = absl::Microseconds(in.sync_pending()),
-                .last_apply_delay = absl::Microseconds(in.last_apply_delay()),
-                .priority = std::min(in.priority(), kLeaderPriorityMax),
-                .available = in.available(),
-                .slow = DecodeSlowness(in.slow()),
-                .backoff_expired = in.settled(),
-                .overload = DecodeSlowness(in.overload()),
-                .cooldown = absl::Microseconds(in.cooldown())};
-  if (in.has_sync_time()) vitals.sync_time = absl::Microseconds(in.sync_time());
-  if (in.has_processor_delay()) vitals.processor_delay = absl::Microseconds(in.processor_delay());
-  if (in.has_apply_delay()) vitals.apply_delay = absl::Microseconds(in.apply_delay());
-  if (in.has_disk_used()) vitals.disk = {.used = in.disk_used(), .free = in.disk_free()};
-  if (in.has_processor_use()) vitals.processor.use = in.processor_use() / 1e6;
-  if (in.has_throttled()) vitals.processor.throttled = in.throttled() / 1e6;
+HealthStats DecodeHealthStats(const pb::HealthStatsResponse& in, const raft::Members& members) {
+  HealthStats health_stats{.sync_age = absl::Microseconds(in.sync_age()),
+                           .sync_pending = absl::Microseconds(in.sync_pending()),
+                           .last_apply_delay = absl::Microseconds(in.last_apply_delay()),
+                           .priority = std::min(in.priority(), kLeaderPriorityMax),
+                           .available = in.available(),
+                           .slow = DecodeSlowness(in.slow()),
+                           .backoff_expired = in.settled(),
+                           .overload = DecodeSlowness(in.overload()),
+                           .cooldown = absl::Microseconds(in.cooldown())};
+  if (in.has_sync_time()) health_stats.sync_time = absl::Microseconds(in.sync_time());
+  if (in.has_cpu_delay()) health_stats.cpu_delay = absl::Microseconds(in.cpu_delay());
+  if (in.has_apply_delay()) health_stats.apply_delay = absl::Microseconds(in.apply_delay());
+  if (in.has_disk_used()) health_stats.disk = {.used = in.disk_used(), .free = in.disk_free()};
+  if (in.has_cpu_use()) health_stats.cpu.use = in.cpu_use() / 1e6;
+  if (in.has_throttled()) health_stats.cpu.throttled = in.throttled() / 1e6;
   for (const auto& trip : in.round_trips()) {
     if (members.IsMember(trip.to()))
-      vitals.round_trips[trip.to()] = absl::Microseconds(trip.time());
+      health_stats.round_trips[trip.to()] = absl::Microseconds(trip.time());
   }
-  return vitals;
+  return health_stats;
 }
 
 }  // namespace
 
-VitalsExchange::VitalsExchange(const ReplicaOptions& options, Parts parts)
+HealthStatsExchange::HealthStatsExchange(const ReplicaOptions& options, Parts parts)
     : parts_(parts),
       self_(parts.core.self()),
       policy_(self_, options.raft.election_ticks * options.tick, parts.loop.Now()) {
   facts_.members = parts_.core.members();
-  facts_.vitals[self_] = {.priority = options.leader_priority, .backoff_expired = false};
+  facts_.health_stats[self_] = {.priority = options.leader_priority, .backoff_expired = false};
 }
 
-std::string VitalsExchange::Serve(bool probe_disk) {
-  const Vitals& own = Refresh();
-  pb::VitalsResponse out;
+std::string HealthStatsExchange::Serve(bool probe_disk) {
+  const HealthStats& own = Refresh();
+  pb::HealthStatsResponse out;
   if (own.sync_time) out.set_sync_time(ToWireMicros(*own.sync_time));
   out.set_sync_age(ToWireMicros(own.sync_age));
   out.set_sync_pending(ToWireMicros(own.sync_pending));
-  if (own.processor_delay) out.set_processor_delay(ToWireMicros(*own.processor_delay));
-  if (own.processor.use) out.set_processor_use(ToWireMicros(absl::Seconds(*own.processor.use)));
-  if (own.processor.throttled)
-    out.set_throttled(ToWireMicros(absl::Seconds(*own.processor.throttled)));
+  if (own.cpu_delay) out.set_cpu_delay(ToWireMicros(*own.cpu_delay));
+  if (own.cpu.use) out.set_cpu_use(ToWireMicros(absl::Seconds(*own.cpu.use)));
+  if (own.cpu.throttled) out.set_throttled(ToWireMicros(absl::Seconds(*own.cpu.throttled)));
   for (const auto& [id, time] : own.round_trips) {
     auto* trip = out.add_round_trips();
     trip->set_to(id);
@@ -112,13 +111,13 @@ std::string VitalsExchange::Serve(bool probe_disk) {
   return out.SerializeAsString();
 }
 
-void VitalsExchange::ProbeDisk() {
+void HealthStatsExchange::ProbeDisk() {
   const SyncMeter& meter = parts_.log.meter();
-  const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kVitalsRound / 4;
+  const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kHealthStatsRound / 4;
   if (idle && !stopping_ && parts_.core.health() == raft::Health::kSound) parts_.log.ProbeDisk();
 }
 
-Vitals& VitalsExchange::Refresh() {
+HealthStats& HealthStatsExchange::Refresh() {
   const raft::CoreStatus& status = parts_.core.status();
   facts_.now = parts_.loop.Now();
   facts_.health = parts_.core.health();
@@ -127,7 +126,7 @@ Vitals& VitalsExchange::Refresh() {
   facts_.disk_hangs = parts_.core.IsDiskHung();
   facts_.commit = parts_.core.commit();
   facts_.followers = parts_.core.Followers();
-  Vitals& own = facts_.vitals.at(self_);
+  HealthStats& own = facts_.health_stats.at(self_);
   own.sync_age = parts_.log.meter().age();
   own.sync_pending = parts_.log.meter().pending();
   own.disk = parts_.board.disk();
@@ -136,18 +135,18 @@ Vitals& VitalsExchange::Refresh() {
   return own;
 }
 
-void VitalsExchange::Measure() {
+void HealthStatsExchange::Measure() {
   behind_ = parts_.core.applied() < earlier_commit_;
-  Vitals& own = Refresh();
+  HealthStats& own = Refresh();
   const std::optional<absl::Duration> finished = parts_.log.meter().TakeMean();
   // The time of a running sync is only a lower bound, so it must not lower the median.
   if (finished || own.sync_pending >= std::max(kSlowDisk, own.sync_time.value_or(kSlowDisk)))
     own.sync_time = AddSample(syncs_, finished.value_or(own.sync_pending));
-  own.processor_delay = AddSample(delays_, lateness_ / ticks_);
+  own.cpu_delay = AddSample(delays_, lateness_ / ticks_);
   lateness_ = absl::ZeroDuration();
   ticks_ = 0;
-  if (parts_.replica.processor_load) own.processor = parts_.replica.processor_load();
-  if (std::optional<double>& share = own.processor.throttled; share) {
+  if (parts_.replica.cpu_load) own.cpu = parts_.replica.cpu_load();
+  if (std::optional<double>& share = own.cpu.throttled; share) {
     share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
   }
   own.last_apply_delay = parts_.applier.TakeLongestWait();
@@ -160,7 +159,7 @@ void VitalsExchange::Measure() {
   const auto gone = [this](const auto& each) {
     return each.first != self_ && !facts_.members.IsMember(each.first);
   };
-  std::erase_if(facts_.vitals, gone);
+  std::erase_if(facts_.health_stats, gone);
   std::erase_if(own.round_trips, gone);
   std::erase_if(peers_, gone);
   facts_.up_to_date.clear();
@@ -170,24 +169,25 @@ void VitalsExchange::Measure() {
   }
 }
 
-void VitalsExchange::Publish() {
-  ClusterVitals vitals = policy_.Summarize(facts_);
+void HealthStatsExchange::Publish() {
+  ClusterHealthStats health_stats = policy_.Summarize(facts_);
   const Index before = applying_;
   applying_ = parts_.replica.machine->applying();
   const raft::Log& log = parts_.core.log();
-  if (applying_ == before && applying_ > log.base().index) vitals.long_entry = log.At(applying_);
-  vitals.clock_skew = clock_.skew();
-  parts_.board.PublishVitals(std::move(vitals));
+  if (applying_ == before && applying_ > log.base().index)
+    health_stats.long_entry = log.At(applying_);
+  health_stats.clock_skew = clock_.skew();
+  parts_.board.PublishHealthStats(std::move(health_stats));
 }
 
-void VitalsExchange::OnTick(absl::Duration lateness) {
+void HealthStatsExchange::OnTick(absl::Duration lateness) {
   lateness_ += lateness;
   ++ticks_;
   const absl::Duration now = parts_.loop.Now();
   if (now >= next_round_) {
     // Keep to the schedule if ticks are late, but don't catch up after a long pause.
-    if (now - next_round_ >= kVitalsRound / 2) next_round_ = now;
-    next_round_ += kVitalsRound;
+    if (now - next_round_ >= kHealthStatsRound / 2) next_round_ = now;
+    next_round_ += kHealthStatsRound;
     Measure();
     policy_.Observe(facts_);
     if (ReadOwnClock()) UpdateClusterTime();
@@ -202,46 +202,47 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
     }
     parts_.core.SetPreferredSuccessor(policy_.PreferredSuccessor(facts_));
   }
-  if (now <= next_round_ - kVitalsRound / 2) earlier_commit_ = parts_.core.commit();
+  if (now <= next_round_ - kHealthStatsRound / 2) earlier_commit_ = parts_.core.commit();
   TransferIfDue();
 }
 
-void VitalsExchange::Poll(MemberId id, bool probe_disk) {
+void HealthStatsExchange::Poll(MemberId id, bool probe_disk) {
   const std::vector<std::string> urls = parts_.peers.AddressOf(id).AllUrls();
   if (urls.empty()) return;
   Peer& peer = peers_[id];
   if (peer.in_flight) return;
   peer.in_flight = true;
-  auto request = NewForward<pb::VitalsRequest>(parts_.peers.self(), id);
+  auto request = NewForward<pb::HealthStatsRequest>(parts_.peers.self(), id);
   request.set_probe_disk(probe_disk);
   parts_.replica.network->Call(
-      urls[peer.failures % urls.size()], kVitalsCall, request.SerializeAsString(), kVitalsTimeout,
+      urls[peer.failures % urls.size()], kHealthStatsCall, request.SerializeAsString(),
+      kHealthStatsTimeout,
       parts_.loop.Bind([this, id, begun = parts_.loop.Now()](const auto& answer) {
         OnAnswer(id, begun, answer);
       }));
 }
 
-void VitalsExchange::OnAnswer(MemberId id, absl::Duration sent_at,
-                              const absl::StatusOr<std::string>& answer) {
-  Vitals& own = Refresh();
+void HealthStatsExchange::OnAnswer(MemberId id, absl::Duration sent_at,
+                                   const absl::StatusOr<std::string>& answer) {
+  HealthStats& own = Refresh();
   Peer& peer = peers_[id];
   peer.in_flight = false;
-  const auto response = ParseAnswer<pb::VitalsResponse>(answer);
+  const auto response = ParseAnswer<pb::HealthStatsResponse>(answer);
   if (!response) {
     ++peer.failures;
-    facts_.vitals.erase(id);
+    facts_.health_stats.erase(id);
     own.round_trips.erase(id);
     clock_.Forget(id);
     return;
   }
-  facts_.vitals[id] = DecodeVitals(*response, facts_.members);
+  facts_.health_stats[id] = DecodeHealthStats(*response, facts_.members);
   AddSample(peer.trips, facts_.now - sent_at);
   own.round_trips[id] = std::ranges::min(peer.trips);  // The minimum excludes CPU delays.
   ReadClocks(id, sent_at, *response);
   TransferIfDue(id);
 }
 
-bool VitalsExchange::ReadOwnClock() {
+bool HealthStatsExchange::ReadOwnClock() {
   if (!parts_.replica.wall_clock) return false;
   const absl::Duration before = parts_.loop.Now();
   const absl::Time time = parts_.replica.wall_clock();
@@ -249,8 +250,8 @@ bool VitalsExchange::ReadOwnClock() {
   return true;
 }
 
-void VitalsExchange::ReadClocks(MemberId id, absl::Duration sent_at,
-                                const pb::VitalsResponse& response) {
+void HealthStatsExchange::ReadClocks(MemberId id, absl::Duration sent_at,
+                                     const pb::HealthStatsResponse& response) {
   if (!response.has_wall_clock() || !ReadOwnClock()) return;
   const absl::Duration now = parts_.loop.Now();
   clock_.OnWallClock(id, {absl::FromUnixMicros(response.wall_clock()), sent_at, now});
@@ -261,23 +262,23 @@ void VitalsExchange::ReadClocks(MemberId id, absl::Duration sent_at,
   UpdateClusterTime();
 }
 
-void VitalsExchange::UpdateClusterTime() {
+void HealthStatsExchange::UpdateClusterTime() {
   clock_.FollowQuorum(facts_.members);
   if (const auto origin = clock_.origin()) parts_.board.PublishClockOrigin(*origin);
 }
 
-void VitalsExchange::OnShutdown() {
+void HealthStatsExchange::OnShutdown() {
   stopping_ = facts_.shutting_down = true;
   TransferIfDue();
 }
 
-void VitalsExchange::OnRemovalDue(std::set<MemberId> remaining) {
+void HealthStatsExchange::OnRemovalDue(std::set<MemberId> remaining) {
   facts_.remaining = std::move(remaining);
   TransferIfDue();
   facts_.remaining.clear();
 }
 
-void VitalsExchange::TransferIfDue(MemberId just_answered) {
+void HealthStatsExchange::TransferIfDue(MemberId just_answered) {
   const raft::CoreStatus& status = parts_.core.status();
   if (status.role != raft::Role::kLeader || status.successor != 0) return;
   Refresh();
@@ -292,7 +293,7 @@ void VitalsExchange::TransferIfDue(MemberId just_answered) {
   transfer_reason_ = transfer->reason;
 }
 
-void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
+void HealthStatsExchange::OnStatusChange(const raft::CoreStatus& status) {
   facts_.members = status.members;
   // Clients arrive as soon as there is a leader, so get the cluster time before the next round.
   const bool is_first_leader = status.leader != 0 && !had_leader_;

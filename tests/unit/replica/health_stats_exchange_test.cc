@@ -1,4 +1,4 @@
-#include "server/replica/vitals_exchange.h"
+#include "server/replica/health_stats_exchange.h"
 
 #include <catch2/catch_test_macros.hpp>
 
@@ -28,17 +28,18 @@ TEST_CASE_METHOD(PreferredFollower, "the preferred member takes over, and then t
   const ReplicaStatus status = replica(first).Status();
   CHECK(status.last_transfer->reason ==
         fmt::format("m{} has a higher leader priority (2) than m{} (1)", preferred, first));
-  CHECK(status.vitals->members.at(preferred).round_trips.at(first) == absl::Milliseconds(2));
-  for (const auto& [id, vitals] : status.vitals->members)
-    CHECK(vitals.sync_age > absl::Seconds(50));
+  CHECK(status.health_stats->members.at(preferred).round_trips.at(first) == absl::Milliseconds(2));
+  for (const auto& [id, health_stats] : status.health_stats->members)
+    CHECK(health_stats.sync_age > absl::Seconds(50));
 }
 
 TEST_CASE_METHOD(PreferredFollower, "a member that cannot lead gets no leadership") {
   SECTION("stopping") { replica(preferred).AnnounceStop(); }
   SECTION("damaged") { replica(preferred).SetLogDamaged(true); }
   SECTION("without vitals") {
-    members.at(preferred).network->Handle(
-        kVitalsCall, [](auto, auto, Network::Answer answer) { std::move(answer)(NotServed()); });
+    members.at(preferred).network->Handle(kHealthStatsCall, [](auto, auto, Network::Answer answer) {
+      std::move(answer)(NotServed());
+    });
   }
   for (int i = 0; i < 20; ++i) {
     Propose(first, "a write, so that all disks sync");

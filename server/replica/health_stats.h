@@ -24,7 +24,7 @@ inline constexpr int kOutlierFactor =
     4;  // An outlier is this many times slower than another voter.
 
 // The numeric values are part of the wire format.
-enum class SlowCause : uint8_t { kNone, kDisk, kProcessor, kLink, kApply };
+enum class SlowCause : uint8_t { kNone, kDisk, kCpu, kLink, kApply };
 
 struct Slowness {
   SlowCause cause = SlowCause::kNone;
@@ -33,21 +33,21 @@ struct Slowness {
   explicit operator bool() const { return cause != SlowCause::kNone; }
 };
 
-struct ProcessorLoad {
+struct CpuLoad {
   std::optional<double> use{};  // The cores that the process used in the last second.
   // The fraction of time (0 to 1) that a CPU limit throttled the process. Empty without a limit.
   std::optional<double> throttled{};
 };
 
-struct Vitals {
+struct HealthStats {
   // Log sync latency: the median over the last five seconds in which a sync happened. A hung sync
   // counts once it exceeds the median. An idle member keeps its last value.
   std::optional<absl::Duration> sync_time{};
   absl::Duration sync_age = absl::InfiniteDuration();  // The time since the last sync ended.
   absl::Duration sync_pending{};  // How long the current sync has taken so far.
   // How late the timers of the raft loop fire: the median of the last five seconds.
-  std::optional<absl::Duration> processor_delay{};
-  ProcessorLoad processor{};
+  std::optional<absl::Duration> cpu_delay{};
+  CpuLoad cpu{};
   // For each reachable member, the shortest of the last five round trips.
   std::map<MemberId, absl::Duration> round_trips{};
   // Each second's longest time from commit to apply: the median over the last five seconds, and the
@@ -68,11 +68,11 @@ struct Vitals {
 };
 
 // Unreachable members are omitted.
-using VitalsByMember = std::map<MemberId, Vitals>;
+using HealthStatsByMember = std::map<MemberId, HealthStats>;
 
 // One member's view of the cluster's health, refreshed once a second.
-struct ClusterVitals {
-  VitalsByMember members;  // Includes this member.
+struct ClusterHealthStats {
+  HealthStatsByMember members;  // Includes this member.
   // Why clients should prefer other members. Empty unless the others form a healthy quorum.
   std::string falls_behind;
   std::string yields_leadership;  // Why this member would not stay the leader, or empty.
@@ -89,15 +89,15 @@ struct LeaderTransfer {
 
 // Returns the delay that `cause` adds at member `id`, which must be in `all`. For kLink, it is the
 // round trip to the nearest quorum.
-std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const VitalsByMember& all,
+std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const HealthStatsByMember& all,
                                       const raft::Members& members);
 // Counts the voters that member `id` can reach, including itself if it is a voter.
-size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members& members);
+size_t VotersReached(MemberId id, const HealthStatsByMember& all, const raft::Members& members);
 // Returns whether and why member `id` is slow right now. For reporting, use HealthStats::slow,
 // which filters out brief stalls.
-Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members);
+Slowness FindSlowness(MemberId id, const HealthStatsByMember& all, const raft::Members& members);
 // Describes the `slow` field as a phrase that follows "m1 has": "a slow disk (a sync takes 300
 // ms)".
-std::string DescribeSlowness(const Vitals& vitals);
+std::string DescribeSlowness(const HealthStats& health_stats);
 
 }  // namespace kv

@@ -30,7 +30,7 @@ class BootstrapDriver {
   void Close();  // Stops all callbacks. Call it from any thread, before the loop is destroyed.
 
   void OnHello(const cluster::NodeStatus& from) { CarryOut(bootstrap_.OnHelloRequest(from)); }
-  void OnPrepare(const cluster::FoundingRecord& record, PeerCompletion caller) {
+  void OnPrepare(const cluster::BootstrapRecord& record, PeerCompletion caller) {
     CarryOut(bootstrap_.OnPrepareRequest(record), std::move(caller));
   }
   void OnBackup(cluster::BackupVerdict verdict) {

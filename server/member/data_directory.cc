@@ -29,17 +29,18 @@ std::string_view WithoutScheme(std::string_view url) {
 }
 
 // `managed` is true if the cluster was created under discovery.
-raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool managed) {
+raft::Members InitialConfiguration(const cluster::BootstrapRecord& record, bool managed) {
   raft::Members members;
-  for (const cluster::Founder& founder : record.founders()) {
-    (founder.learner() ? members.learners : members.voters).push_back(founder.member_id());
+  for (const cluster::InitialMember& initial_member : record.initial_members()) {
+    (initial_member.learner() ? members.learners : members.voters)
+        .push_back(initial_member.member_id());
     // A managed learner needs no `joins_as_voter`, because the leader promotes it anyway.
-    const bool joins_as_voter = founder.learner() && !managed;
-    members.records[founder.member_id()] =
-        Encode(MemberRecord{.name = founder.name(),
-                            .peer_urls = cluster::ToVector(founder.peer_urls()),
-                            .client_urls = cluster::ToVector(founder.client_urls()),
-                            .node_uuid = founder.node_uuid(),
+    const bool joins_as_voter = initial_member.learner() && !managed;
+    members.records[initial_member.member_id()] =
+        Encode(MemberRecord{.name = initial_member.name(),
+                            .peer_urls = cluster::ToVector(initial_member.peer_urls()),
+                            .client_urls = cluster::ToVector(initial_member.client_urls()),
+                            .node_uuid = initial_member.node_uuid(),
                             .joins_as_voter = joins_as_voter,
                             .managed = managed});
   }
@@ -150,11 +151,12 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
                     fmt::join(peer_urls_, ",")));
   }
   // A founder's log records no members until they change or the log is compacted.
-  const bool only_founders = facts.members.records.empty() && identity_.record;
-  UpdateReplacedUrls(
-      config_, peer_urls_,
-      only_founders ? FoundingMembers(*identity_.record, /*managed=*/false) : facts.members,
-      ancestors_, identity_);
+  const bool only_initial_members = facts.members.records.empty() && identity_.record;
+  UpdateReplacedUrls(config_, peer_urls_,
+                     only_initial_members
+                         ? InitialConfiguration(*identity_.record, /*managed=*/false)
+                         : facts.members,
+                     ancestors_, identity_);
   context_.network.SetReplacedUrls(identity_.replaced_urls);
   if (identity_.replaced_urls.size() > facts.identity.replaced_urls.size()) {
     context_.Warn(fmt::format(
@@ -232,13 +234,13 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   // A member that joined starts with the member list from the join response. Replication updates
   // that list before the member becomes a voter.
   const raft::Members members =
-      identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
+      identity_.record ? InitialConfiguration(*identity_.record, config_.discovery.has_value())
                        : joined.value_or(raft::Members());
   // A disk with a backup joins only a cluster that began with the same one.
   if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
                    FindRestore(env_, storage_.data_dir));
-  const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
+  const Position at = restore ? cluster::kRestoredPosition : cluster::kBootstrapPosition;
   RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
   RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
   ForgetDamage();
@@ -259,8 +261,8 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
   // In a StatefulSet, the marker and the pod names already guard against a second cluster.
-  identity_.on_probation = identity_.record && identity_.record->founders_size() == 1 && !restore &&
-                           !(config_.discovery && config_.discovery->counts_slots());
+  identity_.on_probation = identity_.record && identity_.record->initial_members_size() == 1 &&
+                           !restore && !(config_.discovery && config_.discovery->counts_slots());
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);
@@ -308,10 +310,10 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
         cluster::MakeAncestor(restore->options.cluster_id, snapshot.manifest.position,
                               WithoutUrls(*before, identity_.replaced_urls));
     // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
-    // too, at kFoundingPosition, because none of its data is kept.
+    // too, at kBootstrapPosition, because none of its data is kept.
     if (identity_.supersedes != restore->options.cluster_id) {
       *ancestors.add_clusters() =
-          cluster::MakeAncestor(identity_.supersedes, cluster::kFoundingPosition, {});
+          cluster::MakeAncestor(identity_.supersedes, cluster::kBootstrapPosition, {});
     }
     members.removed = before->removed;
     std::ranges::copy(before->All(), std::back_inserter(members.removed));

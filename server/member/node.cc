@@ -23,11 +23,11 @@ constexpr absl::Duration kResponseTime = absl::Seconds(1);
 
 // Returns the version that the cluster can have whether or not all members are connected: the
 // newest one that its founders support. A member that joined later doesn't know the founders.
-uint32_t FoundingVersion(const cluster::Identity& identity, uint32_t own) {
+uint32_t BootstrapVersion(const cluster::Identity& identity, uint32_t own) {
   if (!identity.record) return kMinClusterVersion;
   uint32_t version = own;
-  for (const cluster::Founder& founder : identity.record->founders())
-    version = std::min(version, founder.max_cluster_version());
+  for (const cluster::InitialMember& initial_member : identity.record->initial_members())
+    version = std::min(version, initial_member.max_cluster_version());
   return std::max(version, kMinClusterVersion);
 }
 
@@ -129,7 +129,7 @@ void Node::MakeReplica(MemberData data) {
                      .peer_urls = disk_.peer_urls()};
   ReplicaOptions options = config_.replica;
   options.data_dir = disk_.Path("member");
-  options.founding_version = FoundingVersion(identity(), config_.member.machine_version);
+  options.bootstrap_record_version = BootstrapVersion(identity(), config_.member.machine_version);
   options.quarantined = data.unconfirmed.members;
   options.raise_cluster_version =
       [machine = machine_.get()](uint32_t version) -> std::optional<std::string> {
@@ -270,7 +270,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   const bool replays =
       applied.index < commit_at_start_ && machine_->health() != raft::Health::kStalled;
   if (trusted && !replays &&
-      (applied != cluster::kFoundingPosition || machine_->members().IsVoter(replica_->id()))) {
+      (applied != cluster::kBootstrapPosition || machine_->members().IsVoter(replica_->id()))) {
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }

@@ -54,20 +54,20 @@ absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
                            const cluster::ForceFacts& facts, const RestoreOptions& restore) {
   RETURN_IF_ERROR(FinishRestore(context.env, disk.storage().data_dir, restore));
   const auto draw = [&] { return std::max<uint64_t>(context.runtime.Random(), 1); };
-  cluster::FoundingRecord record;
+  cluster::BootstrapRecord record;
   record.set_cluster_id(draw());
   record.set_attempt(1);
   record.set_token_hash(facts.self.token_hash());
-  cluster::Founder& founder = *record.add_founders();
-  founder = cluster::FounderOf(facts.self, disk.peer_urls());
-  founder.set_node_uuid(disk.identity().node_uuid);  // A stale disk reports its next uuid.
-  founder.set_member_id(draw());
+  cluster::InitialMember& initial_member = *record.add_initial_members();
+  initial_member = cluster::InitialMemberOf(facts.self, disk.peer_urls());
+  initial_member.set_node_uuid(disk.identity().node_uuid);  // A stale disk reports its next uuid.
+  initial_member.set_member_id(draw());
   cluster::Identity blank;
   blank.node_uuid = disk.identity().node_uuid;
   blank.boot_epoch = facts.self.boot_epoch();
   blank.replaced_urls = disk.identity().replaced_urls;
   blank.supersedes = facts.given_up;
-  const cluster::Identity identity = blank.Founded(facts.self.name(), record);
+  const cluster::Identity identity = blank.Bootstrapped(facts.self.name(), record);
   RETURN_IF_ERROR(disk.Write(identity));
   context.Info(
       fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
@@ -85,7 +85,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
   CO_RETURN_IF_ERROR(disk.ReplayLog());
   self.clear_holds();
   disk.Describe(self);
-  if (cluster::LastOf(self) == cluster::kFoundingPosition) {
+  if (cluster::LastOf(self) == cluster::kBootstrapPosition) {
     co_return FailedPrecondition(
         "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
         "cluster would be empty. Next: remove the flag; use a member with data, or restore a "

@@ -62,7 +62,7 @@ void SelfRepair::CheckFiles() {
   disk_.CheckSmallFiles();
   // Keep damaged/ until this member has data again. Right after rejoining it has none.
   const ReplicaStatus status = replica_->Status();
-  const bool has_data = status.applied != cluster::kFoundingPosition && status.core.leader != 0 &&
+  const bool has_data = status.applied != cluster::kBootstrapPosition && status.core.leader != 0 &&
                         status.core.members.IsVoter(replica_->id());
   if (has_data && !disk_.history().damaged()) disk_.RemoveDamagedFilesIfShort();
   context_.After(kFileCheckInterval, [this] { CheckFiles(); });

@@ -77,7 +77,7 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
         config.storage.Path("identity"), ToString(state), config.storage.Path("member"));
   }
   if (state == State::kPromised && config.bootstrap.cluster_exists &&
-      !cluster::HoldsBackup(identity.record->founders())) {
+      !cluster::HoldsBackup(identity.record->initial_members())) {
     return FailedPrecondition(
         "{} has promised to found a cluster, and the founding has not finished; finish it with "
         "--initial-cluster-state=new, or empty the data directory to join another cluster",
@@ -127,24 +127,26 @@ std::string HowToKeepOrDiscard(const StartOptions& config, uint64_t cluster_id,
       fmt::arg("backup", ShellQuoted(aside + ".db")), fmt::arg("move", move));
 }
 
-bool IsFoundedAloneButListsOthers(const StartOptions& config, const cluster::Identity& identity) {
-  const bool founded_alone =
-      identity.state == State::kMember && identity.record && identity.record->founders_size() == 1;
+bool BootstrappedAloneButListsOthers(const StartOptions& config,
+                                     const cluster::Identity& identity) {
+  const bool bootstrapped_alone = identity.state == State::kMember && identity.record &&
+                                  identity.record->initial_members_size() == 1;
   const bool forced = identity.supersedes != 0 || config.force.cluster_id == identity.cluster_id;
-  if (!founded_alone || forced) return false;
-  const cluster::Founder& founder = identity.record->founders(0);
-  const bool renamed = founder.name() != config.member.name;
+  if (!bootstrapped_alone || forced) return false;
+  const cluster::InitialMember& initial_member = identity.record->initial_members(0);
+  const bool renamed = initial_member.name() != config.member.name;
   if (config.member.discovery) {
     // If there is no data yet and the name is unchanged, assume that --join founded this cluster.
     return !config.member.discovery->counts_slots() && (identity.initialized || renamed);
   }
   if (config.member.initial_cluster.size() < 2) return false;
-  const auto listed = std::ranges::find(config.member.initial_cluster, founder.name(),
+  const auto listed = std::ranges::find(config.member.initial_cluster, initial_member.name(),
                                         &cluster::ListedMember::name);
   if (listed == config.member.initial_cluster.end()) return true;
   if (renamed) return false;  // CheckIdentity refuses the disk of another listed member.
   // Return false after a restore on a correctly listed member: the others may be added later.
-  return founder.backup().empty() || !std::ranges::equal(listed->peer_urls, founder.peer_urls());
+  return initial_member.backup().empty() ||
+         !std::ranges::equal(listed->peer_urls, initial_member.peer_urls());
 }
 
 std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const StartOptions& config) {
@@ -156,7 +158,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
                   identity.cluster_id, config.storage.data_dir)};
   // A crash has interrupted this step.
   if (identity.state == State::kMember && !facts.has_member && facts.moved_aside) return give_up;
-  if (!IsFoundedAloneButListsOthers(config, identity)) return std::nullopt;
+  if (!BootstrappedAloneButListsOthers(config, identity)) return std::nullopt;
   if (IsTransientDiskError(facts.state_error)) return CannotUse(facts.state_error, config);
   std::optional<MemberRecord> self;
   if (identity.initialized) {
@@ -170,7 +172,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   }
   if (!config.bootstrap.initial_cluster_error.ok())
     return RefuseForGood(std::string(Message(config.bootstrap.initial_cluster_error)));
-  if (!self || (!cluster::HoldsBackup(identity.record->founders()) && !facts.was_written))
+  if (!self || (!cluster::HoldsBackup(identity.record->initial_members()) && !facts.was_written))
     return give_up;
   return RefuseForGood(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
 }
@@ -183,7 +185,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   const cluster::Identity& identity = facts.identity;
   // With --restore-from, a coordinator replaces its own proposal, which it never committed.
   const bool proposes_again = identity.state == State::kPromised && !config.restore.from.empty() &&
-                              identity.record->founders(0).name() == identity.name;
+                              identity.record->initial_members(0).name() == identity.name;
   if (identity.state == State::kBlank || proposes_again) {
     if (backup.empty() || !config.restore.fetches_backup() ||
         facts.restored_from == config.restore.from)
@@ -194,8 +196,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
         "data directory",
         config.restore.from, config.storage.data_dir, backup);
   }
-  const cluster::Founder* self =
-      identity.record ? cluster::FindFounder(*identity.record, identity.name) : nullptr;
+  const cluster::InitialMember* self =
+      identity.record ? cluster::FindInitialMember(*identity.record, identity.name) : nullptr;
   const std::string promised = self == nullptr ? "" : self->backup();
   if (promised == backup) return absl::OkStatus();
   if (!promised.empty()) {
@@ -207,7 +209,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   // Allow an unexpected backup in two cases. Bootstrap decides for a disk that has joined. A single
   // founder has received it from a forced recovery, or from --restore-from under 0.3.0.
   if (identity.state == State::kMember &&
-      (!identity.record || identity.record->founders_size() == 1)) {
+      (!identity.record || identity.record->initial_members_size() == 1)) {
     return absl::OkStatus();
   }
   return FailedPrecondition(
@@ -234,9 +236,9 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   if (const absl::Status fits = CheckRestoredBackup(backup, facts, config); !fits.ok())
     return CannotUse(fits, config);
   // 0.3.0 became a member before it fetched the backup. Such a member has sent no Raft message.
-  const std::optional<cluster::FoundingRecord>& record = facts.identity.record;
+  const std::optional<cluster::BootstrapRecord>& record = facts.identity.record;
   if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
-      record && record->founders_size() == 1) {
+      record && record->initial_members_size() == 1) {
     return {Step::kGiveUp,
             "giving up an unfinished cluster, because it lacks the backup of --restore-from"};
   }

@@ -350,7 +350,7 @@ absl::Status Startup::Listen() {
         });
   serve(cluster::kPrepareCall, [this](const std::string& request, absl::Duration,
                                       PeerCompletion caller) {
-    const absl::StatusOr<cluster::FoundingRecord> record = cluster::DecodeRecordRequest(request);
+    const absl::StatusOr<cluster::BootstrapRecord> record = cluster::DecodeRecordRequest(request);
     if (!record.ok()) return caller.Answer(record.status());
     if (bootstrap_) return bootstrap_->OnPrepare(*record, std::move(caller));
     caller.Answer(cluster::EncodeVerdict(
@@ -397,7 +397,7 @@ std::vector<cluster::ListedMember> Startup::likely_peers() const {
   if (bootstrap_) return bootstrap_->bootstrap().peers();
   const std::optional<cluster::Discovery>& discovery = context_.config.discovery;
   if (!discovery || !discovery->counts_slots()) return {};
-  return discovery->Slots(0, discovery->founders_max);
+  return discovery->Slots(0, discovery->max_initial_members);
 }
 
 void Startup::Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done) {

@@ -529,13 +529,13 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
 }
 
 uint32_t Replica::VersionOfAllMembers() const {
-  if (!core_.status().established) return options_.founding_version;
+  if (!core_.status().established) return options_.bootstrap_record_version;
   uint32_t lowest = self_.max_cluster_version;
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     // Wait until all members are connected. A disconnected one may return with an older release.
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
-    if (!connected || identity == nullptr) return options_.founding_version;
+    if (!connected || identity == nullptr) return options_.bootstrap_record_version;
     lowest = std::min(lowest, identity->max_cluster_version);
   }
   return lowest;

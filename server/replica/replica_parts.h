@@ -30,12 +30,12 @@ struct ReplicaOptions {
   size_t flush_log_bytes = size_t{16} << 20;
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
   // A cluster version that all members are known to support, even if they are not connected.
-  uint32_t founding_version = 1;
+  uint32_t bootstrap_record_version = 1;
   std::set<MemberId> quarantined{};  // The initial value for Replica::Quarantine.
   // Returns the command that raises the cluster version to `version`, or nullopt if none is needed.
   // The leader calls it before the first command of its term and at each tick. `version` is the
-  // highest one that every member supports if all are connected, and otherwise `founding_version`.
-  // Runs on the raft loop and must be cheap. May be empty.
+  // highest one that every member supports if all are connected, and otherwise
+  // `bootstrap_record_version`. Runs on the raft loop and must be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
   // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
   std::function<std::string()> command_suffix;

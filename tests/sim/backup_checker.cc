@@ -59,7 +59,7 @@ void BackupChecker::Change(const std::string& object, std::optional<std::string>
 
 // When the client has sent the last write up to this entry.
 Time BackupChecker::LastSent(Index index) const {
-  for (; index > cluster::kFoundingPosition.index; --index) {
+  for (; index > cluster::kBootstrapPosition.index; --index) {
     const Entry& entry = *log_.Committed(index);
     const OperationId id = entry.kind == EntryKind::kCommand ? OperationOf(entry.data) : 0;
     if (id != 0) return history_[id - 1].invoked;
@@ -341,7 +341,7 @@ void BackupChecker::CompareWithLog() {
   options.on_background_error = [](const absl::Status& error) { FailRun(Message(error)); };
   options.open_database = scratch.disk.opener();
   KV_CHECK(CreateDirectory(options.env, options.data_dir).ok());
-  const Position first = cluster::kFoundingPosition;
+  const Position first = cluster::kBootstrapPosition;
   KV_CHECK(KvMachine::Create(options, first, log_.Configurations().front().members).ok());
   const std::unique_ptr<KvMachine> machine = OrFailRun(KvMachine::Open(options));
   const std::vector<CommittedCommand> commands = log_.Log();

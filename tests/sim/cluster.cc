@@ -143,7 +143,7 @@ Cluster::Cluster(const ClusterOptions& options)
     host.number = number;
     host.name = fmt::format("m{}", number);
     host.url = UrlOf(host.name);
-    host.founder = true;
+    host.initial_member = true;
     host.disk = std::make_unique<SimDisk>(&scheduler_, options_.real_rocksdb);
     host.disk->FlushByItself(options_.flush_by_itself_one_in);
   }
@@ -193,7 +193,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     config.member.discovery->slot_urls = [](const std::string& name) {
       return std::vector{UrlOf(name)};
     };
-    config.member.discovery->founders_max = options_.founders_max;
+    config.member.discovery->max_initial_members = options_.max_initial_members;
     config.membership.reconciler.slot_prefix = kSlotPrefix;
     config.membership.reconciler.standby_learners = options_.standbys;
     if (options_.standbys) config.membership.reconciler.max_voters = 3;
@@ -203,7 +203,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   }
   for (const Host& listed : hosts_) {
     if (options_.pods) continue;
-    const bool known = host.founder ? listed.founder : host.joins && !listed.retired;
+    const bool known = host.initial_member ? listed.initial_member : host.joins && !listed.retired;
     if (known || &listed == &host) {
       config.member.initial_cluster.push_back({.name = listed.name, .peer_urls = {listed.url}});
       process->listed.push_back(listed.number);
@@ -213,7 +213,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   if (options_.join) {
     config.member.discovery.emplace();
     config.member.discovery->slots = std::exchange(config.member.initial_cluster, {});
-    config.member.discovery->founders_max = options_.founders_max;
+    config.member.discovery->max_initial_members = options_.max_initial_members;
   }
   config.bootstrap.cluster_exists = host.joins;
   config.bootstrap.token = "sim";
@@ -298,8 +298,8 @@ void Cluster::Start(Host& host) {
       }
       const KvMachine& machine = process->node->machine();
       // A placeholder knows no members.
-      if (machine.store().IsTrusted() && !std::exchange(founded_, true))
-        invariants_.Founded(machine.applied(), machine.members());
+      if (machine.store().IsTrusted() && !std::exchange(bootstrapped_, true))
+        invariants_.Bootstrapped(machine.applied(), machine.members());
       cluster_id_ = cluster_id;
       return Serve(started);
     }
@@ -670,15 +670,15 @@ void Cluster::MakeMember(Host& host) {
                             {.cluster_id = cluster_id_, .member_id = host.id}, *contents)
              .status());
     LogUpdate begin;
-    begin.hard_state = HardState{.term = cluster::kFoundingPosition.term, .vote = 0};
-    begin.reset = cluster::kFoundingPosition;
+    begin.hard_state = HardState{.term = cluster::kBootstrapPosition.term, .vote = 0};
+    begin.reset = cluster::kBootstrapPosition;
     must(log.Commit({&begin, 1}));
   }
   KvMachineOptions machine;
   machine.env = env;
   machine.data_dir = kDataDir + "/member";
   machine.open_database = host.disk->opener();
-  must(KvMachine::Create(machine, cluster::kFoundingPosition, members));
+  must(KvMachine::Create(machine, cluster::kBootstrapPosition, members));
   must(cluster::WriteIdentity(env, kDataDir + "/identity",
                               {.state = cluster::State::kMember,
                                .node_uuid = host.uuid,
@@ -737,7 +737,7 @@ InvariantChecker& Cluster::InvariantsOf(Node& node) {
       cluster_id, [this](MemberId id) { return DiskOf(id); }, options_.thorough);
   if (is_new) {
     at->second.BeginsAt(cluster::kRestoredPosition);
-    at->second.Founded(node.machine().applied(), node.machine().members());
+    at->second.Bootstrapped(node.machine().applied(), node.machine().members());
   }
   return at->second;
 }

@@ -54,7 +54,7 @@ struct ClusterOptions {
   bool marker = true;  // Pods only: the platform stores a cluster marker.
   // Pods have three voters and standbys. Otherwise the learners of TargetFor are standbys.
   bool standbys = false;
-  size_t founders_max = 3;  // With `pods` or `join`.
+  size_t max_initial_members = 3;  // With `pods` or `join`.
   // An operator may create further clusters. Each of them gets an InvariantChecker of its own.
   bool recoveries = false;
   bool trace = false;
@@ -99,7 +99,7 @@ struct Host {
   std::unique_ptr<SimDisk> disk;
   std::unique_ptr<Process> process;  // Null: down.
   std::string refusal;               // Why it could not start, or why it ended itself.
-  bool founder = false;
+  bool initial_member = false;
   bool joins = false;  // Added through the API: its blank disk joins with the member's record.
   bool dies_installing = false;      // Crash it, once, when its state is ahead of its log.
   bool rotten = false;               // Its disk is damaged or old: it may refuse to start.
@@ -240,7 +240,7 @@ class Cluster {
   std::vector<std::unique_ptr<Process>> dying_;
   uint64_t processes_ = 0;
   uint64_t dropped_envelopes_ = 0;
-  bool founded_ = false;
+  bool bootstrapped_ = false;
   uint64_t cluster_id_ = 0;
   std::deque<std::string> timeline_;
   std::vector<std::unique_ptr<SimDisk>> replaced_disks_;

@@ -286,7 +286,7 @@ void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& mach
 }
 
 std::vector<Configuration> InvariantChecker::Configurations() const {
-  std::vector<Configuration> configurations = {{.since = 0, .members = founding_}};
+  std::vector<Configuration> configurations = {{.since = 0, .members = bootstrap_record_}};
   for (const auto& [index, members] : configurations_) {
     configurations.push_back({.since = committed_at_[index - base_.index - 1], .members = members});
   }

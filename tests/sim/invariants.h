@@ -60,9 +60,9 @@ class InvariantChecker {
   void BeginsAt(Position base) { base_ = base; }
   // Call with the state of the first member that serves. The checks begin there, because pods
   // commit entries before that, and only the marker shows which of their clusters counts.
-  void Founded(Position applied, const raft::Members& members) {
+  void Bootstrapped(Position applied, const raft::Members& members) {
     if (applied.index > base_.index) base_ = applied;
-    founding_ = members;
+    bootstrap_record_ = members;
   }
   void AfterRaft(Life& life, const raft::Core& core, Time now);
   void AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now);
@@ -80,7 +80,7 @@ class InvariantChecker {
   std::vector<CommittedCommand> Log() const;
   // The newest configuration that is committed.
   const raft::Members& committed_members() const {
-    return configurations_.empty() ? founding_ : configurations_.rbegin()->second;
+    return configurations_.empty() ? bootstrap_record_ : configurations_.rbegin()->second;
   }
   // All committed configurations in log order, beginning with the founders'.
   std::vector<Configuration> Configurations() const;
@@ -108,8 +108,8 @@ class InvariantChecker {
 
   const std::function<const SimDisk*(MemberId)> disk_of_;
   const uint64_t thorough_;
-  Position base_ = cluster::kFoundingPosition;  // The log of the cluster starts after it.
-  raft::Members founding_;
+  Position base_ = cluster::kBootstrapPosition;  // The log of the cluster starts after it.
+  raft::Members bootstrap_record_;
   std::unordered_map<Position, Seen, PositionHash> entries_;  // Never iterated: order is random.
   Counts sent_{};
   std::map<Term, MemberId> leaders_;

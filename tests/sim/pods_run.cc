@@ -28,7 +28,7 @@ ClusterOptions DrawCluster(uint64_t seed, bool trace, bool trace_wire) {
   ClusterOptions options;
   options.seed = chance.Next();
   options.pods = true;
-  options.founders_max = one_of(1U, 3U, 3U, 3U, 5U);
+  options.max_initial_members = one_of(1U, 3U, 3U, 3U, 5U);
   options.raft.election_ticks = one_of(5, 10);
   options.raft.max_log_bytes = one_of(6'000U, 20'000U, 1U << 20);
   options.flush_log_bytes = options.raft.max_log_bytes / 4;
@@ -40,7 +40,7 @@ ClusterOptions DrawCluster(uint64_t seed, bool trace, bool trace_wire) {
   options.wire.lost_answer_permille = one_of(0U, 50U, 150U);
   options.wire.snapshot_cut_permille = one_of(0U, 200U);
   for (Delay& delay : options.delays) delay.at_once_permille = one_of(0U, 500U, 950U);
-  options.standbys = options.founders_max <= 3 && chance.Below(3) == 0;
+  options.standbys = options.max_initial_members <= 3 && chance.Below(3) == 0;
   options.trace = trace;
   options.trace_wire = trace_wire;
   return options;
@@ -118,7 +118,7 @@ void PodsRun::Found() {
       Cut();
     } else if (dice == 7) {
       cluster_.wire().Heal();
-    } else if (dice == 8 && MayLoseWhileFounding(slot)) {
+    } else if (dice == 8 && MayLoseDuringBootstrap(slot)) {
       pods_.LoseVolume(slot);
     } else if (dice == 9) {
       ReportCount();
@@ -141,7 +141,7 @@ std::optional<cluster::Identity> PodsRun::IdentityOn(uint64_t slot) {
 
 // False if a person would have to repair the loss: of the founder that proposed what others have
 // promised, or of a disk without which too few are left.
-bool PodsRun::MayLoseWhileFounding(uint64_t slot) {
+bool PodsRun::MayLoseDuringBootstrap(uint64_t slot) {
   const std::optional<cluster::Identity> identity = IdentityOn(slot);
   if (!identity) return false;
   const bool somebody_promised =
@@ -150,9 +150,9 @@ bool PodsRun::MayLoseWhileFounding(uint64_t slot) {
         return its && its->record;
       });
   if (!somebody_promised) return true;
-  const bool few = std::min<size_t>(pods_.count(), cluster_.options().founders_max) < 3;
+  const bool few = std::min<size_t>(pods_.count(), cluster_.options().max_initial_members) < 3;
   if (slot == 0 || few) return false;
-  return !std::exchange(lost_one_while_founding_, true);
+  return !std::exchange(lost_one_during_bootstrap_, true);
 }
 
 // Copies the volume of a single voter, adds members, and brings the copy back later. The copy knows

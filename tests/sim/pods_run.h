@@ -69,7 +69,7 @@ class PodsRun {
   void PutBackOld(uint64_t slot);
   bool MayBeSoFew(uint64_t count);
   bool MayLose(const Host* host, bool keeps_running = false);
-  bool MayLoseWhileFounding(uint64_t slot);
+  bool MayLoseDuringBootstrap(uint64_t slot);
   std::optional<cluster::Identity> IdentityOn(uint64_t slot);
   Host* ServingAt(uint64_t slot);
   void Calm();
@@ -83,7 +83,7 @@ class PodsRun {
   Pods pods_;
   std::array<uint64_t, kTroubles> weights_{};
   bool troubled_ = false;
-  bool lost_one_while_founding_ = false;
+  bool lost_one_during_bootstrap_ = false;
   std::optional<std::pair<uint64_t, uint64_t>> swapped_;
   std::optional<uint64_t> rolling_;  // The slot at which a rolling restart is now.
   struct Copy {

@@ -27,7 +27,7 @@ ClusterOptions DrawRecoveryCluster(uint64_t seed, bool trace, bool trace_wire) {
   options.seed = chance.Next();
   options.recoveries = true;
   options.voters = chance.Below(2) == 0 ? 3 : 2 + static_cast<int>(chance.Below(4));
-  options.founders_max = 5;
+  options.max_initial_members = 5;
   options.join = chance.Below(3) != 0;
   options.real_links = true;
   options.raft.max_log_bytes = chance.Below(3) == 0 ? 6'000 : 1 << 20;

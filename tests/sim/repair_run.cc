@@ -22,7 +22,7 @@ ClusterOptions DrawRepairCluster(uint64_t seed, bool trace, bool trace_wire) {
   ClusterOptions options;
   options.seed = chance.Next();
   options.voters = chance.Below(3) == 0 ? 5 : 3;
-  options.founders_max = 5;
+  options.max_initial_members = 5;
   options.join = chance.Below(4) != 0;
   options.real_links = chance.Below(2) == 0;
   options.raft.max_log_bytes = chance.Below(2) == 0 ? 6'000 : 1 << 20;

@@ -139,7 +139,7 @@ class RestoreRun {
     options.seed = chance.Next();
     options.voters = static_cast<int>(2 + chance.Below(4));
     options.join = chance.Below(2) == 0;
-    options.founders_max = 2 + chance.Below(2);
+    options.max_initial_members = 2 + chance.Below(2);
     options.wire.loss_permille = chance.Below(2) * 50;
     options.wire.lost_answer_permille = chance.Below(2) * 100;
     options.wire.snapshot_cut_permille = chance.Below(2) * 200;

@@ -946,14 +946,14 @@ TEST_CASE("a learner gets the log but does not count for the quorum") {
   story.AwaitCaughtUp(learner);
   // Now stop a second of the three voters. The learner must not replace it.
   for (Host& host : story.cluster().hosts()) {
-    if (host.founder && host.up() && &host != &story.Leader()) {
+    if (host.initial_member && host.up() && &host != &story.Leader()) {
       story.cluster().Crash(host);
       break;
     }
   }
   Host* left = nullptr;
   for (Host& host : story.cluster().hosts()) {
-    if (host.founder && host.up()) left = &host;
+    if (host.initial_member && host.up()) left = &host;
   }
   const OperationId put = story.AskPut(*left, "k", "w");
   CHECK_FALSE(Story::IsDone(story.Outcome(put)));

@@ -175,7 +175,7 @@ class Run {
     config.member.discovery.emplace();
     config.member.discovery->slot_prefix = "kvd";
     config.member.discovery->slot_urls = UrlsOf;
-    config.member.discovery->may_found_alone = !marked_;
+    config.member.discovery->may_bootstrap_alone = !marked_;
     config.member.desired = platform_.desired();
     config.member.names = platform_.names();
     if (marked_) config.member.marker = platform_.marker();

@@ -419,11 +419,12 @@ void DeriveDiscovery(Config& config) {
       [settings, own = config.initial_advertise_peer_urls.front()](const std::string& name) {
         return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
       };
-  discovery.founders_max = std::min(discovery.founders_max, node.membership.reconciler.max_voters);
+  discovery.max_initial_members =
+      std::min(discovery.max_initial_members, node.membership.reconciler.max_voters);
   // Only one member restores the backup; the others replicate its data.
-  if (!node.restore.from.empty()) discovery.founders_max = 1;
+  if (!node.restore.from.empty()) discovery.max_initial_members = 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
-  discovery.may_found_alone = config.initial_cluster_is_new;
+  discovery.may_bootstrap_alone = config.initial_cluster_is_new;
   discovery.replaces_ephemeral =
       node.restore.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
   node.membership.count_decides =

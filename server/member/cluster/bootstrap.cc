@@ -21,8 +21,8 @@ constexpr uint64_t kRoundsKept = 4;
 std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 
 // Compares founders without their member ids, because each proposal has new random ids.
-bool SameFounders(const Founders& left, const Founders& right) {
-  return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
+bool SameInitialMembers(const InitialMembers& left, const InitialMembers& right) {
+  return std::ranges::equal(left, right, [](const InitialMember& a, const InitialMember& b) {
     return a.name() == b.name() && a.node_uuid() == b.node_uuid() &&
            std::ranges::equal(a.peer_urls(), b.peer_urls()) &&
            std::ranges::equal(a.client_urls(), b.client_urls()) && a.backup() == b.backup() &&
@@ -36,17 +36,17 @@ std::string_view RestoreAgain(std::string_view backup) {
 }
 
 // Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
-Founders ChooseFounders(Founders disks, size_t count) {
+InitialMembers ChooseInitialMembers(InitialMembers disks, size_t count) {
   const bool restores = HoldsBackup(disks);
-  Founders founders;
+  InitialMembers initial_members;
   size_t voters = 0;
-  for (Founder& disk : disks) {
-    if (std::cmp_greater_equal(founders.size(), count) && disk.backup().empty()) continue;
+  for (InitialMember& disk : disks) {
+    if (std::cmp_greater_equal(initial_members.size(), count) && disk.backup().empty()) continue;
     disk.set_learner(voters == count || (restores && disk.backup().empty()));
     if (!disk.learner()) ++voters;
-    founders.Add(std::move(disk));
+    initial_members.Add(std::move(disk));
   }
-  return founders;
+  return initial_members;
 }
 
 }  // namespace
@@ -81,15 +81,15 @@ NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
   return status;
 }
 
-Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer_urls) {
-  Founder founder;
-  founder.set_name(status.name());
-  founder.set_node_uuid(status.node_uuid());
-  founder.mutable_peer_urls()->Assign(peer_urls.begin(), peer_urls.end());
-  *founder.mutable_client_urls() = status.client_urls();
-  founder.set_backup(status.backup());
-  founder.set_max_cluster_version(status.max_cluster_version());
-  return founder;
+InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::string>& peer_urls) {
+  InitialMember initial_member;
+  initial_member.set_name(status.name());
+  initial_member.set_node_uuid(status.node_uuid());
+  initial_member.mutable_peer_urls()->Assign(peer_urls.begin(), peer_urls.end());
+  *initial_member.mutable_client_urls() = status.client_urls();
+  initial_member.set_backup(status.backup());
+  initial_member.set_max_cluster_version(status.max_cluster_version());
+  return initial_member;
 }
 
 Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed)
@@ -104,10 +104,10 @@ Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_
   SetRequired(options_.list, options_.list.size(), options_.config_hash, options_.list);
 }
 
-void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t founders,
+void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t initial_members,
                             std::string config_hash, const std::vector<ListedMember>& candidates) {
   required_ = std::move(required);
-  founders_ = founders;
+  initial_members_ = initial_members;
   config_hash_ = std::move(config_hash);
   // Rebuild `peers_`. Keep Peer::member, but drop responses checked against the old slots.
   std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
@@ -157,7 +157,7 @@ Bootstrap::Output Bootstrap::Tick() {
     TickDiscovery(output);
   } else if (!JoinsAsAdded()) {
     SayHello(output);
-    ContinueFounding(output);
+    ContinueBootstrap(output);
   } else if (peers_.empty()) {
     output.halt = FailedPrecondition(
         "--initial-cluster-state=existing, but --initial-cluster lists no other member. Next: list "
@@ -265,8 +265,9 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
     return output;
   }
   if (round + kRoundsKept > round_) peer.answers[round] = *response;
-  const std::optional<Founders> founders = AnsweringFounders();
-  if (!proposal_ || (founders && !SameFounders(*founders, proposal_->record.founders()))) {
+  const std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
+  if (!proposal_ || (initial_members &&
+                     !SameInitialMembers(*initial_members, proposal_->record.initial_members()))) {
     ProposeIfAllAnswered(output);
   }
   return output;
@@ -296,7 +297,7 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
     peer.answers.clear();
     peer.reason = "has a different --initial-cluster-token";
   } else if (missed_commit) {
-    BecomeFounder(*identity_.record, output);
+    BecomeInitialMember(*identity_.record, output);
   } else if (discovery_ || !options_.backup.empty()) {
     // Under discovery, the next Tick decides whether to join (JoinMembers).
     peer.answers.clear();
@@ -316,7 +317,7 @@ absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
         "add {}\" on a live member of the cluster that is to stay",
         Id(identity_.record->cluster_id()), member.name(), Id(member.cluster_id()), options_.name);
   }
-  const Founder* lost = FindFounder(member.promise(), options_.name);
+  const InitialMember* lost = FindInitialMember(member.promise(), options_.name);
   return FailedPrecondition(
       "this disk is blank, but \"{0}\" is a member of cluster {1}: this member's data is lost, or "
       "it never belonged there; a disk that was emptied cannot come back under its old id. Next: "
@@ -353,7 +354,7 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
     }
   }
   if (IsCoordinator() && node_status.has_promise() && !IsMarkedAsFormed()) {
-    const Founder& proposer = node_status.promise().founders(0);
+    const InitialMember& proposer = node_status.promise().initial_members(0);
     if (proposer.node_uuid() != identity_.node_uuid &&
         proposer.node_uuid() != node_status.node_uuid()) {
       return FailedPrecondition(
@@ -388,7 +389,7 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
                    : "has a different --join, --max-voters or --restore-from");
 }
 
-std::optional<Founders> Bootstrap::AnsweringFounders() const {
+std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
   // A Hello leaves out the backup of an admitted disk, and the present uuid of a stale one.
   NodeStatus self = StatusOf(options_, identity_);
   self.set_node_uuid(identity_.node_uuid);
@@ -403,19 +404,20 @@ std::optional<Founders> Bootstrap::AnsweringFounders() const {
              now->second.node_uuid() == before->second.node_uuid();
     });
     if (!good || required_.empty()) continue;
-    Founders founders;
+    InitialMembers initial_members;
     std::set<std::string> uuids;
     std::set<std::string> backups;
     for (const ListedMember& listed : required_) {
       const Peer* peer = listed.name == options_.name ? nullptr : &peers_.at(listed.name);
       if (peer != nullptr && !peer->answers.contains(round)) continue;
-      Founder& founder = *founders.Add();
-      founder = FounderOf(peer == nullptr ? self : peer->answers.at(round), listed.peer_urls);
-      uuids.insert(founder.node_uuid());
-      if (!founder.backup().empty()) backups.insert(founder.backup());
+      InitialMember& initial_member = *initial_members.Add();
+      initial_member =
+          InitialMemberOf(peer == nullptr ? self : peer->answers.at(round), listed.peer_urls);
+      uuids.insert(initial_member.node_uuid());
+      if (!initial_member.backup().empty()) backups.insert(initial_member.backup());
     }
-    if (std::ssize(uuids) != founders.size() || backups.size() > 1) continue;
-    return ChooseFounders(std::move(founders), founders_);
+    if (std::ssize(uuids) != initial_members.size() || backups.size() > 1) continue;
+    return ChooseInitialMembers(std::move(initial_members), initial_members_);
   }
   return std::nullopt;
 }
@@ -432,7 +434,8 @@ Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
 
 // Requires a backup on this disk.
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
-  return std::ranges::count(member.promise().founders(), options_.backup, &Founder::backup) > 0;
+  return std::ranges::count(member.promise().initial_members(), options_.backup,
+                            &InitialMember::backup) > 0;
 }
 
 bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
@@ -500,18 +503,18 @@ absl::Status Bootstrap::CheckBackupsEqual() const {
 
 // Founding: the coordinator.
 
-void Bootstrap::ContinueFounding(Output& output) {
+void Bootstrap::ContinueBootstrap(Output& output) {
   if (!proposal_) return ProposeIfAllAnswered(output);
   AskPromises(output);
-  FoundIfAllPromised(output);
+  BootstrapIfAllPromised(output);
 }
 
 void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool may_found = identity_.state == State::kBlank || identity_.state == State::kPromised;
   if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
-  std::optional<Founders> founders = AnsweringFounders();
-  if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
-  if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*founders)) {
+  std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
+  if (!initial_members || !MayPropose(*initial_members) || !CheckNoUnlistedBackup().ok()) return;
+  if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*initial_members)) {
     const bool restores_own = backup_.restore != 0 && identity_.state == State::kBlank;
     if (backup_.wait.empty() || restores_own) output.restore = backup_.restore;
     return;
@@ -520,42 +523,46 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   // Reuse the record that this disk has stored, for example before a crash, if it still applies.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash() == options_.token_hash &&
-                     SameFounders(identity_.record->founders(), *founders) && !IsMarkedAsFormed();
-  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders))};
+                     SameInitialMembers(identity_.record->initial_members(), *initial_members) &&
+                     !IsMarkedAsFormed();
+  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(initial_members))};
   if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
   AskPromises(output);
-  FoundIfAllPromised(output);
+  BootstrapIfAllPromised(output);
 }
 
-FoundingRecord Bootstrap::MakeRecord(Founders founders) {
+BootstrapRecord Bootstrap::MakeRecord(InitialMembers initial_members) {
   const auto draw = [this](const std::set<uint64_t>& taken) {
     uint64_t id = random_.Next();
     while (id == 0 || taken.contains(id)) id = random_.Next();
     return id;
   };
-  FoundingRecord record;
+  BootstrapRecord record;
   record.set_cluster_id(draw({}));
   record.set_attempt(identity_.record ? identity_.record->attempt() + 1 : 1);
   record.set_token_hash(options_.token_hash);
   std::set<uint64_t> taken;
-  for (Founder& founder : founders) {
-    founder.set_member_id(draw(taken));
-    taken.insert(founder.member_id());
+  for (InitialMember& initial_member : initial_members) {
+    initial_member.set_member_id(draw(taken));
+    taken.insert(initial_member.member_id());
   }
-  *record.mutable_founders() = std::move(founders);
+  *record.mutable_initial_members() = std::move(initial_members);
   return record;
 }
 
 void Bootstrap::AskPromises(Output& output) {
-  for (const Founder& founder : proposal_->record.founders()) {
-    if (founder.name() == options_.name || proposal_->promised.contains(founder.name())) continue;
-    output.requests.push_back(
-        {.kind = Request::Kind::kPrepare, .to = founder.name(), .record = proposal_->record});
+  for (const InitialMember& initial_member : proposal_->record.initial_members()) {
+    if (initial_member.name() == options_.name ||
+        proposal_->promised.contains(initial_member.name()))
+      continue;
+    output.requests.push_back({.kind = Request::Kind::kPrepare,
+                               .to = initial_member.name(),
+                               .record = proposal_->record});
   }
 }
 
 Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
-                                               const FoundingRecord& record,
+                                               const BootstrapRecord& record,
                                                const absl::Status& verdict) {
   Output output;
   const auto at = peers_.find(name);
@@ -569,29 +576,29 @@ Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
     return output;
   }
   proposal_->promised.insert(name);
-  FoundIfAllPromised(output);
+  BootstrapIfAllPromised(output);
   return output;
 }
 
-void Bootstrap::FoundIfAllPromised(Output& output) {
-  const auto others = static_cast<size_t>(proposal_->record.founders_size() - 1);
+void Bootstrap::BootstrapIfAllPromised(Output& output) {
+  const auto others = static_cast<size_t>(proposal_->record.initial_members_size() - 1);
   if (proposal_->promised.size() >= others) OnAllPromised(output);
 }
 
-void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
-  output.persist = identity_.Founded(options_.name, record);
+void Bootstrap::BecomeInitialMember(const BootstrapRecord& record, Output& output) {
+  output.persist = identity_.Bootstrapped(options_.name, record);
   output.requests.clear();
   if (!proposal_) return;
-  for (const Founder& founder : record.founders()) {
-    if (founder.name() == options_.name) continue;
-    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name()});
+  for (const InitialMember& initial_member : record.initial_members()) {
+    if (initial_member.name() == options_.name) continue;
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = initial_member.name()});
   }
   proposal_.reset();
 }
 
 // Founding: the other founders.
 
-Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
+Bootstrap::Output Bootstrap::OnPrepareRequest(const BootstrapRecord& record) {
   Output output;
   output.verdict = CheckRecord(record);
   if (output.verdict.ok() && identity_.record != record)
@@ -599,7 +606,7 @@ Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
   return output;
 }
 
-absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
+absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   if (identity_.cluster_id != 0) {
     const std::string_view is = identity_.state == State::kMember    ? "a member"
                                 : identity_.state == State::kRemoved ? "a removed member"
@@ -617,55 +624,57 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
     return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
   if (required_.empty())
     return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
-  if (!backup_.wait.empty() && !HoldsBackup(record.founders()))
+  if (!backup_.wait.empty() && !HoldsBackup(record.initial_members()))
     return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_.wait);
   if (record.token_hash() != options_.token_hash)
     return FailedPrecondition("a different --initial-cluster-token");
-  if (!HasExpectedFounders(record)) {
+  if (!HasExpectedInitialMembers(record)) {
     if (!discovery_) return FailedPrecondition("a different --initial-cluster");
     return FailedPrecondition("the founders are not those that \"{}\" expects", options_.name);
   }
   std::set<uint64_t> ids;
   std::set<std::string> uuids;
-  for (const Founder& founder : record.founders()) {
-    ids.insert(founder.member_id());
-    uuids.insert(founder.node_uuid());
+  for (const InitialMember& initial_member : record.initial_members()) {
+    ids.insert(initial_member.member_id());
+    uuids.insert(initial_member.node_uuid());
   }
-  if (record.cluster_id() == 0 || ids.contains(0) || std::ssize(ids) != record.founders_size() ||
-      std::ssize(uuids) != record.founders_size()) {
+  if (record.cluster_id() == 0 || ids.contains(0) ||
+      std::ssize(ids) != record.initial_members_size() ||
+      std::ssize(uuids) != record.initial_members_size()) {
     return FailedPrecondition("the founding record has an id or a disk twice, or an id of 0");
   }
-  const Founder& self = *FindFounder(record, options_.name);
+  const InitialMember& self = *FindInitialMember(record, options_.name);
   if (self.node_uuid() != identity_.node_uuid || self.backup() != options_.backup) {
     return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
   }
-  const Founder& proposer = record.founders(0);
+  const InitialMember& proposer = record.initial_members(0);
   RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid()));
   if (identity_.state == State::kPromised && *identity_.record != record &&
-      identity_.record->founders(0).node_uuid() == proposer.node_uuid() &&
+      identity_.record->initial_members(0).node_uuid() == proposer.node_uuid() &&
       record.attempt() <= identity_.record->attempt()) {
     return FailedPrecondition("a newer founding record was promised");
   }
   return absl::OkStatus();
 }
 
-// Whether `record` includes this process, and matches the local result of ChooseFounders.
-bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
-  Founders disks;
+// Whether `record` includes this process, and matches the local result of ChooseInitialMembers.
+bool Bootstrap::HasExpectedInitialMembers(const BootstrapRecord& record) const {
+  InitialMembers disks;
   for (const ListedMember& listed : required_) {
-    const Founder* founder = FindFounder(record, listed.name);
-    Founder& disk = *disks.Add();
-    if (founder != nullptr) disk = *founder;
+    const InitialMember* initial_member = FindInitialMember(record, listed.name);
+    InitialMember& disk = *disks.Add();
+    if (initial_member != nullptr) disk = *initial_member;
     disk.set_name(listed.name);
     disk.mutable_peer_urls()->Assign(listed.peer_urls.begin(), listed.peer_urls.end());
   }
-  return FindFounder(record, options_.name) != nullptr &&
-         std::ranges::equal(record.founders(), ChooseFounders(std::move(disks), founders_));
+  return FindInitialMember(record, options_.name) != nullptr &&
+         std::ranges::equal(record.initial_members(),
+                            ChooseInitialMembers(std::move(disks), initial_members_));
 }
 
 absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
   if (identity_.state != State::kPromised) return absl::OkStatus();
-  const Founder& promised = identity_.record->founders(0);
+  const InitialMember& promised = identity_.record->initial_members(0);
   // A proposer may replace or abandon its own record, because it knows that it never committed.
   if (promised.node_uuid() == proposer_uuid || promised.node_uuid() == identity_.node_uuid)
     return absl::OkStatus();
@@ -702,10 +711,10 @@ std::vector<std::string> Bootstrap::Missing() const {
   if (IsMember()) return {};
   if (discovery_ && identity_.state == State::kRemoved) return {WhyRemoved()};
   if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
-  return discovery_ ? MissingUnderDiscovery() : MissingToFound();
+  return discovery_ ? MissingUnderDiscovery() : MissingForBootstrap();
 }
 
-std::vector<std::string> Bootstrap::MissingToFound() const {
+std::vector<std::string> Bootstrap::MissingForBootstrap() const {
   std::vector<std::string> missing;
   if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
       (options_.automatic_restore || RequiredBackups().empty()))

@@ -61,10 +61,10 @@ struct Discovery {
   std::vector<ListedMember> slots;
   std::string slot_prefix;
   std::function<std::vector<std::string>(const std::string& name)> slot_urls;
-  size_t founders_max = 3;  // How many slots bootstrap the cluster. The others join it.
+  size_t max_initial_members = 3;  // How many slots bootstrap the cluster. The others join it.
   bool has_marker = false;
   // Lets a single slot found a cluster without a marker (--initial-cluster-state=new).
-  bool may_found_alone = false;
+  bool may_bootstrap_alone = false;
   // Lets a new cluster replace a lost one without an operator, if Marker::ephemeral is set too.
   bool replaces_ephemeral = false;
   VoterLimit limit{};  // Sent with each request to join.
@@ -102,7 +102,7 @@ struct BackupVerdict {
 // Returns the part of a process's status that follows from its settings and its identity.
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
 // Describes the process of `status` as a founder at `peer_urls`, without a member id.
-Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
+InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
 
 class Bootstrap {
  public:
@@ -110,9 +110,9 @@ class Bootstrap {
   struct Request {
     enum class Kind { kHello, kPrepare, kJoin };
     Kind kind = Kind::kHello;
-    std::string to;                          // A name among peers().
-    uint64_t round = 0;                      // The round of a Hello, for OnHelloResponse.
-    std::optional<FoundingRecord> record{};  // The record to prepare.
+    std::string to;                           // A name among peers().
+    uint64_t round = 0;                       // The round of a Hello, for OnHelloResponse.
+    std::optional<BootstrapRecord> record{};  // The record to prepare.
   };
 
   // The actions for the driver, in this order.
@@ -144,11 +144,11 @@ class Bootstrap {
   Output Tick();  // Begins a round. Call it about once a second.
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response);
-  Output OnPrepareResponse(const std::string& name, const FoundingRecord& record,
+  Output OnPrepareResponse(const std::string& name, const BootstrapRecord& record,
                            const absl::Status& verdict);
   Output OnJoinResponse(const std::string& name, const absl::StatusOr<JoinAnswer>& response);
   Output OnHelloRequest(const NodeStatus& from);
-  Output OnPrepareRequest(const FoundingRecord& record);
+  Output OnPrepareRequest(const BootstrapRecord& record);
   Output OnBackup(BackupVerdict verdict);
   // Handles `kvctl cluster forget`. If the verdict is OK, the output has a marker to write.
   Output OnForgetRequest(uint64_t cluster_id);
@@ -192,7 +192,7 @@ class Bootstrap {
   };
   // The coordinator's record, and the founders that have promised it.
   struct Proposal {
-    FoundingRecord record;
+    BootstrapRecord record;
     std::set<std::string> promised{};
   };
   // Reasons to wait that Missing() reports under discovery. Empty if they do not apply.
@@ -213,18 +213,18 @@ class Bootstrap {
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Makes `candidates` the peers. A cluster is founded only if all of `required` respond. The first
   // `founders` entries of `required` become its members.
-  void SetRequired(std::vector<ListedMember> required, size_t founders, std::string config_hash,
-                   const std::vector<ListedMember>& candidates);
+  void SetRequired(std::vector<ListedMember> required, size_t initial_members,
+                   std::string config_hash, const std::vector<ListedMember>& candidates);
   bool IsRequired(std::string_view name) const;
   bool IsCoordinator() const {
     return !required_.empty() && required_.front().name == options_.name;
   }
   // Returns the founders if all required processes have sent usable responses in two consecutive
   // rounds, and their backups are equal.
-  std::optional<Founders> AnsweringFounders() const;
-  void ContinueFounding(Output& output);
-  void FoundIfAllPromised(Output& output);
-  void BecomeFounder(const FoundingRecord& record, Output& output);
+  std::optional<InitialMembers> AnsweringInitialMembers() const;
+  void ContinueBootstrap(Output& output);
+  void BootstrapIfAllPromised(Output& output);
+  void BecomeInitialMember(const BootstrapRecord& record, Output& output);
   absl::Status ContradictionWith(const NodeStatus& member) const;
   // The source of names and addresses, for error messages.
   std::string_view Source() const;
@@ -232,8 +232,8 @@ class Bootstrap {
   absl::Status CheckPeer(const Peer& peer, const NodeStatus& node_status) const;
   absl::Status CheckPeerConfig(const NodeStatus& node_status) const;
   // Fails if this disk must not promise `record`.
-  absl::Status CheckRecord(const FoundingRecord& record) const;
-  bool HasExpectedFounders(const FoundingRecord& record) const;
+  absl::Status CheckRecord(const BootstrapRecord& record) const;
+  bool HasExpectedInitialMembers(const BootstrapRecord& record) const;
   absl::Status BackupBesideCluster(const NodeStatus& member) const;
   // Maps each distinct backup on this disk and the required ones to the disks that hold it.
   std::map<std::string, std::vector<std::string>> RequiredBackups() const;
@@ -243,9 +243,9 @@ class Bootstrap {
   // Fails if an earlier promise binds this disk to another proposer.
   absl::Status CheckNotBound(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);
-  FoundingRecord MakeRecord(Founders founders);
+  BootstrapRecord MakeRecord(InitialMembers initial_members);
   void AskPromises(Output& output);
-  std::vector<std::string> MissingToFound() const;
+  std::vector<std::string> MissingForBootstrap() const;
 
   // Discovery (discovery_bootstrap.cc).
   void StartDiscovery();
@@ -261,10 +261,10 @@ class Bootstrap {
   // Fails if this disk must not ask to join the cluster of `member` now.
   absl::Status CheckMayJoin(const NodeStatus& member) const;
   // Whether the coordinator may propose a record once all processes have answered.
-  bool MayPropose(const Founders& founders);
+  bool MayPropose(const InitialMembers& initial_members);
   bool HasMarker() const { return discovery_ && discovery_->has_marker; }
   bool MayReplaceMarked() const;  // Whether a new cluster may replace the one in the marker.
-  bool MarkerAllowsFounding() const;
+  bool MarkerAllowsBootstrap() const;
   // If so, the coordinator may ignore existing promises and propose a new record.
   bool IsMarkedAsFormed() const { return marker_ && marker_->phase == Marker::Phase::kFormed; }
   bool IsTotalLoss();
@@ -280,7 +280,7 @@ class Bootstrap {
   uint64_t round_ = 0;
   // The listed members, or the wanted slots in their order. Empty while the count is unknown.
   std::vector<ListedMember> required_;
-  size_t founders_ = 0;  // The number of founders at the front of `required_`.
+  size_t initial_members_ = 0;  // The number of founders at the front of `required_`.
   std::map<std::string, Peer, std::less<>> peers_;
   std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.

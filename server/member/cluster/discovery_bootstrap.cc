@@ -68,17 +68,18 @@ void Bootstrap::StartDiscovery() {
   if (discovery_->has_marker) waits_.marker = "the marker was not read yet";
   waits_.names = "the names of the peer Service were not read yet";
   SetSlots(discovery_->slots, discovery_->counts_slots()
-                                  ? discovery_->Slots(0, discovery_->founders_max)
+                                  ? discovery_->Slots(0, discovery_->max_initial_members)
                                   : discovery_->slots);
 }
 
 void Bootstrap::SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates) {
-  const size_t founders = std::min(required.size(), discovery_->founders_max);
-  std::string hash = required.empty() ? "" : HashSlots(options_.token_hash, required, founders);
+  const size_t initial_members = std::min(required.size(), discovery_->max_initial_members);
+  std::string hash =
+      required.empty() ? "" : HashSlots(options_.token_hash, required, initial_members);
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
     candidates.push_back(discovery_->Slot(name));
   }
-  SetRequired(std::move(required), founders, std::move(hash), candidates);
+  SetRequired(std::move(required), initial_members, std::move(hash), candidates);
   for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
 }
 
@@ -91,7 +92,7 @@ void Bootstrap::TickDiscovery(Output& output) {
   }
   SayHello(output);
   if (!JoinMembers(output) && identity_.state != State::kStale && !IsTotalLoss()) {
-    ContinueFounding(output);
+    ContinueBootstrap(output);
   }
 }
 
@@ -112,7 +113,7 @@ Bootstrap::Output Bootstrap::OnDesiredCount(const DesiredCount& desired) {
   std::vector<ListedMember> required;
   if (counted.ok()) required = discovery_->Slots(desired.first, desired.count);
   if (required == required_) return {};
-  const uint64_t asked = std::max<uint64_t>(desired.count, discovery_->founders_max);
+  const uint64_t asked = std::max<uint64_t>(desired.count, discovery_->max_initial_members);
   SetSlots(std::move(required), counted.ok() ? discovery_->Slots(desired.first, asked) : peers());
   return {};
 }
@@ -207,7 +208,7 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
   if (identity_.state != State::kPromised) return absl::OkStatus();
   // This disk has promised to found a different cluster. It may join only if the proposer of that
   // cluster is among `members`, because then the promised cluster can never form.
-  const std::string& proposer = identity_.record->founders(0).node_uuid();
+  const std::string& proposer = identity_.record->initial_members(0).node_uuid();
   const bool is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid() == proposer; });
   return is_void ? absl::OkStatus() : ContradictionWith(first);
@@ -235,13 +236,14 @@ absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
 
 // Founding.
 
-bool Bootstrap::MayPropose(const Founders& founders) {
+bool Bootstrap::MayPropose(const InitialMembers& initial_members) {
   if (!discovery_) return true;
   if (!halt_error_.ok() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
-  if (discovery_->has_marker) return MarkerAllowsFounding();
+  if (discovery_->has_marker) return MarkerAllowsBootstrap();
   // A single founder needs the operator's consent: --initial-cluster-state=new, or a backup.
-  if (founders_ > 1 || discovery_->may_found_alone || HoldsBackup(founders) || backup_.restore != 0)
+  if (initial_members_ > 1 || discovery_->may_bootstrap_alone || HoldsBackup(initial_members) ||
+      backup_.restore != 0)
     return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
@@ -256,7 +258,7 @@ bool Bootstrap::MayReplaceMarked() const {
   return backup_.restore != 0 && IsSameCluster(marker_->cluster_id, backup_.restore);
 }
 
-bool Bootstrap::MarkerAllowsFounding() const {
+bool Bootstrap::MarkerAllowsBootstrap() const {
   if (!marker_) return false;
   return !IsMarkedAsFormed() || MayReplaceMarked();
 }
@@ -264,11 +266,11 @@ bool Bootstrap::MarkerAllowsFounding() const {
 // Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
 bool Bootstrap::IsTotalLoss() {
   if (!halt_error_.ok() && !lost_) return true;
-  const std::optional<Founders> founders = AnsweringFounders();
+  const std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
   lost_ = discovery_->has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
-          IsRequired(options_.name) && founders;
+          IsRequired(options_.name) && initial_members;
   halt_error_ = absl::OkStatus();
-  if (lost_ && HoldsBackup(*founders)) {
+  if (lost_ && HoldsBackup(*initial_members)) {
     halt_error_ = FailedPrecondition(
         "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl cluster "
         "forget {:x}\" to found a new cluster with the backup",
@@ -283,13 +285,14 @@ bool Bootstrap::IsTotalLoss() {
 }
 
 void Bootstrap::OnAllPromised(Output& output) {
-  const FoundingRecord& record = proposal_->record;
-  if (!HasMarker()) return BecomeFounder(record, output);
+  const BootstrapRecord& record = proposal_->record;
+  if (!HasMarker()) return BecomeInitialMember(record, output);
   if (writing_marker_ || !marker_) return;
   const bool is_named = marker_->cluster_id == record.cluster_id();
-  if (is_named && marker_->phase == Marker::Phase::kForming) return BecomeFounder(record, output);
-  if (!MarkerAllowsFounding() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
-  if (IsMarkedAsFormed() && !HoldsBackup(record.founders())) {
+  if (is_named && marker_->phase == Marker::Phase::kForming)
+    return BecomeInitialMember(record, output);
+  if (!MarkerAllowsBootstrap() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
+  if (IsMarkedAsFormed() && !HoldsBackup(record.initial_members())) {
     output.warning = fmt::format(
         "all pods have lost their data, so a new cluster replaces cluster {:x}; to keep the "
         "data next time, use persistent volumes or set --backup-url",
@@ -309,7 +312,7 @@ Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<Marker>& marker) 
   }
   marker_ = *marker;
   waits_.marker.clear();
-  if (proposal_) FoundIfAllPromised(output);
+  if (proposal_) BootstrapIfAllPromised(output);
   return output;
 }
 
@@ -319,7 +322,7 @@ Bootstrap::Output Bootstrap::OnMarkerWritten(const absl::Status& status) {
   if (IsMember() || !written) return output;
   if (status.ok()) {
     marker_ = written;
-    if (proposal_) FoundIfAllPromised(output);
+    if (proposal_) BootstrapIfAllPromised(output);
     if (output.persist) return output;
   } else {
     waits_.marker = fmt::format("the marker was not written: {}", Message(status));
@@ -392,7 +395,7 @@ std::vector<std::string> Bootstrap::MissingUnderDiscovery() const {
   add(waits_.marker);
   add(waits_.alone);
   if (MustKnowNames() && !names_) add(waits_.names);
-  for (const std::string& wait : MissingToFound()) add(wait);
+  for (const std::string& wait : MissingForBootstrap()) add(wait);
   if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
     add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that create it",
                     options_.name));

@@ -40,7 +40,7 @@ absl::StatusOr<Hello> DecodeHello(std::string_view bytes) {
   hello.DiscardUnknownFields();
   NodeStatus& from = *hello.mutable_self();
   if (from.state() < pb::BLANK || from.state() > pb::HALTED) return Malformed("hello");
-  if (from.has_promise() && from.promise().founders().empty()) return Malformed("hello");
+  if (from.has_promise() && from.promise().initial_members().empty()) return Malformed("hello");
   if (!raft::DecodeMembers(from.holds().members())) from.clear_holds();
   return hello;
 }
@@ -51,27 +51,27 @@ absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes) {
   return answer->self();
 }
 
-std::string EncodeRecordRequest(const FoundingRecord& record) {
-  pb::FoundingRequest request;
+std::string EncodeRecordRequest(const BootstrapRecord& record) {
+  pb::BootstrapRequest request;
   *request.mutable_record() = record;
   return request.SerializeAsString();
 }
 
-absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes) {
-  pb::FoundingRequest request;
+absl::StatusOr<BootstrapRecord> DecodeRecordRequest(std::string_view bytes) {
+  pb::BootstrapRequest request;
   if (!ParseFromPeer(bytes, request) || !request.has_record()) return Malformed("founding record");
   request.DiscardUnknownFields();
   return request.record();
 }
 
 std::string EncodeVerdict(const absl::Status& verdict) {
-  pb::FoundingResponse response;
+  pb::BootstrapResponse response;
   response.set_refusal(std::string(Message(verdict)));
   return response.SerializeAsString();
 }
 
 absl::Status DecodeVerdict(std::string_view bytes) {
-  pb::FoundingResponse response;
+  pb::BootstrapResponse response;
   if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare");
   if (response.refusal().empty()) return absl::OkStatus();
   return absl::FailedPreconditionError(response.refusal());
@@ -95,8 +95,8 @@ std::string HashConfiguration(std::string_view token, const std::vector<ListedMe
 }
 
 std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
-                      size_t founders) {
-  return Hmac(token_hash, fmt::format("kvd survey 1 {}", founders) + Text(slots));
+                      size_t initial_members) {
+  return Hmac(token_hash, fmt::format("kvd survey 1 {}", initial_members) + Text(slots));
 }
 
 }  // namespace kv::cluster

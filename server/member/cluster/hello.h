@@ -22,8 +22,8 @@ absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
 absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 
 // Prepare sends a record, and gets a verdict. A refusal decodes as FAILED_PRECONDITION.
-std::string EncodeRecordRequest(const FoundingRecord& record);
-absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes);
+std::string EncodeRecordRequest(const BootstrapRecord& record);
+absl::StatusOr<BootstrapRecord> DecodeRecordRequest(std::string_view bytes);
 std::string EncodeVerdict(const absl::Status& verdict);
 absl::Status DecodeVerdict(std::string_view bytes);
 
@@ -36,6 +36,6 @@ std::string HashToken(std::string_view token);
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
 // Hashes the shared settings of discovery: the token, the slots and the number of founders.
 std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
-                      size_t founders);
+                      size_t initial_members);
 
 }  // namespace kv::cluster

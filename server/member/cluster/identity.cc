@@ -40,7 +40,7 @@ absl::Status CheckFields(const Identity& identity) {
     return absl::DataLossError("the disk's uuid is not 32 hexadecimal digits");
   const bool has_ids = identity.cluster_id != 0 && identity.member_id != 0;
   const bool no_ids = identity.cluster_id == 0 && identity.member_id == 0;
-  if (identity.record && identity.record->founders().empty())
+  if (identity.record && identity.record->initial_members().empty())
     return absl::DataLossError("a record without founders");
   if (identity.formed && identity.state != State::kMember)
     return absl::DataLossError("only a member's cluster is formed");
@@ -69,16 +69,17 @@ absl::Status CheckFields(const Identity& identity) {
 
 }  // namespace
 
-const Founder* FindFounder(const FoundingRecord& record, std::string_view name) {
-  const auto at = std::ranges::find(record.founders(), name, &Founder::name);
-  return at == record.founders().end() ? nullptr : &*at;
+const InitialMember* FindInitialMember(const BootstrapRecord& record, std::string_view name) {
+  const auto at = std::ranges::find(record.initial_members(), name, &InitialMember::name);
+  return at == record.initial_members().end() ? nullptr : &*at;
 }
 
-bool HoldsBackup(const Founders& founders) {
-  return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup().empty(); });
+bool HoldsBackup(const InitialMembers& initial_members) {
+  return std::ranges::any_of(initial_members,
+                             [](const InitialMember& one) { return !one.backup().empty(); });
 }
 
-Identity Identity::Promised(const std::string& as, const FoundingRecord& promise) const {
+Identity Identity::Promised(const std::string& as, const BootstrapRecord& promise) const {
   Identity next = *this;
   next.state = State::kPromised;
   next.name = as;
@@ -86,11 +87,12 @@ Identity Identity::Promised(const std::string& as, const FoundingRecord& promise
   return next;
 }
 
-Identity Identity::Founded(const std::string& as, const FoundingRecord& founding) const {
-  const Founder* self = FindFounder(founding, as);
+Identity Identity::Bootstrapped(const std::string& as,
+                                const BootstrapRecord& bootstrap_record) const {
+  const InitialMember* self = FindInitialMember(bootstrap_record, as);
   KV_CHECK(self != nullptr && self->node_uuid() == node_uuid);
-  Identity next = Joined(as, founding.cluster_id(), self->member_id());
-  next.record = founding;
+  Identity next = Joined(as, bootstrap_record.cluster_id(), self->member_id());
+  next.record = bootstrap_record;
   return next;
 }
 
@@ -146,9 +148,9 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.member_id = reader.U64();
   identity.name = std::string(reader.Bytes());
   identity.initialized = reader.U8() != 0;
-  if (const std::string_view founding = reader.Bytes(); !founding.empty()) {
+  if (const std::string_view bootstrap_record = reader.Bytes(); !bootstrap_record.empty()) {
     // A malformed record becomes an empty one, which CheckFields refuses.
-    identity.record = DecodeRecordRequest(founding).value_or(FoundingRecord());
+    identity.record = DecodeRecordRequest(bootstrap_record).value_or(BootstrapRecord());
   }
   identity.formed = reader.U8() != 0;
   identity.next_uuid = std::string(reader.Bytes());

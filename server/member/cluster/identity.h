@@ -40,8 +40,8 @@ bool operator==(const Message& left, const Message& right) {
 namespace kv::cluster {
 
 // Where the log of every new member begins (raft::StoredState). A log that ends here has no data.
-inline constexpr Position kFoundingPosition{.index = 1, .term = 1};
-// Where the log of a restored member begins. It is after kFoundingPosition, so that a blank member
+inline constexpr Position kBootstrapPosition{.index = 1, .term = 1};
+// Where the log of a restored member begins. It is after kBootstrapPosition, so that a blank member
 // gets a snapshot instead of keeping its empty state.
 inline constexpr Position kRestoredPosition{.index = 2, .term = 1};
 
@@ -62,11 +62,12 @@ constexpr kvd::internal::NodeState ToWire(State state) {
 }
 inline std::string_view ToString(State state) { return NodeState_Name(ToWire(state)); }
 
-using Founder = kvd::internal::Founder;  // One of the first members of a new cluster.
-using Founders = google::protobuf::RepeatedPtrField<Founder>;
-using FoundingRecord = kvd::internal::FoundingRecord;  // The record F that all founders promise.
-bool HoldsBackup(const Founders& founders);
-const Founder* FindFounder(const FoundingRecord& record, std::string_view name);  // May be null.
+using InitialMember = kvd::internal::InitialMember;  // One of the first members of a new cluster.
+using InitialMembers = google::protobuf::RepeatedPtrField<InitialMember>;
+using BootstrapRecord = kvd::internal::BootstrapRecord;  // The record F that all founders promise.
+bool HoldsBackup(const InitialMembers& initial_members);
+const InitialMember* FindInitialMember(const BootstrapRecord& record,
+                                       std::string_view name);  // May be null.
 
 struct Identity {
   State state = State::kBlank;
@@ -78,7 +79,7 @@ struct Identity {
   // Whether the log and the state were created. If so, a missing log means lost data. If not, the
   // member has sent no Raft message, and the next start creates them.
   bool initialized = false;
-  std::optional<FoundingRecord> record;  // Set if the disk has promised or founded a cluster.
+  std::optional<BootstrapRecord> record;  // Set if the disk has promised or founded a cluster.
   // Whether the marker has confirmed this member's cluster, so that clients may be served.
   bool formed = false;
   // The lost cluster that this member's cluster replaces (force.h), or 0.
@@ -110,8 +111,8 @@ struct Identity {
   const std::string& uuid() const { return state == State::kStale ? next_uuid : node_uuid; }
 
   // The transitions of the diagram above. Each returns the next identity for the owner to store.
-  Identity Promised(const std::string& as, const FoundingRecord& promise) const;
-  Identity Founded(const std::string& as, const FoundingRecord& founding) const;
+  Identity Promised(const std::string& as, const BootstrapRecord& promise) const;
+  Identity Bootstrapped(const std::string& as, const BootstrapRecord& bootstrap_record) const;
   Identity Joined(const std::string& as, uint64_t cluster, MemberId member) const;
   Identity Retired(State end) const;  // `end` is kRemoved or kStale.
 };

@@ -27,7 +27,7 @@ void AddLogSummary(const NodeStatus& status, recovery::Disk& out) {
   log.set_time_ms(holds.time_ms());
 
   kvd::v1::RecoveryDetails& details = *out.mutable_recovery();
-  details.set_log_empty(LastOf(status) == kFoundingPosition);
+  details.set_log_empty(LastOf(status) == kBootstrapPosition);
   details.set_log_damaged(holds.log_damaged());
   details.set_state_damaged(holds.state_damaged());
   details.set_only_bad_values(holds.only_bad_values());

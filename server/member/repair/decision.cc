@@ -35,7 +35,7 @@ Help FindHelp(const Facts& facts) {
         !answering.insert(other->member_id()).second)
       continue;
     const bool sound =
-        !other->holds().state_damaged() && cluster::LastOf(*other) != cluster::kFoundingPosition;
+        !other->holds().state_damaged() && cluster::LastOf(*other) != cluster::kBootstrapPosition;
     help.sound_copy |= sound;
     if (cluster::StateOf(*other) != cluster::State::kMember) continue;
     if (other->holds().log_damaged()) continue;

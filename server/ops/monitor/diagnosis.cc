@@ -444,10 +444,10 @@ size_t CountListed(std::string_view list) {
 // because a listed machine that is gone does not answer, and that prevents a new cluster.
 void CheckLists(Cluster& cluster) {
   std::set<std::string> all;  // A member and its replacement have the same name.
-  std::map<std::string, std::vector<std::string>> lists, founders;
+  std::map<std::string, std::vector<std::string>> lists, initial_members;
   for (const MemberStatus& member : cluster.members()) {
     all.insert(member.name());
-    founders[member.settings().initial_cluster()].push_back(member.name());
+    initial_members[member.settings().initial_cluster()].push_back(member.name());
     if (!member.settings().join().empty()) lists[member.settings().join()].push_back(member.name());
   }
   const auto check = [&](const char* flag, size_t listed, const auto& names, const char* step) {
@@ -459,7 +459,7 @@ void CheckLists(Cluster& cluster) {
                            "cluster. {}, and restart the changed members, one at a time.",
                            step));
   };
-  for (const auto& [list, names] : founders) {
+  for (const auto& [list, names] : initial_members) {
     if (names.size() != CountListed(list)) continue;  // All founders must have the same list.
     check("--initial-cluster", names.size(), names, "Give them `--initial-cluster-state=existing`");
   }

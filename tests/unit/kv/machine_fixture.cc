@@ -52,9 +52,9 @@ MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   };
   raft::Members members;
   members.voters = {1};
-  const absl::Status founded = KvMachine::Create(options_, {.index = 1, .term = 1}, members);
-  INFO(Describe(founded));
-  REQUIRE(founded.ok());
+  const absl::Status bootstrapped = KvMachine::Create(options_, {.index = 1, .term = 1}, members);
+  INFO(Describe(bootstrapped));
+  REQUIRE(bootstrapped.ok());
   Open();
 }
 

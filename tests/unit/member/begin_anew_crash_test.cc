@@ -40,7 +40,7 @@ class LonePod {
     config.member.discovery->slot_urls = [](const std::string& name) {
       return std::vector<std::string>{"http://" + name + ":2380"};
     };
-    config.member.discovery->may_found_alone = true;
+    config.member.discovery->may_bootstrap_alone = true;
     config.member.desired = &desired_;
     config.member.names = &names_;
     config.member.peer_urls = {"http://kvd-0:2380"};

@@ -78,7 +78,7 @@ class Slots {
     config.restore.from = restore_from;
     config.restore.options = {.bump = kRevisionBump, .mark_compacted = true};
     backup::AddToNode({}, config);
-    if (!restore_from.empty()) config.member.discovery->founders_max = 1;
+    if (!restore_from.empty()) config.member.discovery->max_initial_members = 1;
     if (single_voter) {
       config.membership.reconciler.max_voters = 1;
       config.membership.reconciler.standby_learners = true;
@@ -318,12 +318,12 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   REQUIRE(WriteFileAtomically(fresh.disk("kvd-0").env(), "/backup.db", backup).ok());
   fresh.Crash("kvd-0");
   cluster::Identity identity = fresh.IdentityOf("kvd-0");
-  const cluster::FoundingRecord empty = cluster::MakeFoundingRecord(
-      9, 1, "", {cluster::MakeFounder("kvd-0", identity.node_uuid, 1, UrlsOf("kvd-0"))});
+  const cluster::BootstrapRecord empty = cluster::MakeBootstrapRecord(
+      9, 1, "", {cluster::MakeInitialMember("kvd-0", identity.node_uuid, 1, UrlsOf("kvd-0"))});
   SECTION("the disk is blank") {}
   SECTION("it has proposed an empty cluster") { identity = identity.Promised("kvd-0", empty); }
   SECTION("0.3.0 has made it a member without the backup") {
-    identity = identity.Founded("kvd-0", empty);
+    identity = identity.Bootstrapped("kvd-0", empty);
     fresh.marker.Set(Marker::Phase::kForming, empty.cluster_id());
   }
   REQUIRE(cluster::WriteIdentity(fresh.disk("kvd-0").env(), kIdentity, identity).ok());

@@ -230,9 +230,9 @@ TEST_CASE("a node alone founds its cluster at once and keeps what it was given")
   nodes.AwaitAllServe();
   nodes.Put("a", "k", "v");
   CHECK(nodes.Get("a", "k") == "v");
-  const cluster::Identity founded = IdentityAt(nodes.DataDir("a"));
-  CHECK(founded.state == cluster::State::kMember);
-  CHECK(founded.boot_epoch == 1);
+  const cluster::Identity bootstrapped = IdentityAt(nodes.DataDir("a"));
+  CHECK(bootstrapped.state == cluster::State::kMember);
+  CHECK(bootstrapped.boot_epoch == 1);
   nodes.Stop("a");
 
   nodes.Start("a");
@@ -240,8 +240,8 @@ TEST_CASE("a node alone founds its cluster at once and keeps what it was given")
   CHECK(nodes.Get("a", "k") == "v");
   const cluster::Identity again = IdentityAt(nodes.DataDir("a"));
   CHECK(again.boot_epoch == 2);
-  CHECK(again.member_id == founded.member_id);
-  CHECK(again.cluster_id == founded.cluster_id);
+  CHECK(again.member_id == bootstrapped.member_id);
+  CHECK(again.cluster_id == bootstrapped.cluster_id);
 }
 
 TEST_CASE("three blank disks become one cluster, which survives crashes of all") {

@@ -200,7 +200,7 @@ TEST_CASE("a first start that a backup cannot carry says why and changes nothing
     identity.state = cluster::State::kPromised;
     identity.node_uuid = cluster::MakeNodeUuid(1, 2);
     identity.name = "a";
-    cluster::Founder& self = *identity.record.emplace().add_founders();
+    cluster::InitialMember& self = *identity.record.emplace().add_initial_members();
     self.set_name("a");
     self.set_backup(FindRestore(disk.env(), std::string(kDataDir)).value()->options.Describe());
     Must(cluster::WriteIdentity(disk.env(), fmt::format("{}/identity", kDataDir), identity));

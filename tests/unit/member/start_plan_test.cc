@@ -56,7 +56,7 @@ DiskFacts ChooseFacts(Choices& choose) {
   if (identity.state == kBlank) return facts;
   identity.name = "a";
   if (identity.state == kPromised || choose.Either())
-    identity.record.emplace().add_founders()->set_name("a");
+    identity.record.emplace().add_initial_members()->set_name("a");
   if (identity.state == kPromised) return facts;
   identity.cluster_id = identity.member_id = 1;
   identity.initialized = identity.state != kMember || choose.Either();

@@ -21,13 +21,13 @@ std::vector<std::string> LinesOf(const std::string& text) {
   return lines;
 }
 
-BareDisk DiskOf(const BareFounding& founding, HardState hard_state) {
+BareDisk DiskOf(const BareBootstrap& bootstrap_record, HardState hard_state) {
   BareDisk disk;
   disk.hard_state = hard_state;
   disk.base = {.index = 1, .term = 1};
-  disk.base_members.voters = founding.voters;
-  disk.base_members.learners = founding.learners;
-  for (const Term term : founding.log) {
+  disk.base_members.voters = bootstrap_record.voters;
+  disk.base_members.learners = bootstrap_record.learners;
+  for (const Term term : bootstrap_record.log) {
     const Index index = disk.last_index() + 1;
     const char letter = static_cast<char>('a' + (index - 2) % 26);
     disk.entries.push_back(MakeEntry(index, term, EntryKind::kCommand, std::string(1, letter)));
@@ -52,16 +52,17 @@ bool BareCluster::Filter::Takes(const Envelope& envelope) const {
          (kind == "*" || kind == KindOf(envelope.message));
 }
 
-void BareCluster::Found(const BareFounding& founding) {
-  for (const MemberId id : founding.voters) Place(id, founding, {.term = founding.term, .vote = 0});
-  for (const MemberId id : founding.learners) {
-    Place(id, founding, {.term = founding.term, .vote = 0});
+void BareCluster::Found(const BareBootstrap& bootstrap_record) {
+  for (const MemberId id : bootstrap_record.voters)
+    Place(id, bootstrap_record, {.term = bootstrap_record.term, .vote = 0});
+  for (const MemberId id : bootstrap_record.learners) {
+    Place(id, bootstrap_record, {.term = bootstrap_record.term, .vote = 0});
   }
 }
 
-void BareCluster::Place(MemberId id, const BareFounding& founding, HardState hard_state) {
+void BareCluster::Place(MemberId id, const BareBootstrap& bootstrap_record, HardState hard_state) {
   members_.erase(id);
-  members_.emplace(id, BareMember(id, options_, DiskOf(founding, hard_state)));
+  members_.emplace(id, BareMember(id, options_, DiskOf(bootstrap_record, hard_state)));
   Restart(id);
 }
 

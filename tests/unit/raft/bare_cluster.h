@@ -15,7 +15,7 @@
 
 namespace kv::raft {
 
-struct BareFounding {
+struct BareBootstrap {
   std::vector<MemberId> voters{};
   std::vector<MemberId> learners{};
   Term term = 1;
@@ -27,9 +27,9 @@ class BareCluster {
   explicit BareCluster(const Options& options = {}) : options_(options) {}
 
   // Creates and starts members with the state in `founding`.
-  void Found(const BareFounding& founding);
+  void Found(const BareBootstrap& bootstrap_record);
   // Creates (again) and starts one founding member with a different disk.
-  void Place(MemberId id, const BareFounding& founding, HardState hard_state);
+  void Place(MemberId id, const BareBootstrap& bootstrap_record, HardState hard_state);
   // Creates a member with an empty disk.
   void PlaceBlank(MemberId id);
 

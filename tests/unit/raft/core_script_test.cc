@@ -182,23 +182,23 @@ class Vocabulary {
     options_.max_log_bytes = Number(line.Get("max_log_bytes", "1000000"));
     cluster_ = BareCluster(options_);
   }
-  BareFounding FoundingOf(const ScriptLine& line) const {
-    BareFounding founding = founding_;
-    if (line.Find("term")) founding.term = Number(*line.Find("term"));
-    if (line.Find("log")) founding.log = Numbers(*line.Find("log"));
-    if (line.Find("learners")) founding.learners = Numbers(*line.Find("learners"));
-    return founding;
+  BareBootstrap BootstrapRecordOf(const ScriptLine& line) const {
+    BareBootstrap bootstrap_record = bootstrap_record_;
+    if (line.Find("term")) bootstrap_record.term = Number(*line.Find("term"));
+    if (line.Find("log")) bootstrap_record.log = Numbers(*line.Find("log"));
+    if (line.Find("learners")) bootstrap_record.learners = Numbers(*line.Find("learners"));
+    return bootstrap_record;
   }
   void Found(const ScriptLine& line) {
-    founding_.voters.clear();
-    for (const std::string& word : line.args) founding_.voters.push_back(Number(word));
-    founding_ = FoundingOf(line);
-    cluster_.Found(founding_);
+    bootstrap_record_.voters.clear();
+    for (const std::string& word : line.args) bootstrap_record_.voters.push_back(Number(word));
+    bootstrap_record_ = BootstrapRecordOf(line);
+    cluster_.Found(bootstrap_record_);
   }
   void Member(const ScriptLine& line) {
-    const BareFounding founding = FoundingOf(line);
-    cluster_.Place(Id(line), founding,
-                   {.term = founding.term, .vote = Number(line.Get("vote", "0"))});
+    const BareBootstrap bootstrap_record = BootstrapRecordOf(line);
+    cluster_.Place(Id(line), bootstrap_record,
+                   {.term = bootstrap_record.term, .vote = Number(line.Get("vote", "0"))});
   }
   void Blank(const ScriptLine& line) {
     for (const std::string& word : line.args) cluster_.PlaceBlank(Number(word));
@@ -409,7 +409,7 @@ class Vocabulary {
   }
 
   Options options_;
-  BareFounding founding_;
+  BareBootstrap bootstrap_record_;
   BareCluster cluster_;
   std::string said_;
   std::string where_;

@@ -13,13 +13,13 @@
 namespace kv::raft {
 namespace {
 
-const Members kFounders{.voters = {1, 2, 3}};
+const Members kInitialMembers{.voters = {1, 2, 3}};
 
 // Entries 2, 3, … with these terms behind 1@1, all durable.
 Log LogOf(const std::vector<Term>& terms) {
   std::vector<EntryPtr> entries;
   for (const Term term : terms) entries.push_back(Command(entries.size() + 2, term));
-  return Log({.index = 1, .term = 1}, kFounders, std::move(entries));
+  return Log({.index = 1, .term = 1}, kInitialMembers, std::move(entries));
 }
 
 TEST_CASE("a found log is durable and begins behind its base") {
@@ -28,7 +28,7 @@ TEST_CASE("a found log is durable and begins behind its base") {
   CHECK(log.last() == Position{.index = 4, .term = 2});
   CHECK(log.stable() == 4);
   CHECK_FALSE(log.HasUnwritten());
-  CHECK(log.members() == kFounders);
+  CHECK(log.members() == kInitialMembers);
   CHECK(log.members_index() == 1);
   log.CheckInvariants();
 }
@@ -147,7 +147,7 @@ TEST_CASE("the newest configuration in the log is in force, and is rolled back")
   CHECK(log.members() == joint);
   CHECK(log.members_index() == 2);
   log.TruncateFrom(2);
-  CHECK(log.members() == kFounders);
+  CHECK(log.members() == kInitialMembers);
   CHECK(log.members_index() == 1);
 }
 
@@ -201,7 +201,7 @@ TEST_CASE("misuse ends the process") {
     log.DropThrough(3);  // Not durable.
   }));
   CHECK(EndsTheProcess([] {
-    Log({.index = 1, .term = 1}, kFounders, {Command(3, 1)});  // A gap.
+    Log({.index = 1, .term = 1}, kInitialMembers, {Command(3, 1)});  // A gap.
   }));
   CHECK(EndsTheProcess([] { LogOf({}).Append(MakeEntry(2, 1, EntryKind::kMembers, "nonsense")); }));
 }

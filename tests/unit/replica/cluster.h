@@ -23,7 +23,7 @@
 
 namespace kv::test {
 
-inline raft::Members FoundersOf(const std::vector<MemberId>& ids) {
+inline raft::Members InitialMembersOf(const std::vector<MemberId>& ids) {
   raft::Members members;
   members.voters = ids;
   for (MemberId id : ids) {
@@ -52,32 +52,33 @@ struct Member {
 
 class Cluster {
  public:
-  explicit Cluster(std::vector<MemberId> founders, ReplicaOptions options = {}, uint64_t seed = 1)
-      : runtime(seed), board(&runtime), founders_(FoundersOf(founders)) {
-    for (MemberId id : founders) Add(id, founders_, options);
-    for (MemberId id : founders) Start(id);
+  explicit Cluster(std::vector<MemberId> initial_members, ReplicaOptions options = {},
+                   uint64_t seed = 1)
+      : runtime(seed), board(&runtime), initial_members_(InitialMembersOf(initial_members)) {
+    for (MemberId id : initial_members) Add(id, initial_members_, options);
+    for (MemberId id : initial_members) Start(id);
   }
   ~Cluster() {
     for (auto& [id, member] : members) member.replica.reset();
   }
 
-  Member& Add(MemberId id, const raft::Members& as_of_founding, ReplicaOptions options = {}) {
+  Member& Add(MemberId id, const raft::Members& as_of_bootstrap, ReplicaOptions options = {}) {
     Member& member = members[id];
     member.id = id;
     member.directory = scratch_.path(std::to_string(id));
     std::filesystem::create_directories(member.directory);
     member.options = options;
     member.options.data_dir = member.directory;
-    member.machine = std::make_unique<ListMachine>(as_of_founding);
+    member.machine = std::make_unique<ListMachine>(as_of_bootstrap);
     auto store = std::make_unique<LogStore>(std::make_unique<MemoryDatabase>(&member.disk));
     KV_CHECK(store->Load().ok());
-    std::vector<LogUpdate> founding(1);
-    founding[0].hard_state = HardState{.term = 1, .vote = 0};
-    founding[0].reset = Position{.index = 1, .term = 1};
+    std::vector<LogUpdate> bootstrap_record(1);
+    bootstrap_record[0].hard_state = HardState{.term = 1, .vote = 0};
+    bootstrap_record[0].reset = Position{.index = 1, .term = 1};
     // The floor file is made beside the empty log, as a member does when it is founded.
     KV_CHECK(
         LogWatermark::Open(rocksdb::Env::Default(), WatermarkPath(member), OwnerOf(id), {}).ok());
-    KV_CHECK(store->Commit(founding).ok());
+    KV_CHECK(store->Commit(bootstrap_record).ok());
     return member;
   }
 
@@ -185,7 +186,7 @@ class Cluster {
   static LogWatermark::Owner OwnerOf(MemberId id) { return {.cluster_id = 7, .member_id = id}; }
 
   TemporaryDirectory scratch_;
-  raft::Members founders_;
+  raft::Members initial_members_;
 };
 
 }  // namespace kv::test

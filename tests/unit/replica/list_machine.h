@@ -25,9 +25,9 @@ class ListMachine final : public StateMachine {
   };
 
   // `founders` are the members as of position {1, 1}.
-  explicit ListMachine(raft::Members founders) {
+  explicit ListMachine(raft::Members initial_members) {
     state_.applied = {.index = 1, .term = 1};
-    state_.members = std::move(founders);
+    state_.members = std::move(initial_members);
     durable_ = state_;
   }
 

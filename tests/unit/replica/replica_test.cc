@@ -594,7 +594,7 @@ TEST_CASE("a leadership transfer can be requested on any member") {
 
 TEST_CASE("the leader raises the cluster's version when all members have announced theirs") {
   ReplicaOptions options;
-  options.founding_version = 0;
+  options.bootstrap_record_version = 0;
   std::vector<uint32_t> asked;
   options.raise_cluster_version = [&asked](uint32_t version) -> std::optional<std::string> {
     if (version == 0) return std::nullopt;
@@ -622,7 +622,7 @@ TEST_CASE("the leader raises the cluster's version when all members have announc
 
 TEST_CASE("the founding version precedes the writes that have waited for the first leader") {
   ReplicaOptions options;
-  options.founding_version = 3;
+  options.bootstrap_record_version = 3;
   options.raise_cluster_version = [](uint32_t version) -> std::optional<std::string> {
     return "version " + std::to_string(version);
   };
@@ -676,7 +676,7 @@ TEST_CASE("a member believes others about itself only if they confirm it at thei
        .to = follower,
        .term = term,
        .message = raft::SnapshotOffer{.at = {.index = 1000, .term = term},
-                                      .members = raft::Encode(test::FoundersOf(kAll))}});
+                                      .members = raft::Encode(test::InitialMembersOf(kAll))}});
   CHECK(cluster.Await(cluster.Propose(follower, "a"))->result.reply.body == "did a");
   CHECK(cluster.members.at(follower).fatal.empty());
 }

@@ -15,7 +15,7 @@ namespace kv {
 namespace {
 
 struct Sole {
-  Sole() : machine(test::FoundersOf({1})) {
+  Sole() : machine(test::InitialMembersOf({1})) {
     spdlog::set_level(spdlog::level::off);
     auto store = std::make_unique<LogStore>(std::make_unique<test::MemoryDatabase>(&disk));
     absl::StatusOr<LogStore::Contents> contents = store->Load();
@@ -23,10 +23,10 @@ struct Sole {
     auto watermark = LogWatermark::Open(rocksdb::Env::Default(), scratch.path("FLOOR"),
                                         {.cluster_id = 7, .member_id = 1}, *contents);
     REQUIRE(watermark.ok());
-    std::vector<LogUpdate> founding(1);
-    founding[0].hard_state = HardState{.term = 1, .vote = 0};
-    founding[0].reset = Position{.index = 1, .term = 1};
-    REQUIRE(store->Commit(founding).ok());
+    std::vector<LogUpdate> bootstrap_record(1);
+    bootstrap_record[0].hard_state = HardState{.term = 1, .vote = 0};
+    bootstrap_record[0].reset = Position{.index = 1, .term = 1};
+    REQUIRE(store->Commit(bootstrap_record).ok());
     Replica::Parts parts;
     parts.runtime = &runtime;
     parts.network = &network;
@@ -40,7 +40,7 @@ struct Sole {
     options.flush_log_bytes = 10'000;
     raft::StoredState found{.hard_state = HardState{.term = 1, .vote = 0},
                             .base = {.index = 1, .term = 1},
-                            .base_members = test::FoundersOf({1}),
+                            .base_members = test::InitialMembersOf({1}),
                             .entries = {},
                             .applied = 1};
     replica = std::make_unique<Replica>(

@@ -38,8 +38,8 @@ struct Disk {
   }
 };
 
-std::unique_ptr<test::ListMachine> MachineAt(Position position,
-                                             const raft::Members& members = test::FoundersOf({1})) {
+std::unique_ptr<test::ListMachine> MachineAt(
+    Position position, const raft::Members& members = test::InitialMembersOf({1})) {
   auto machine = std::make_unique<test::ListMachine>(members);
   Index index = machine->applied().index;
   while (index < position.index) {
@@ -64,7 +64,7 @@ TEST_CASE("the log is replayed after the machine's position") {
   CHECK(found->base == Position{.index = 1, .term = 1});
   CHECK(found->entries.size() == 4);
   CHECK(found->hard_state.term == 2);
-  CHECK(found->base_members == test::FoundersOf({1}));
+  CHECK(found->base_members == test::InitialMembersOf({1}));
 }
 
 TEST_CASE("a crash after the machine adopted a snapshot resets the log to it") {
@@ -124,11 +124,11 @@ TEST_CASE("a state may be ahead of the log only if the member could apply withou
     machine->SetClusterVersion(version);
     return LoadStoredState(1, disk.contents, *disk.store, *disk.watermark, *machine).status();
   };
-  const raft::Members three = test::FoundersOf({1, 2, 3});
+  const raft::Members three = test::InitialMembersOf({1, 2, 3});
   CHECK(absl::IsDataLoss(recover(2, three, 1)));
   CHECK(absl::IsDataLoss(recover(1, three, kApplyAheadVersion)));
   CHECK(absl::IsDataLoss(recover(3, three, kApplyAheadVersion)));
-  CHECK(absl::IsDataLoss(recover(2, test::FoundersOf({1, 2}), kApplyAheadVersion)));
+  CHECK(absl::IsDataLoss(recover(2, test::InitialMembersOf({1, 2}), kApplyAheadVersion)));
 
   REQUIRE(recover(2, three, kApplyAheadVersion).ok());
   disk.Open();

@@ -28,10 +28,10 @@ namespace kv::test {
 namespace {
 
 constexpr LogWatermark::Owner kOwner{.cluster_id = 0xc, .member_id = 1};
-constexpr Position kFounding{.index = 1, .term = 1};
+constexpr Position kBootstrapping{.index = 1, .term = 1};
 constexpr Index kLast = 260;
 
-raft::Members Founders() {
+raft::Members InitialMembers() {
   raft::Members members;
   members.voters = {1, 2, 3};
   return members;
@@ -99,7 +99,7 @@ class OpenMachine {
     if (found) {
       ASSIGN_OR_RETURN(const auto version,
                        StateDirectory::ReadClusterVersion(options.env, options.data_dir));
-      if (!version) RETURN_IF_ERROR(KvMachine::Create(options, kFounding, Founders()));
+      if (!version) RETURN_IF_ERROR(KvMachine::Create(options, kBootstrapping, InitialMembers()));
     }
     ASSIGN_OR_RETURN(opened->machine_, KvMachine::Open(options));
     return opened;
@@ -201,16 +201,16 @@ absl::StatusOr<Member> OpenMember(FaultDisk& disk, std::atomic<bool>* broken = n
   ASSIGN_OR_RETURN(LogStore::Contents contents, member.store->Load());
   ASSIGN_OR_RETURN(member.watermark,
                    LogWatermark::Open(disk.env(), "/data/log/FLOOR", kOwner, contents));
-  const bool founded = !contents.empty();
-  ASSIGN_OR_RETURN(member.machine, OpenMachine::Open(disk, !founded, broken));
-  if (!founded) {
+  const bool bootstrapped = !contents.empty();
+  ASSIGN_OR_RETURN(member.machine, OpenMachine::Open(disk, !bootstrapped, broken));
+  if (!bootstrapped) {
     LogUpdate begin;
-    begin.hard_state = HardState{.term = kFounding.term, .vote = 0};
-    begin.reset = kFounding;
+    begin.hard_state = HardState{.term = kBootstrapping.term, .vote = 0};
+    begin.reset = kBootstrapping;
     RETURN_IF_ERROR(member.watermark->LowerFor({&begin, 1}));
     RETURN_IF_ERROR(member.store->Commit({&begin, 1}));
     contents.hard_state = *begin.hard_state;
-    contents.base = kFounding;
+    contents.base = kBootstrapping;
   }
   ASSIGN_OR_RETURN(member.found,
                    LoadStoredState(kOwner.member_id, std::move(contents), *member.store,

@@ -20,7 +20,7 @@
 namespace kv::api {
 namespace {
 
-constexpr Position kFounded{.index = 1, .term = 1};
+constexpr Position kBootstrapped{.index = 1, .term = 1};
 constexpr MemberId kAbsent = 7;
 
 void Must(const absl::Status& status) {
@@ -69,8 +69,8 @@ void LayLog(const std::string& path) {
   const auto log = OpenLog(path);
   OpenWatermark(path, Must(log->Load()));
   LogUpdate begin;
-  begin.hard_state = HardState{.term = kFounded.term, .vote = 0};
-  begin.reset = kFounded;
+  begin.hard_state = HardState{.term = kBootstrapped.term, .vote = 0};
+  begin.reset = kBootstrapped;
   Must(log->Commit({&begin, 1}));
 }
 
@@ -90,7 +90,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
     if (leases_) leases_->OnLeases(std::move(changes));
   };
 
-  Must(KvMachine::Create(machine, kFounded, MembersOf(cluster)));
+  Must(KvMachine::Create(machine, kBootstrapped, MembersOf(cluster)));
   const std::string log_path = directory_.path("log");
   LayLog(log_path);
   auto log = OpenLog(log_path);

@@ -49,11 +49,11 @@ NodeStatus MemberAt(const std::string& name, uint64_t cluster_id, uint64_t disk)
 }
 
 // A record that b proposes, although a is the coordinator.
-FoundingRecord RecordOf(uint64_t cluster_id) {
-  FoundingRecord record = MakeFoundingRecord(cluster_id, 1, HashToken("t"));
+BootstrapRecord RecordOf(uint64_t cluster_id) {
+  BootstrapRecord record = MakeBootstrapRecord(cluster_id, 1, HashToken("t"));
   for (uint64_t i = 0; i < kSlots.size(); ++i) {
-    *record.add_founders() =
-        MakeFounder(kSlots[i].name, MakeNodeUuid(0, 0xa + i), i + 1, kSlots[i].peer_urls);
+    *record.add_initial_members() =
+        MakeInitialMember(kSlots[i].name, MakeNodeUuid(0, 0xa + i), i + 1, kSlots[i].peer_urls);
   }
   return record;
 }
@@ -203,10 +203,10 @@ TEST_CASE("the last members of a cluster that was given up halt nobody") {
 
 TEST_CASE("all wanted slots are asked, not only those that found") {
   BootstrapOptions options = OptionsOf("a");
-  options.discovery->founders_max = 2;
+  options.discovery->max_initial_members = 2;
   OnDisk bootstrap(options, BlankDisk(0xa), 1);
   BootstrapOptions other = OptionsOf("b");
-  other.discovery->founders_max = 2;
+  other.discovery->max_initial_members = 2;
   const NodeStatus blank = OnDisk(other, BlankDisk(0xb), 2).node_status();
   for (uint64_t round = 1; round <= 5; ++round) {
     bootstrap.Tick();

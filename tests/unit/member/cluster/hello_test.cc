@@ -18,8 +18,8 @@ NodeStatus SomeNodeStatus(State state) {
   node_status.set_token_hash(HashToken("t"));
   node_status.add_peer_urls("http://a:1");
   if (state == State::kPromised) {
-    *node_status.mutable_promise() = MakeFoundingRecord(
-        1, 2, "h", {MakeFounder("a", MakeNodeUuid(1, 2), 3, {"http://a:1"}, {"http://a:2"})});
+    *node_status.mutable_promise() = MakeBootstrapRecord(
+        1, 2, "h", {MakeInitialMember("a", MakeNodeUuid(1, 2), 3, {"http://a:1"}, {"http://a:2"})});
   }
   return node_status;
 }
@@ -35,7 +35,7 @@ TEST_CASE("what founders say reads back as it was said") {
     CHECK(hello->self() == node_status);
     CHECK(hello->to_name() == "b");
   }
-  const FoundingRecord record = SomeNodeStatus(State::kPromised).promise();
+  const BootstrapRecord record = SomeNodeStatus(State::kPromised).promise();
   CHECK(DecodeRecordRequest(EncodeRecordRequest(record)).value() == record);
   CHECK(DecodeVerdict(EncodeVerdict(absl::OkStatus())).ok());
   CHECK(absl::IsInvalidArgument(DecodeVerdict("\xff")));
@@ -65,9 +65,9 @@ TEST_CASE("bytes that are not a message are refused, never trusted") {
   CHECK_FALSE(DecodeHello("").ok());  // The message lacks a state.
   CHECK_FALSE(DecodeHelloAnswer("garbage").ok());
   CHECK_FALSE(DecodeRecordRequest("").ok());
-  NodeStatus founderless = SomeNodeStatus(State::kPromised);
-  founderless.mutable_promise()->clear_founders();
-  CHECK_FALSE(DecodeHelloAnswer(EncodeHello(founderless)).ok());
+  NodeStatus without_initial_member = SomeNodeStatus(State::kPromised);
+  without_initial_member.mutable_promise()->clear_initial_members();
+  CHECK_FALSE(DecodeHelloAnswer(EncodeHello(without_initial_member)).ok());
 
   raft::SplitMix64 random(42);
   const std::string bytes = EncodeHello(SomeNodeStatus(State::kPromised), "b");
@@ -78,7 +78,7 @@ TEST_CASE("bytes that are not a message are refused, never trusted") {
     if (random.Below(4) == 0) damaged.resize(random.Below(damaged.size()));
     const absl::StatusOr<Hello> hello = DecodeHello(damaged);
     if (hello.ok() && hello->self().has_promise())
-      CHECK(hello->self().promise().founders_size() > 0);
+      CHECK(hello->self().promise().initial_members_size() > 0);
   }
 }
 

@@ -14,13 +14,13 @@
 namespace kv::cluster {
 namespace {
 
-FoundingRecord SomeRecord() {
-  Founder a = MakeFounder("a", MakeNodeUuid(1, 2), 7, {"http://a:2380", "http://10.0.0.1:2380"},
-                          {"http://a:2379"});
+BootstrapRecord SomeRecord() {
+  InitialMember a = MakeInitialMember("a", MakeNodeUuid(1, 2), 7,
+                                      {"http://a:2380", "http://10.0.0.1:2380"}, {"http://a:2379"});
   a.set_backup("monday");
-  Founder b = MakeFounder("b", MakeNodeUuid(3, 4), 9, {"http://b:2380"});
+  InitialMember b = MakeInitialMember("b", MakeNodeUuid(3, 4), 9, {"http://b:2380"});
   b.set_learner(true);
-  return MakeFoundingRecord(0x1234, 3, "hash", {a, b});
+  return MakeBootstrapRecord(0x1234, 3, "hash", {a, b});
 }
 
 Identity Blank() {
@@ -118,7 +118,7 @@ TEST_CASE("what cannot be is refused although its checksum holds") {
   identity.record.reset();
   CHECK(refused(identity));
   identity = Promised();
-  identity.record->clear_founders();
+  identity.record->clear_initial_members();
   CHECK(refused(identity));
   identity = Member();
   identity.cluster_id = 0;

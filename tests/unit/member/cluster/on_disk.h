@@ -23,7 +23,7 @@ class OnDisk : private StoredIdentity, public Bootstrap {
                          const absl::StatusOr<NodeStatus>& response) {
     return Store(Bootstrap::OnHelloResponse(name, round, response));
   }
-  Output OnPrepareRequest(const FoundingRecord& record) {
+  Output OnPrepareRequest(const BootstrapRecord& record) {
     return Store(Bootstrap::OnPrepareRequest(record));
   }
   Output OnJoinResponse(const std::string& name, const absl::StatusOr<JoinAnswer>& response) {

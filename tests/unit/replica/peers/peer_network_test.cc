@@ -763,13 +763,14 @@ TEST_CASE("an interrupted snapshot leaves no files") {
 TEST_CASE("three replicas on three ports commit proposals made on any of them") {
   std::vector<std::unique_ptr<Peer>> peers;
   for (MemberId id : std::vector<MemberId>{1, 2, 3}) peers.push_back(std::make_unique<Peer>(id));
-  raft::Members founders;
-  founders.voters = {1, 2, 3};
+  raft::Members initial_members;
+  initial_members.voters = {1, 2, 3};
   for (auto& peer : peers) {
-    founders.records[peer->id] = Encode(MemberRecord{.name = "m" + std::to_string(peer->id),
-                                                     .peer_urls = {peer->Url()},
-                                                     .client_urls = {},
-                                                     .node_uuid = peer->Address().node_uuid});
+    initial_members.records[peer->id] =
+        Encode(MemberRecord{.name = "m" + std::to_string(peer->id),
+                            .peer_urls = {peer->Url()},
+                            .client_urls = {},
+                            .node_uuid = peer->Address().node_uuid});
   }
   struct Node {
     test::MemoryDisk disk;
@@ -779,17 +780,17 @@ TEST_CASE("three replicas on three ports commit proposals made on any of them") 
   std::vector<std::unique_ptr<Node>> nodes;
   for (auto& peer : peers) {
     auto node = std::make_unique<Node>();
-    node->machine = std::make_unique<test::ListMachine>(founders);
+    node->machine = std::make_unique<test::ListMachine>(initial_members);
     auto store = std::make_unique<LogStore>(std::make_unique<test::MemoryDatabase>(&node->disk));
     absl::StatusOr<LogStore::Contents> contents = store->Load();
     REQUIRE(contents.ok());
     auto watermark = LogWatermark::Open(rocksdb::Env::Default(), peer->scratch.path("FLOOR"),
                                         {.cluster_id = 7, .member_id = peer->id}, *contents);
     REQUIRE(watermark.ok());
-    std::vector<LogUpdate> founding(1);
-    founding[0].hard_state = HardState{.term = 1, .vote = 0};
-    founding[0].reset = Position{.index = 1, .term = 1};
-    REQUIRE(store->Commit(founding).ok());
+    std::vector<LogUpdate> bootstrap_record(1);
+    bootstrap_record[0].hard_state = HardState{.term = 1, .vote = 0};
+    bootstrap_record[0].reset = Position{.index = 1, .term = 1};
+    REQUIRE(store->Commit(bootstrap_record).ok());
     Replica::Parts parts;
     parts.runtime = &peer->runtime;
     parts.network = peer->network.get();
@@ -799,9 +800,9 @@ TEST_CASE("three replicas on three ports commit proposals made on any of them") 
     parts.watermark = *std::move(watermark);
     ReplicaOptions options;
     options.data_dir = peer->scratch.path();
-    raft::StoredState found{.hard_state = founding[0].hard_state.value(),
+    raft::StoredState found{.hard_state = bootstrap_record[0].hard_state.value(),
                             .base = {.index = 1, .term = 1},
-                            .base_members = founders,
+                            .base_members = initial_members,
                             .entries = {},
                             .applied = 1,
                             .first_start = true};

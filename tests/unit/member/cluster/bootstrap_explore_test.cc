@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "tests/support/seed.h"
-#include "tests/unit/member/cluster/founding_cluster.h"
+#include "tests/unit/member/cluster/bootstrap_world.h"
 
 namespace kv::cluster {
 namespace {
@@ -56,7 +56,7 @@ class Run {
     }
   }
 
-  const FoundingCluster& cluster() const { return cluster_; }
+  const BootstrapWorld& cluster() const { return cluster_; }
   const std::vector<std::string>& names() const { return names_; }
   bool wiped() const { return wiped_; }
 
@@ -97,9 +97,9 @@ class Run {
 
   raft::SplitMix64 random_;
   const bool wipes_;
-  FoundingCluster cluster_;
+  BootstrapWorld cluster_;
   std::vector<std::string> names_;
-  FoundingCluster::Flags flags_;
+  BootstrapWorld::Flags flags_;
   bool restores_ = false;
   bool wiped_ = false;
 };
@@ -169,12 +169,12 @@ class SlotsRun {
     const bool fixed = guard == Guard::kList;
     const uint64_t count = fixed ? 2 + random_.Below(4) : 1 + random_.Below(5);
     for (uint64_t i = 0; i < count; ++i) names_.push_back("kvd-" + std::to_string(i));
-    using Mode = FoundingCluster::Flags::Mode;
+    using Mode = BootstrapWorld::Flags::Mode;
     flags_.list = names_;
     flags_.mode = fixed ? Mode::kJoin : Mode::kCounted;
     flags_.marker = guard == Guard::kMarker;
     flags_.alone = guard == Guard::kNames;
-    flags_.founders_max = fixed ? 2 + random_.Below(2) : 1 + random_.Below(3);
+    flags_.max_initial_members = fixed ? 2 + random_.Below(2) : 1 + random_.Below(3);
     twins_one_in_ = random_.Below(3) == 0 ? 3 : 20;
     if (guard == Guard::kMarker) cluster_.LetMarkerDecide();
     if (guard == Guard::kNames) cluster_.LetNamesDecide();
@@ -210,7 +210,7 @@ class SlotsRun {
     }
   }
 
-  FoundingCluster& cluster() { return cluster_; }
+  BootstrapWorld& cluster() { return cluster_; }
   const std::vector<std::string>& names() const { return names_; }
   bool lost_disks() const { return lost_disks_; }
 
@@ -260,8 +260,8 @@ class SlotsRun {
 
   // The platform and Join answer each call once.
   void DoubleCall(size_t packet) {
-    const FoundingCluster::Packet& call = cluster_.packets()[packet];
-    const bool once = call.platform_call != FoundingCluster::PlatformCall::kNone ||
+    const BootstrapWorld::Packet& call = cluster_.packets()[packet];
+    const bool once = call.platform_call != BootstrapWorld::PlatformCall::kNone ||
                       call.request.kind == Bootstrap::Request::Kind::kJoin;
     if (!once) cluster_.Double(packet);
   }
@@ -284,21 +284,21 @@ class SlotsRun {
 
   raft::SplitMix64 random_;
   const Guard guard_;
-  FoundingCluster cluster_;
+  BootstrapWorld cluster_;
   std::vector<std::string> names_;
-  FoundingCluster::Flags flags_;
+  BootstrapWorld::Flags flags_;
   uint64_t twins_one_in_ = 1;
   bool lost_disks_ = false;
 };
 
-void CheckSlotsRun(uint64_t seed, Guard guard, size_t& founded, size_t& halted) {
+void CheckSlotsRun(uint64_t seed, Guard guard, size_t& bootstrapped, size_t& halted) {
   INFO("replay with KVD_SEED=" << seed);
   SlotsRun run(seed, guard);
   run.Storm();
   REQUIRE(run.cluster().broken() == "");
   run.Calm();
   REQUIRE(run.cluster().broken() == "");
-  if (run.cluster().clusters_that_served() > 0) ++founded;
+  if (run.cluster().clusters_that_served() > 0) ++bootstrapped;
   if (guard == Guard::kMarker) REQUIRE(run.cluster().clusters_that_served() <= 1);
   for (const std::string& name : run.names()) {
     const Bootstrap* process = run.cluster().process(name);
@@ -319,11 +319,11 @@ void CheckSlotsRun(uint64_t seed, Guard guard, size_t& founded, size_t& halted) 
 }
 
 void ExploreSlots(Guard guard) {
-  size_t founded = 0;
+  size_t bootstrapped = 0;
   size_t halted = 0;
-  for (const uint64_t seed : test::Seeds(kRuns)) CheckSlotsRun(seed, guard, founded, halted);
+  for (const uint64_t seed : test::Seeds(kRuns)) CheckSlotsRun(seed, guard, bootstrapped, halted);
   if (test::Replays()) return;
-  CHECK(founded > kRuns / 2);
+  CHECK(bootstrapped > kRuns / 2);
   if (guard == Guard::kMarker) CHECK(halted > 10);
 }
 

@@ -1,4 +1,4 @@
-// A founder's answers to records that no correct coordinator sends. founding_explore_test never
+// A founder's answers to records that no correct coordinator sends. bootstrap_record_explore_test never
 // reaches most of them, because its coordinators check first. The founder must refuse them anyway,
 // because two processes may have the same name.
 #include "server/member/cluster/bootstrap.h"
@@ -36,11 +36,11 @@ Identity BlankB() {
 }
 
 // Returns a record that a proposes.
-FoundingRecord RecordOf(uint64_t cluster_id, uint64_t attempt) {
-  return MakeFoundingRecord(
+BootstrapRecord RecordOf(uint64_t cluster_id, uint64_t attempt) {
+  return MakeBootstrapRecord(
       cluster_id, attempt, HashToken("t"),
-      {MakeFounder("a", MakeNodeUuid(0, 0xa), 1, {"http://a:1"}, {"http://a:2"}),
-       MakeFounder("b", MakeNodeUuid(0, 0xb), 2, {"http://b:1"}, {"http://b:2"})});
+      {MakeInitialMember("a", MakeNodeUuid(0, 0xa), 1, {"http://a:1"}, {"http://a:2"}),
+       MakeInitialMember("b", MakeNodeUuid(0, 0xb), 2, {"http://b:1"}, {"http://b:2"})});
 }
 
 // The Hello that a sends once it is a member of this cluster.
@@ -59,36 +59,36 @@ bool HasText(std::string_view text, std::string_view part) {
 TEST_CASE("a founder refuses records that do not fit, and keeps what it promised") {
   struct Row {
     const char* what;
-    std::function<void(FoundingRecord&)> change;
+    std::function<void(BootstrapRecord&)> change;
     const char* refusal;
   };
   const std::vector<Row> rows = {
-      {"another token", [](FoundingRecord& r) { r.set_token_hash(HashToken("x")); },
+      {"another token", [](BootstrapRecord& r) { r.set_token_hash(HashToken("x")); },
        "a different --initial-cluster-token"},
-      {"another name", [](FoundingRecord& r) { r.mutable_founders(0)->set_name("c"); },
+      {"another name", [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_name("c"); },
        "a different --initial-cluster"},
       {"another address",
-       [](FoundingRecord& r) { r.mutable_founders(0)->set_peer_urls(0, "http://c:1"); },
+       [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_peer_urls(0, "http://c:1"); },
        "a different --initial-cluster"},
-      {"a founder more", [](FoundingRecord& r) { r.add_founders()->set_name("c"); },
+      {"a founder more", [](BootstrapRecord& r) { r.add_initial_members()->set_name("c"); },
        "a different --initial-cluster"},
-      {"nobody", [](FoundingRecord& r) { r.clear_founders(); }, "a different --initial-cluster"},
-      {"no cluster id", [](FoundingRecord& r) { r.set_cluster_id(0); }, "an id or a disk twice"},
-      {"no member id", [](FoundingRecord& r) { r.mutable_founders(0)->set_member_id(0); },
+      {"nobody", [](BootstrapRecord& r) { r.clear_initial_members(); }, "a different --initial-cluster"},
+      {"no cluster id", [](BootstrapRecord& r) { r.set_cluster_id(0); }, "an id or a disk twice"},
+      {"no member id", [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(0); },
        "an id or a disk twice"},
-      {"one member id twice", [](FoundingRecord& r) { r.mutable_founders(0)->set_member_id(2); },
+      {"one member id twice", [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(2); },
        "an id or a disk twice"},
       {"one disk twice",
-       [](FoundingRecord& r) { r.mutable_founders(0)->set_node_uuid(MakeNodeUuid(0, 0xb)); },
+       [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_node_uuid(MakeNodeUuid(0, 0xb)); },
        "an id or a disk twice"},
       {"an earlier disk of this founder",
-       [](FoundingRecord& r) { r.mutable_founders(1)->set_node_uuid(MakeNodeUuid(0, 0xbb)); },
+       [](BootstrapRecord& r) { r.mutable_initial_members(1)->set_node_uuid(MakeNodeUuid(0, 0xbb)); },
        "the disk of \"b\" was replaced"},
   };
   for (const Row& row : rows) {
     INFO(row.what);
     OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
-    FoundingRecord record = RecordOf(7, 1);
+    BootstrapRecord record = RecordOf(7, 1);
     row.change(record);
     const Bootstrap::Output output = bootstrap.OnPrepareRequest(record);
     REQUIRE(absl::IsFailedPrecondition(output.verdict));
@@ -102,8 +102,8 @@ TEST_CASE("a promise binds to the disk that asked for it") {
   OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
   // A twin of a runs on another disk at the same time.
-  FoundingRecord twin = RecordOf(8, 1);
-  twin.mutable_founders(0)->set_node_uuid(MakeNodeUuid(0, 0xaa));
+  BootstrapRecord twin = RecordOf(8, 1);
+  twin.mutable_initial_members(0)->set_node_uuid(MakeNodeUuid(0, 0xaa));
   const Bootstrap::Output output = bootstrap.OnPrepareRequest(twin);
   CHECK(HasText(Message(output.verdict), "has promised to found cluster 7"));
   CHECK_FALSE(output.persist.has_value());

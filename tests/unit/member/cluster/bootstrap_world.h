@@ -21,7 +21,7 @@
 
 namespace kv::cluster {
 
-class FoundingCluster {
+class BootstrapWorld {
  public:
   using Names = std::vector<std::string>;
 
@@ -36,7 +36,7 @@ class FoundingCluster {
     std::string token = "token";
     enum class Mode { kList, kJoin, kCounted };  // kCounted: the slots kvd-0, kvd-1, …
     Mode mode = Mode::kList;
-    size_t founders_max = 3;
+    size_t max_initial_members = 3;
     bool marker = false;
     bool alone = false;
     bool ephemeral = false;  // The platform reports that the disks do not outlive their pods.
@@ -59,7 +59,7 @@ class FoundingCluster {
     uint64_t life = 0;  // A response reaches only the process that has asked.
   };
 
-  explicit FoundingCluster(uint64_t seed) : random_(seed) {}
+  explicit BootstrapWorld(uint64_t seed) : random_(seed) {}
 
   void Start(const std::string& name, const Flags& flags);
   void Crash(const std::string& name);
@@ -160,7 +160,7 @@ class FoundingCluster {
 
   // The history of all disks.
   std::map<uint64_t, std::set<std::string>> promised_by_;       // Cluster id → uuids.
-  std::map<uint64_t, FoundingRecord> members_of_;               // Cluster ids that gained a member.
+  std::map<uint64_t, BootstrapRecord> members_of_;               // Cluster ids that gained a member.
   std::set<std::string> wiped_;                                 // The uuids of the emptied disks.
   std::map<uint64_t, std::map<std::string, MemberId>> joined_;  // Cluster id → uuids.
   std::set<uint64_t> served_;

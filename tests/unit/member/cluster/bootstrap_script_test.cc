@@ -33,12 +33,12 @@
 #include "base/status.h"
 #include "storage/mvcc/lineage.h"
 #include "tests/support/script.h"
-#include "tests/unit/member/cluster/founding_cluster.h"
+#include "tests/unit/member/cluster/bootstrap_world.h"
 
 namespace kv::cluster {
 namespace {
 
-class FoundingVocabulary {
+class BootstrapVocabulary {
  public:
   std::string Run(const ScriptBlock& block) {
     const ScriptLine line = block.Command();
@@ -113,7 +113,7 @@ class FoundingVocabulary {
     return "unknown command: " + line.command + "\n";
   }
 
-  using Flags = FoundingCluster::Flags;
+  using Flags = BootstrapWorld::Flags;
 
   std::string Restore(const std::vector<std::string>& words) {
     for (size_t i = 1; i < words.size(); ++i) cluster_.Restore(words[i], words[0]);
@@ -131,7 +131,7 @@ class FoundingVocabulary {
       flags_.mode = has("slots")   ? Flags::Mode::kCounted
                     : join.empty() ? Flags::Mode::kList
                                    : Flags::Mode::kJoin;
-      flags_.founders_max = std::stoul(line.Get("founders", "3"));
+      flags_.max_initial_members = std::stoul(line.Get("founders", "3"));
       flags_.marker = has("marker");
       flags_.ephemeral = has("ephemeral");
     }
@@ -216,7 +216,7 @@ class FoundingVocabulary {
 
   std::string Packets() {
     std::string out;
-    for (const FoundingCluster::Packet& packet : cluster_.packets()) {
+    for (const BootstrapWorld::Packet& packet : cluster_.packets()) {
       out += cluster_.DescribePacket(packet) + "\n";
     }
     return out.empty() ? "none\n" : out;
@@ -264,20 +264,21 @@ class FoundingVocabulary {
 
   bool IsMember(uint64_t id) const {
     return std::ranges::any_of(cluster_.disks(), [id](const auto& entry) {
-      const std::optional<FoundingRecord>& record = entry.second.identity.record;
-      return record && std::ranges::find(record->founders(), id, &Founder::member_id) !=
-                           record->founders().end();
+      const std::optional<BootstrapRecord>& record = entry.second.identity.record;
+      return record &&
+             std::ranges::find(record->initial_members(), id, &InitialMember::member_id) !=
+                 record->initial_members().end();
     });
   }
 
-  FoundingCluster cluster_{1};
+  BootstrapWorld cluster_{1};
   std::set<std::string> names_;
   static inline const std::set<std::string> kSettings = {"slots", "marker", "alone", "ephemeral"};
   Flags flags_{.list = {"a", "b", "c"}};
 };
 
 TEST_CASE("founding does what the scripts say") {
-  CHECK(RunScripts<FoundingVocabulary>("tests/unit/member/cluster/scripts") == "");
+  CHECK(RunScripts<BootstrapVocabulary>("tests/unit/member/cluster/scripts") == "");
 }
 
 }  // namespace

@@ -1,4 +1,4 @@
-#include "tests/unit/member/cluster/founding_cluster.h"
+#include "tests/unit/member/cluster/bootstrap_world.h"
 
 #include <fmt/format.h>
 
@@ -15,7 +15,7 @@ namespace {
 
 std::vector<std::string> UrlsOf(const std::string& name) { return {"http://" + name + ":2380"}; }
 
-std::vector<ListedMember> ListOf(const FoundingCluster::Names& names) {
+std::vector<ListedMember> ListOf(const BootstrapWorld::Names& names) {
   std::vector<ListedMember> list;
   for (const std::string& name : names) list.push_back({.name = name, .peer_urls = UrlsOf(name)});
   return list;
@@ -33,17 +33,17 @@ std::string_view ToString(Bootstrap::Request::Kind kind) {
   return "?";
 }
 
-std::string_view ToString(FoundingCluster::PlatformCall platform_call) {
+std::string_view ToString(BootstrapWorld::PlatformCall platform_call) {
   switch (platform_call) {
-    case FoundingCluster::PlatformCall::kNone:
+    case BootstrapWorld::PlatformCall::kNone:
       break;
-    case FoundingCluster::PlatformCall::kReadMarker:
+    case BootstrapWorld::PlatformCall::kReadMarker:
       return "read-marker";
-    case FoundingCluster::PlatformCall::kWriteMarker:
+    case BootstrapWorld::PlatformCall::kWriteMarker:
       return "write-marker";
-    case FoundingCluster::PlatformCall::kReadDesired:
+    case BootstrapWorld::PlatformCall::kReadDesired:
       return "read-desired";
-    case FoundingCluster::PlatformCall::kReadNames:
+    case BootstrapWorld::PlatformCall::kReadNames:
       return "read-names";
   }
   return "?";
@@ -63,7 +63,7 @@ std::string_view ToString(Marker::Phase phase) {
 
 }  // namespace
 
-FoundingCluster::Disk& FoundingCluster::DiskOf(const std::string& name) {
+BootstrapWorld::Disk& BootstrapWorld::DiskOf(const std::string& name) {
   if (!disks_.contains(name)) {
     const uint64_t high = random_.Next();
     Identity blank;
@@ -73,7 +73,7 @@ FoundingCluster::Disk& FoundingCluster::DiskOf(const std::string& name) {
   return disks_.at(name);
 }
 
-void FoundingCluster::Start(const std::string& name, const Flags& flags) {
+void BootstrapWorld::Start(const std::string& name, const Flags& flags) {
   KV_CHECK(!Runs(name));
   effects_left_.erase(name);
   halted_.erase(name);
@@ -89,7 +89,7 @@ void FoundingCluster::Start(const std::string& name, const Flags& flags) {
   processes_[name] = std::move(process);
 }
 
-BootstrapOptions FoundingCluster::OptionsOf(const std::string& name, const Flags& flags) const {
+BootstrapOptions BootstrapWorld::OptionsOf(const std::string& name, const Flags& flags) const {
   std::vector<ListedMember> list = ListOf(flags.list);
   BootstrapOptions options;
   options.name = name;
@@ -107,14 +107,14 @@ BootstrapOptions FoundingCluster::OptionsOf(const std::string& name, const Flags
   if (flags.mode == Flags::Mode::kJoin) discovery.slots = std::move(list);
   discovery.slot_prefix = "kvd";
   discovery.slot_urls = UrlsOf;
-  discovery.founders_max = flags.founders_max;
+  discovery.max_initial_members = flags.max_initial_members;
   discovery.has_marker = flags.marker;
-  discovery.may_found_alone = flags.alone;
+  discovery.may_bootstrap_alone = flags.alone;
   discovery.replaces_ephemeral = true;
   return options;
 }
 
-std::string FoundingCluster::KeyOf(const std::string& name) const {
+std::string BootstrapWorld::KeyOf(const std::string& name) const {
   const std::pair<const std::string, Process>* newest = nullptr;
   for (const auto& entry : processes_) {
     if (SlotOf(entry.first) != name) continue;
@@ -123,7 +123,7 @@ std::string FoundingCluster::KeyOf(const std::string& name) const {
   return newest == nullptr ? name : newest->first;
 }
 
-void FoundingCluster::SetMarker(std::optional<Marker> marker) {
+void BootstrapWorld::SetMarker(std::optional<Marker> marker) {
   marker_down_ = !marker;
   if (!marker) return;
   forgotten_ = true;
@@ -131,9 +131,9 @@ void FoundingCluster::SetMarker(std::optional<Marker> marker) {
   marker_.version = std::to_string(++marker_version_);
 }
 
-void FoundingCluster::Crash(const std::string& name) { processes_.erase(name); }
+void BootstrapWorld::Crash(const std::string& name) { processes_.erase(name); }
 
-void FoundingCluster::Wipe(const std::string& name) {
+void BootstrapWorld::Wipe(const std::string& name) {
   KV_CHECK(!Runs(name));
   const auto at = disks_.find(name);
   if (at == disks_.end()) return;
@@ -141,50 +141,50 @@ void FoundingCluster::Wipe(const std::string& name) {
   disks_.erase(at);
 }
 
-void FoundingCluster::Restore(const std::string& name, std::string backup) {
+void BootstrapWorld::Restore(const std::string& name, std::string backup) {
   Wipe(name);
   DiskOf(name).backup = std::move(backup);
 }
 
-void FoundingCluster::Keep(const std::string& name) {
+void BootstrapWorld::Keep(const std::string& name) {
   kept_[name] = disks_.at(name);
   Wipe(name);
 }
 
-void FoundingCluster::PutBack(const std::string& name) {
+void BootstrapWorld::PutBack(const std::string& name) {
   KV_CHECK(!Runs(name));
   disks_[name] = kept_.at(name);
 }
 
-absl::Status FoundingCluster::Forget(const std::string& name, uint64_t cluster_id) {
+absl::Status BootstrapWorld::Forget(const std::string& name, uint64_t cluster_id) {
   Bootstrap::Output output = processes_.at(name).bootstrap->OnForgetRequest(cluster_id);
   absl::Status verdict = output.verdict;
   Carry(name, std::move(output), nullptr);
   return verdict;
 }
 
-void FoundingCluster::Cut(const std::string& one, const std::string& other) {
+void BootstrapWorld::Cut(const std::string& one, const std::string& other) {
   cuts_.insert({one, other});
   cuts_.insert({other, one});
 }
 
-const Bootstrap* FoundingCluster::process(const std::string& name) const {
+const Bootstrap* BootstrapWorld::process(const std::string& name) const {
   const auto at = processes_.find(name);
   return at == processes_.end() ? nullptr : at->second.bootstrap.get();
 }
 
-std::optional<std::string> FoundingCluster::halted(const std::string& name) const {
+std::optional<std::string> BootstrapWorld::halted(const std::string& name) const {
   const auto at = halted_.find(name);
   if (at == halted_.end()) return std::nullopt;
   return at->second;
 }
 
-void FoundingCluster::Tick(const std::string& name) {
+void BootstrapWorld::Tick(const std::string& name) {
   if (Runs(name)) Carry(name, processes_.at(name).bootstrap->Tick(), nullptr);
   if (Runs(name)) TickForming(name);
 }
 
-void FoundingCluster::TickForming(const std::string& name) {
+void BootstrapWorld::TickForming(const std::string& name) {
   Process& process = processes_.at(name);
   const Identity& identity = process.bootstrap->identity();
   if (!process.bootstrap->IsMember() || !process.halt_error().ok()) return;
@@ -204,7 +204,7 @@ void FoundingCluster::TickForming(const std::string& name) {
   }
 }
 
-void FoundingCluster::CarryForming(const std::string& name, MarkerProtocol::Output output) {
+void BootstrapWorld::CarryForming(const std::string& name, MarkerProtocol::Output output) {
   if (output.formed) {
     if (!Effect(name)) return;
     Identity identity = disks_.at(name).identity;
@@ -223,13 +223,13 @@ void FoundingCluster::CarryForming(const std::string& name, MarkerProtocol::Outp
   NoteHalt(name);
 }
 
-NodeStatus FoundingCluster::NodeStatusOf(const Process& process) {
+NodeStatus BootstrapWorld::NodeStatusOf(const Process& process) {
   NodeStatus status = process.bootstrap->node_status();
   if (!process.marker_error.ok()) status.set_state(ToWire(State::kHalted));
   return status;
 }
 
-void FoundingCluster::NoteHalt(const std::string& name) {
+void BootstrapWorld::NoteHalt(const std::string& name) {
   const std::string_view now = Message(processes_.at(name).halt_error());
   if (now.empty() || halted_[name] == now) return;
   halted_[name] = now;
@@ -237,17 +237,17 @@ void FoundingCluster::NoteHalt(const std::string& name) {
 }
 
 // Whether a quorum of the founders runs. Members that have joined later do not count.
-bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
+bool BootstrapWorld::CanCommit(uint64_t cluster_id) const {
   const auto at = members_of_.find(cluster_id);
   if (at == members_of_.end()) return false;
   size_t voters = 0;
   size_t alive = 0;
-  for (const Founder& founder : at->second.founders()) {
-    if (founder.learner()) continue;
+  for (const InitialMember& initial_member : at->second.initial_members()) {
+    if (initial_member.learner()) continue;
     ++voters;
     for (const auto& [name, process] : processes_) {
       const Identity& identity = process.bootstrap->identity();
-      if (identity.node_uuid == founder.node_uuid() && identity.cluster_id == cluster_id &&
+      if (identity.node_uuid == initial_member.node_uuid() && identity.cluster_id == cluster_id &&
           identity.state == State::kMember && process.halt_error().ok()) {
         ++alive;
       }
@@ -256,7 +256,7 @@ bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
   return alive > voters / 2;
 }
 
-bool FoundingCluster::Serves(const std::string& name) const {
+bool BootstrapWorld::Serves(const std::string& name) const {
   const auto at = processes_.find(name);
   if (at == processes_.end() || !at->second.bootstrap->IsMember()) return false;
   const Process& process = at->second;
@@ -264,7 +264,7 @@ bool FoundingCluster::Serves(const std::string& name) const {
          (!process.flags.marker || (process.forming && process.forming->formed()));
 }
 
-void FoundingCluster::Drop(size_t index) {
+void BootstrapWorld::Drop(size_t index) {
   Packet packet = packets_.at(index);
   packets_.erase(packets_.begin() + static_cast<std::ptrdiff_t>(index));
   // These calls always get a response, so a lost packet becomes an error.
@@ -280,12 +280,12 @@ void FoundingCluster::Drop(size_t index) {
   }
 }
 
-void FoundingCluster::Double(size_t packet) {
+void BootstrapWorld::Double(size_t packet) {
   const Packet copy = packets_.at(packet);
   packets_.push_back(copy);
 }
 
-void FoundingCluster::Deliver(size_t index) {
+void BootstrapWorld::Deliver(size_t index) {
   const Packet packet = packets_.at(index);
   packets_.erase(packets_.begin() + static_cast<std::ptrdiff_t>(index));
   if (packet.platform_call != PlatformCall::kNone) {
@@ -349,7 +349,7 @@ void FoundingCluster::Deliver(size_t index) {
 }
 
 // Admits the disk as a leader with a quorum would. reconciler_test checks the leader's rules.
-void FoundingCluster::AnswerJoin(const Packet& packet) {
+void BootstrapWorld::AnswerJoin(const Packet& packet) {
   const std::string to = KeyOf(packet.to);
   const Process& process = processes_.at(to);
   const Identity& identity = process.bootstrap->identity();
@@ -369,8 +369,8 @@ void FoundingCluster::AnswerJoin(const Packet& packet) {
   packets_.push_back(std::move(answer));
 }
 
-void FoundingCluster::AskPlatform(const std::string& name, PlatformCall platform_call,
-                                  std::optional<Marker> marker) {
+void BootstrapWorld::AskPlatform(const std::string& name, PlatformCall platform_call,
+                                 std::optional<Marker> marker) {
   Packet packet;
   packet.from = name;
   packet.to = "platform";
@@ -380,7 +380,7 @@ void FoundingCluster::AskPlatform(const std::string& name, PlatformCall platform
   packets_.push_back(std::move(packet));
 }
 
-void FoundingCluster::AnswerPlatform(Packet packet) {
+void BootstrapWorld::AnswerPlatform(Packet packet) {
   std::swap(packet.from, packet.to);
   packet.is_answer = true;
   if (packet.platform_call == PlatformCall::kReadDesired) {
@@ -408,7 +408,7 @@ void FoundingCluster::AnswerPlatform(Packet packet) {
   packets_.push_back(std::move(packet));
 }
 
-void FoundingCluster::TellPlatform(const Packet& packet) {
+void BootstrapWorld::TellPlatform(const Packet& packet) {
   const auto at = processes_.find(packet.to);
   if (at == processes_.end() || at->second.life != packet.life) return;
   Process& process = at->second;
@@ -441,7 +441,7 @@ void FoundingCluster::TellPlatform(const Packet& packet) {
   }
 }
 
-void FoundingCluster::Fail(const Packet& packet) {
+void BootstrapWorld::Fail(const Packet& packet) {
   Packet failure = packet;
   failure.from = packet.to;
   failure.to = packet.from;
@@ -451,7 +451,7 @@ void FoundingCluster::Fail(const Packet& packet) {
   packets_.push_back(std::move(failure));
 }
 
-bool FoundingCluster::Effect(const std::string& name) {
+bool BootstrapWorld::Effect(const std::string& name) {
   if (!Runs(name)) return false;
   const auto at = effects_left_.find(name);
   if (at == effects_left_.end()) return true;
@@ -461,8 +461,7 @@ bool FoundingCluster::Effect(const std::string& name) {
   return false;
 }
 
-void FoundingCluster::Carry(const std::string& name, Bootstrap::Output output,
-                            const Packet* asked) {
+void BootstrapWorld::Carry(const std::string& name, Bootstrap::Output output, const Packet* asked) {
   if (output.persist) {
     if (!Effect(name)) return;
     Persist(name, *output.persist);
@@ -507,7 +506,7 @@ void FoundingCluster::Carry(const std::string& name, Bootstrap::Output output,
   }
 }
 
-void FoundingCluster::Persist(const std::string& name, const Identity& identity) {
+void BootstrapWorld::Persist(const std::string& name, const Identity& identity) {
   Disk& disk = disks_.at(name);
   const auto at = processes_.find(name);
   CheckStep(disk.identity, identity,
@@ -517,7 +516,8 @@ void FoundingCluster::Persist(const std::string& name, const Identity& identity)
   if (identity.state != disk.identity.state ||
       (identity.record && identity.record != disk.identity.record)) {
     const std::string which = identity.record ? " " + NameOf(identity.record->cluster_id()) : "";
-    const Founder* self = identity.record ? FindFounder(*identity.record, SlotOf(name)) : nullptr;
+    const InitialMember* self =
+        identity.record ? FindInitialMember(*identity.record, SlotOf(name)) : nullptr;
     events_.push_back(fmt::format("{}: {}{}{}", name, cluster::ToString(identity.state), which,
                                   self != nullptr && self->learner() ? " as learner" : ""));
   }
@@ -525,30 +525,31 @@ void FoundingCluster::Persist(const std::string& name, const Identity& identity)
   disk.bytes = EncodeIdentity(identity);
 }
 
-void FoundingCluster::CheckBackup(const Disk& disk, const Identity& after) {
+void BootstrapWorld::CheckBackup(const Disk& disk, const Identity& after) {
   if (after.state != State::kMember || !broken_.empty()) return;
   if (!after.record) {
-    const auto holds_it = [&disk](const Founder& founder) {
-      return founder.backup() == disk.backup;
+    const auto holds_it = [&disk](const InitialMember& initial_member) {
+      return initial_member.backup() == disk.backup;
     };
     if (!disk.backup.empty() &&
-        std::ranges::none_of(members_of_.at(after.cluster_id).founders(), holds_it)) {
+        std::ranges::none_of(members_of_.at(after.cluster_id).initial_members(), holds_it)) {
       broken_ = "a disk with a backup joined a cluster that began without it";
     }
     return;
   }
-  for (const Founder& founder : after.record->founders()) {
-    if (!disk.backup.empty() && !founder.learner() && founder.backup() != disk.backup) {
+  for (const InitialMember& initial_member : after.record->initial_members()) {
+    if (!disk.backup.empty() && !initial_member.learner() &&
+        initial_member.backup() != disk.backup) {
       broken_ = "a voter begins without the backup of another founder";
     }
-    if (founder.node_uuid() == after.node_uuid && founder.backup() != disk.backup) {
+    if (initial_member.node_uuid() == after.node_uuid && initial_member.backup() != disk.backup) {
       broken_ = "the founding record is wrong about the backup of a disk";
     }
   }
 }
 
-void FoundingCluster::CheckStep(const Identity& before, const Identity& after, bool discovers,
-                                bool uses_marker) {
+void BootstrapWorld::CheckStep(const Identity& before, const Identity& after, bool discovers,
+                               bool uses_marker) {
   const auto law = [this](bool holds, const char* text) {
     if (!holds && broken_.empty()) broken_ = text;
   };
@@ -572,51 +573,52 @@ void FoundingCluster::CheckStep(const Identity& before, const Identity& after, b
     law(joined_[after.cluster_id][after.node_uuid] == after.member_id, "who joined was granted it");
     return;
   }
-  const FoundingRecord& record = *after.record;
+  const BootstrapRecord& record = *after.record;
   // The coordinator's own promise and membership may be one write.
-  if (record.founders_size() == 1) promised_by_[record.cluster_id()].insert(after.node_uuid);
-  for (const Founder& founder : record.founders()) {
-    law(promised_by_[record.cluster_id()].contains(founder.node_uuid()),
+  if (record.initial_members_size() == 1) promised_by_[record.cluster_id()].insert(after.node_uuid);
+  for (const InitialMember& initial_member : record.initial_members()) {
+    law(promised_by_[record.cluster_id()].contains(initial_member.node_uuid()),
         "a member exists only after every founder promised");
   }
   for (const auto& entry : members_of_) {
     const uint64_t cluster_id = entry.first;
-    const FoundingRecord& other = entry.second;
+    const BootstrapRecord& other = entry.second;
     if (cluster_id == record.cluster_id()) {
       law(other == record, "all members know one founding record");
       continue;
     }
-    const bool all_emptied = std::ranges::all_of(other.founders(),
-                                                 [this](const Founder& founder) {
-                                                   return wiped_.contains(founder.node_uuid());
-                                                 }) &&
-                             std::ranges::none_of(disks_, [cluster_id](const auto& disk) {
-                               return disk.second.identity.cluster_id == cluster_id;
-                             });
+    const bool all_emptied =
+        std::ranges::all_of(other.initial_members(),
+                            [this](const InitialMember& initial_member) {
+                              return wiped_.contains(initial_member.node_uuid());
+                            }) &&
+        std::ranges::none_of(disks_, [cluster_id](const auto& disk) {
+          return disk.second.identity.cluster_id == cluster_id;
+        });
     // With a single founder or a changing count, the marker decides which cluster may serve.
     // Without a marker, the operator is responsible.
     law(all_emptied || marker_decides_ ||
-            (discovers && record.founders_size() == 1 && !names_decide_),
+            (discovers && record.initial_members_size() == 1 && !names_decide_),
         "a second cluster is founded only when every disk of the first is gone");
   }
   members_of_[record.cluster_id()] = record;
 }
 
-std::string FoundingCluster::NameOf(uint64_t cluster_id) {
+std::string BootstrapWorld::NameOf(uint64_t cluster_id) {
   if (cluster_id == 0) return "none";
   auto at = std::ranges::find(named_, cluster_id);
   if (at == named_.end()) at = named_.insert(named_.end(), cluster_id);
   return fmt::format("F{}", at - named_.begin() + 1);
 }
 
-uint64_t FoundingCluster::IdOf(const std::string& name) const {
+uint64_t BootstrapWorld::IdOf(const std::string& name) const {
   for (size_t i = 0; i < named_.size(); ++i) {
     if (name == fmt::format("F{}", i + 1)) return named_[i];
   }
   return 0;
 }
 
-std::string FoundingCluster::DescribePacket(const Packet& packet) {
+std::string BootstrapWorld::DescribePacket(const Packet& packet) {
   const std::string_view what = packet.platform_call == PlatformCall::kNone
                                     ? ToString(packet.request.kind)
                                     : ToString(packet.platform_call);
@@ -638,6 +640,6 @@ std::string FoundingCluster::DescribePacket(const Packet& packet) {
   return text;
 }
 
-std::vector<std::string> FoundingCluster::TakeEvents() { return std::exchange(events_, {}); }
+std::vector<std::string> BootstrapWorld::TakeEvents() { return std::exchange(events_, {}); }
 
 }  // namespace kv::cluster

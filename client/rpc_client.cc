@@ -291,7 +291,7 @@ RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
       if (text == api::Error::kNoLeader.text || text.starts_with(kNoMemberHere) ||
           text.starts_with(kCannotVerifyToken) ||
           text == api::Error::kNotSupportedForLearner.text ||
-          text == api::Error::kDamagedMember.text) {
+          text == api::Error::kCorruptMember.text) {
         return kRetry;
       }
       // gRPC has not sent the request, because the server had just closed the connection.

@@ -36,7 +36,7 @@ const Disk* NewestDisk(const Facts& facts, uint64_t cluster_id) {
   for (const Disk* disk : DisksAmong(facts)) {
     if (disk->cluster_id() != cluster_id) continue;
     if (newest == nullptr || IsNewer(LastOf(*disk), LastOf(*newest))) newest = disk;
-    if (LastOf(*disk) == LastOf(*newest) && newest->recovery().state_damaged()) newest = disk;
+    if (LastOf(*disk) == LastOf(*newest) && newest->recovery().state_corrupt()) newest = disk;
   }
   return newest;
 }

@@ -268,7 +268,7 @@ int DryRun(kv::Config config) {
       DecideStart(facts, config.node, may_pass ? absl::ZeroDuration() : absl::InfiniteDuration());
   fmt::print("{}: {}\n", ToString(plan.step), plan.reason);
   for (const absl::Status& error : {facts.identity_error, facts.log_error, facts.state_error}) {
-    if (kv::IsDamage(error)) fmt::print("finding: {}\n", kv::Message(error));
+    if (kv::IsCorruption(error)) fmt::print("finding: {}\n", kv::Message(error));
   }
   return plan.acts() ? 0 : plan.exit_status;
 }

@@ -113,7 +113,7 @@ struct Error {
   static constexpr EtcdError kInvalidAuthToken{Code::kUnauthenticated,
                                                "etcdserver: invalid auth token"};
   // etcd does not have this error.
-  static constexpr EtcdError kDamagedMember{
+  static constexpr EtcdError kCorruptMember{
       Code::kUnavailable,
       "the data of this member is damaged, and the request had no effect; use another member, and "
       "see \"kvctl status\""};

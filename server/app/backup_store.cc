@@ -38,7 +38,7 @@ constexpr char kVerifierName[] = "kvd-verify";
 constexpr int kVerifierArguments = 6;
 // Nice 10 gives about a tenth of the normal CPU share. With less, the verifier could starve.
 constexpr int kVerifierNice = 10;
-constexpr int kExitDamaged = 3;
+constexpr int kExitCorrupt = 3;
 constexpr int kVerifierDirectory = STDERR_FILENO + 1;  // Its descriptor of the pinned directory.
 
 // Returns (free - used) / 2: the bytes that can be written while SpaceGuard's free >= used holds.
@@ -81,10 +81,10 @@ absl::Status VerifyNewest(char** argv) {
 // For damage, the first line is the URL of the object, or empty.
 int ReportVerification(const absl::Status& status) {
   if (absl::IsDataLoss(status)) {
-    fmt::print(stderr, "{}\n", backup::kDamagedObjectTag.SubjectOf(status).value_or(""));
+    fmt::print(stderr, "{}\n", backup::kCorruptObjectTag.SubjectOf(status).value_or(""));
   }
   fmt::print(stderr, "{}", Message(status));
-  return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitDamaged : 1;
+  return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitCorrupt : 1;
 }
 
 // Runs kvd as a child with the argv `words`, and with stderr sent to `errors`. The child inherits
@@ -153,9 +153,9 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
     return InternalError("its process was ended by signal {}; {}", WTERMSIG(how),
                          text.empty() ? "check the memory limit" : Trim(text));
   }
-  if (WEXITSTATUS(how) != kExitDamaged) return absl::UnknownError(text);
+  if (WEXITSTATUS(how) != kExitCorrupt) return absl::UnknownError(text);
   const size_t url_end = text.find('\n');
-  return backup::kDamagedObjectTag.AddTo(absl::DataLossError(text.substr(url_end + 1)),
+  return backup::kCorruptObjectTag.AddTo(absl::DataLossError(text.substr(url_end + 1)),
                                          text.substr(0, url_end));
 }
 

@@ -341,7 +341,7 @@ absl::Status Server::Start() {
         config_.tracing);
   }
   const auto disk_health = [this] { return DiskHealthOf(node_); };
-  api::ServeDamageReports(network_, disk_health);
+  api::ServeCorruptionReports(network_, disk_health);
   metrics_.WatchDisk(disk_health);
   if (MustAwaitData()) {
     const std::string wait = directory_.DescribeWait();

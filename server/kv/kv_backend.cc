@@ -56,7 +56,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
       : work_(options.work),
         work_after_(options.work_after),
         failed_(options.on_background_error),
-        damage_(options.damage) {}
+        damage_(options.corruption) {}
 
   void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
 
@@ -161,7 +161,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   // Reports a failed `status` as damage or as fatal. Ignores it if a snapshot has replaced `used`.
   void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
     if (status.ok() || used != store()) return;
-    if (ReportDamage(damage_.get(), StateDamage::Kind::kFiles, status)) return;
+    if (ReportCorruption(corruption_.get(), StateCorruption::Kind::kFiles, status)) return;
     KV_CHECK(failed_, Describe(status));
     failed_(status);
   }
@@ -183,7 +183,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
   const decltype(KvMachineOptions::work_after) work_after_;
   const std::function<void(const absl::Status&)> failed_;
-  const std::shared_ptr<StateDamage> damage_;
+  const std::shared_ptr<StateCorruption> corruption_;
   std::atomic<bool> reclaiming_ = false;
   std::atomic<bool> interrupted_ = false;
   std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
@@ -214,15 +214,15 @@ void KvBackend::AwaitCompacted(Revision revision, CompactionDone done) {
 }
 
 void KvBackend::Reclaim(Mvcc::Space space) {
-  if (store_.health() == raft::Health::kSound) compactions_->Reclaim(space);
+  if (store_.health() == raft::Health::kHealthy) compactions_->Reclaim(space);
 }
 
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
   // Only a member checks its values, because one bad value must not prevent a restore.
-  if (options_.damage && store_.health() == raft::Health::kSound)
+  if (options_.corruption && store_.health() == raft::Health::kHealthy)
     RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
-  if (store_.health() == raft::Health::kSound) return mvcc()->Checkpoint(path);
-  const StateDamage::Finding finding = options_.damage->finding();
+  if (store_.health() == raft::Health::kHealthy) return mvcc()->Checkpoint(path);
+  const StateCorruption::Finding finding = options_.corruption->finding();
   return DiskError(DataLoss("a damaged state is not copied: {}", finding.text), finding.type);
 }
 
@@ -285,7 +285,7 @@ void KvBackend::CountChanges(size_t changes) { compactions_->CountChanges(change
 void KvBackend::StartCompaction() { compactions_->Start(); }
 
 void KvBackend::KeepCheckedState() {
-  if (!options_.damage) return;  // A restore compares nothing.
+  if (!options_.corruption) return;  // A restore compares nothing.
   const CheckedState checked = CheckedStateOf(store_.Latest());
   options_.work([checked] { checked.hash().IgnoreError(); });
   const MutexLock lock(mutex_);

@@ -46,12 +46,13 @@ uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
 }
 
 StateDirectory DirectoryOf(const KvMachineOptions& options) {
-  const auto damaged = [damage = options.damage](const absl::Status& error) {
-    ReportDamage(damage.get(), StateDamage::Kind::kFiles, error);
+  const auto corrupt = [corruption = options.corruption](const absl::Status& error) {
+    ReportCorruption(corruption.get(), StateCorruption::Kind::kFiles, error);
   };
-  const auto failed = [damage = options.damage,
+  const auto failed = [corruption = options.corruption,
                        fatal = options.on_background_error](const absl::Status& error) {
-    if (!ReportDamage(damage.get(), StateDamage::Kind::kStalled, error) && fatal) fatal(error);
+    if (!ReportCorruption(corruption.get(), StateCorruption::Kind::kStalled, error) && fatal)
+      fatal(error);
   };
   return StateDirectory(options.env, options.data_dir,
                         {.write_ahead_log = false,
@@ -59,7 +60,7 @@ StateDirectory DirectoryOf(const KvMachineOptions& options) {
                          .block_cache_bytes = options.block_cache_bytes,
                          .read_only = options.read_only,
                          .on_background_error = failed,
-                         .on_damage = damaged},
+                         .on_corruption = corrupt},
                         options.open_database);
 }
 
@@ -229,7 +230,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineO
                                                                       Position at,
                                                                       const raft::Members& members,
                                                                       const absl::Status& why) {
-  options.damage->Report(StateDamage::Kind::kLost, DiskErrorReport::Of(why));
+  options.corruption->Report(StateCorruption::Kind::kLost, DiskErrorReport::Of(why));
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.CreatePlaceholder());
   RETURN_IF_ERROR(CreateMvcc(*database, at, members));
@@ -254,12 +255,12 @@ KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory, std::sh
     : options_(std::move(options)),
       directory_(std::move(directory)),
       pending_(metadata),
-      store_(std::move(map), std::move(metadata), options_.damage),
+      store_(std::move(map), std::move(metadata), options_.corruption),
       backend_(options_, store_) {}
 
 bool KvMachine::Require(const absl::Status& status) {
   if (status.ok()) return true;
-  if (!ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status))
+  if (!ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status))
     RequireDisk(status);
   COVER("repair.machine_stalls");
   return false;
@@ -268,7 +269,8 @@ bool KvMachine::Require(const absl::Status& status) {
 absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const {
   if (status.ok()) return status;
   const bool explained =
-      used != mvcc() || ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status);
+      used != mvcc() ||
+      ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status);
   if (!explained) return status;
   return DiskError(absl::DataLossError(status.message()), TypeOfDiskError(status));
 }
@@ -544,11 +546,11 @@ absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   KvMachineOptions options = options_;
   options.data_dir = path + ".state";
   options.on_leases = nullptr;
-  options.damage = nullptr;
+  options.corruption = nullptr;
   RETURN_IF_ERROR(CreateDirectory(options.env, options.data_dir));
   // Keep bad values, because only a cluster with a leader can delete them.
   const std::string base_path = path + ".base";
-  const bool usable = health() == raft::Health::kSound || options_.damage->only_bad_values();
+  const bool usable = health() == raft::Health::kHealthy || options_.corruption->only_bad_values();
   ASSIGN_OR_RETURN(const View view,
                    usable ? mvcc()->Checkpoint(base_path) : backend_.Checkpoint(base_path));
   ASSIGN_OR_RETURN(const KvBackend::Copied base, backend_.AddManifest(view, base_path));
@@ -591,10 +593,10 @@ absl::Status KvMachine::InstallSnapshot(const Snapshot& snapshot) {
   const Revision revision = next->applied_state().revision;
   // Closing the old database deletes its files, so keep it open until KeepOlderIn has run.
   const std::shared_ptr<Mvcc> replaced = store_.Replace(std::move(next), std::move(metadata));
-  if (health() != raft::Health::kSound) {
+  if (health() != raft::Health::kHealthy) {
     // The damaged files are kept only for diagnosis. If the move fails, they are removed later.
-    directory_.KeepOlderIn(options_.damaged_dir).IgnoreError();
-    options_.damage->OnReplaced();
+    directory_.KeepOlderIn(options_.corrupt_dir).IgnoreError();
+    options_.corruption->OnReplaced();
   }
   NotifyListener({.before = 0, .after = revision, .events = {}});
   return absl::OkStatus();

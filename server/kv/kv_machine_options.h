@@ -13,7 +13,7 @@
 #include "base/keyed_hash.h"
 #include "server/kv/cluster_version.h"
 #include "server/kv/lease_commands.h"
-#include "server/kv/state_damage.h"
+#include "server/kv/state_corruption.h"
 #include "server/kv/state_directory.h"
 
 namespace kv {
@@ -42,8 +42,8 @@ struct KvMachineOptions {
   // Called on the apply loop with the changes of leases, after they are readable. May be empty.
   std::function<void(std::vector<LeaseChange>)> on_leases;
   // Receives all findings of damage. If it is null, damage that blocks an entry is fatal.
-  std::shared_ptr<StateDamage> damage = nullptr;
-  std::string damaged_dir = {};  // The directory where Adopt leaves the files of a damaged state.
+  std::shared_ptr<StateCorruption> corruption = nullptr;
+  std::string corrupt_dir = {};  // The directory where Adopt leaves the files of a damaged state.
   bool read_only = false;        // Open changes no file, and the machine may only be read.
 };
 

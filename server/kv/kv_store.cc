@@ -18,7 +18,7 @@ absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& c
 }  // namespace
 
 KvStore::KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
-                 std::shared_ptr<StateDamage> findings)
+                 std::shared_ptr<StateCorruption> findings)
     : damage_(std::move(findings)),
       cluster_version_at_open_(metadata.cluster_version),
       mvcc_(std::move(map)),
@@ -100,9 +100,9 @@ std::string KvStore::Ancestors() const {
 }
 
 raft::Health KvStore::health() const {
-  const StateDamage::Kind kind = damage();
-  if (kind == StateDamage::Kind::kNone) return raft::Health::kSound;
-  return kind < StateDamage::Kind::kStalled ? raft::Health::kDamaged : raft::Health::kStalled;
+  const StateCorruption::Kind kind = corruption();
+  if (kind == StateCorruption::Kind::kNone) return raft::Health::kHealthy;
+  return kind < StateCorruption::Kind::kStalled ? raft::Health::kCorrupt : raft::Health::kStalled;
 }
 
 void KvStore::SetApplyListener(std::shared_ptr<ApplyListener> listener) {

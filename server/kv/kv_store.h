@@ -26,7 +26,7 @@
 #include "server/kv/apply_listener.h"
 #include "server/kv/permissions.h"
 #include "server/kv/range.h"
-#include "server/kv/state_damage.h"
+#include "server/kv/state_corruption.h"
 #include "server/kv/state_metadata.h"
 #include "server/raft/members.h"
 #include "server/raft/message.h"
@@ -98,7 +98,7 @@ class KvStore {
   uint64_t data_bytes() const { return mvcc()->data_bytes(); }
   raft::Health health() const;
   // Returns false if the state is a placeholder or has diverged, and so must not answer clients.
-  bool IsTrusted() const { return damage() < StateDamage::Kind::kLost; }
+  bool IsTrusted() const { return corruption() < StateCorruption::Kind::kLost; }
 
   // Notifications.
 
@@ -114,10 +114,13 @@ class KvStore {
   friend class KvMachine;  // The only writer.
   friend class KvBackend;  // Needs mutable_mvcc() to maintain the files.
 
-  KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata, std::shared_ptr<StateDamage> findings);
+  KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
+          std::shared_ptr<StateCorruption> findings);
 
   std::shared_ptr<Mvcc> mutable_mvcc() const;
-  StateDamage::Kind damage() const { return damage_ ? damage_->kind() : StateDamage::Kind::kNone; }
+  StateCorruption::Kind corruption() const {
+    return corruption_ ? corruption_->kind() : StateCorruption::Kind::kNone;
+  }
   std::shared_ptr<ApplyListener> apply_listener() const;
   StateMetadata metadata() const;
   // Users and tokens are published as soon as a command changes them, the rest after Mvcc::Commit.
@@ -127,7 +130,7 @@ class KvStore {
   // Switches readers to a snapshot's map and metadata in one step, and returns the previous map.
   std::shared_ptr<Mvcc> Replace(std::shared_ptr<Mvcc> map, StateMetadata next);
 
-  const std::shared_ptr<StateDamage> damage_;  // May be null.
+  const std::shared_ptr<StateCorruption> corruption_;  // May be null.
   const uint32_t cluster_version_at_open_;
   Recorder record_;
   std::atomic<Index> applying_ = 0;

@@ -97,7 +97,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
   DatabaseOptions options = options_;
   options.create_if_missing = create;
   next_ = std::make_shared<State>(State{.name = name});
-  for (auto* report : {&options.on_damage, &options.on_background_error}) {
+  for (auto* report : {&options.on_corruption, &options.on_background_error}) {
     *report = [inner = *report, replaced = next_->replaced](const absl::Status& error) {
       if (inner && !*replaced) inner(error);
     };

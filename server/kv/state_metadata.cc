@@ -17,7 +17,7 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max
   ASSIGN_OR_RETURN(const std::optional<std::string> state, view.GetMetadata(kMaintenanceRow));
   auto maintenance = std::make_shared<MaintenanceState>();
   if (!decoded || !maintenance->ParseFromString(state.value_or(""))) {
-    return DamagedStateError("has no valid list of members");
+    return CorruptStateError("has no valid list of members");
   }
   metadata.members = *std::move(decoded);
   metadata.maintenance = std::move(maintenance);
@@ -28,7 +28,7 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
   std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
-  if (!token_ends) return DamagedStateError("has no valid list of ended tokens");
+  if (!token_ends) return CorruptStateError("has no valid list of ended tokens");
   metadata.users = std::make_shared<Users>(std::move(users));
   metadata.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
   return metadata;

@@ -22,7 +22,7 @@ namespace kv {
 namespace {
 
 constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Small: the log is read only at startup.
-constexpr std::string_view kDamagedFiles = "damaged";
+constexpr std::string_view kCorruptFiles = "damaged";
 
 std::string_view WithoutScheme(std::string_view url) {
   return url.substr(std::min(url.find(':'), url.size()));
@@ -68,8 +68,8 @@ DataDirectory::DataDirectory(NodeContext& context, const StorageOptions& storage
       env_(context.env),
       on_leases_(std::move(on_leases)),
       history_changed_(std::move(history_changed)),
-      state_damage_(
-          std::make_shared<StateDamage>(OnLoop(context.handle, [this] { OnStateDamage(); }))),
+      state_damage_(std::make_shared<StateCorruption>(
+          OnLoop(context.handle, [this] { OnStateCorruption(); }))),
       peer_urls_(config_.peer_urls) {}
 
 DataDirectory::~DataDirectory() {
@@ -78,7 +78,7 @@ DataDirectory::~DataDirectory() {
 
 std::string DataDirectory::AsidePath() const {
   const bool is_stale = identity_.state == cluster::State::kStale && identity_.superseded_by == 0;
-  if (is_stale && log_damaged()) return Path(kDamagedFiles);
+  if (is_stale && log_corrupt()) return Path(kCorruptFiles);
   const std::string_view prefix = identity_.superseded_by == 0 ? kRemovedPrefix : kSupersededPrefix;
   return Path(fmt::format("{}{:x}", prefix, identity_.member_id));
 }
@@ -120,7 +120,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   identity_ = facts.identity;
   if (plan.step == StartPlan::Step::kRefuse) return absl::OkStatus();
   if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
-  if (plan.damage_confirmed && identity_.superseded_by == 0)
+  if (plan.corruption_confirmed && identity_.superseded_by == 0)
     identity_ = identity_.Retired(cluster::State::kStale);
   const bool leaves =
       identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
@@ -134,12 +134,12 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
   halted_ = !plan.acts();
   if (facts.error.ok()) LoadHistory(facts.history);
-  if (IsDamage(facts.voting_error())) {
-    OnLogDamage(facts.voting_error());
+  if (IsCorruption(facts.voting_error())) {
+    OnLogCorruption(facts.voting_error());
   } else if (plan.acts() && identity_.initialized && identity_.state == cluster::State::kMember) {
-    WithdrawLogDamage(/*repaired=*/false);
+    WithdrawLogCorruption(/*repaired=*/false);
   }
-  damage_confirmed_ = plan.damage_confirmed;
+  corruption_confirmed_ = plan.corruption_confirmed;
   // Prefer the published peer URLs to guessed ones, so that a guess never changes the member's
   // address. If only the scheme differs, use the guessed URLs, so that TLS can be turned on or off.
   if (config_.peer_urls_are_guessed && !identity_.published_urls.empty() &&
@@ -166,7 +166,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   }
   if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ++identity_.boot_epoch;
-  return plan.acts() && !plan.damage_confirmed ? Write(identity_) : absl::OkStatus();
+  return plan.acts() && !plan.corruption_confirmed ? Write(identity_) : absl::OkStatus();
 }
 
 absl::Status DataDirectory::RefuseOrder(const std::string& order) {
@@ -182,9 +182,9 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   DatabaseOptions log = LogOptions();
   log.read_only = access == LogAccess::kReadOnly;
   MemberData data = OpenMemberData(identity_, log, MachineOptions());
-  OnStateDamage();
-  const bool is_known = log.read_only && log_damaged() && !IsTransientDiskError(data.log_error);
-  if (!is_known || !IsDamage(data.log_error)) RETURN_IF_ERROR(data.log_error);
+  OnStateCorruption();
+  const bool is_known = log.read_only && log_corrupt() && !IsTransientDiskError(data.log_error);
+  if (!is_known || !IsCorruption(data.log_error)) RETURN_IF_ERROR(data.log_error);
   if (data.machine == nullptr) return data.state_error;
   holding_ = data.Summary();
   ancestors_ = cluster::DecodeAncestors(data.machine->store().Ancestors());
@@ -222,9 +222,10 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
     *status.mutable_holds() = *holding_;
     status.mutable_holds()->set_stale(identity_.state == cluster::State::kStale);
   }
-  status.mutable_holds()->set_state_damaged(state_damage_->kind() != StateDamage::Kind::kNone);
-  status.mutable_holds()->set_log_damaged(log_damaged());
-  status.mutable_holds()->set_only_bad_values(state_damage_->only_bad_values());
+  status.mutable_holds()->set_state_corrupt(state_corruption_->kind() !=
+                                            StateCorruption::Kind::kNone);
+  status.mutable_holds()->set_log_corrupt(log_corrupt());
+  status.mutable_holds()->set_only_bad_values(state_corruption_->only_bad_values());
 }
 
 // Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt
@@ -243,7 +244,7 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const Position at = restore ? cluster::kRestoredPosition : cluster::kBootstrapPosition;
   RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
   RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
-  ForgetDamage();
+  ForgetCorruption();
   {
     MemberData data;
     LogStore::Contents none;
@@ -341,7 +342,8 @@ DatabaseOptions DataDirectory::LogOptions() {
               [this](const absl::Status& status) {
                 context_.Fail(Annotate(status, "the log cannot be written: {}", Message(status)));
               },
-          .on_damage = OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogDamage, this))};
+          .on_corruption =
+              OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogCorruption, this))};
 }
 
 KvMachineOptions DataDirectory::MachineOptions() {
@@ -365,43 +367,43 @@ KvMachineOptions DataDirectory::MachineOptions() {
           },
       .open_database = storage_.open_database,
       .on_leases = on_leases_,
-      .damage = state_damage_,
-      .damaged_dir = Path(kDamagedFiles)};
+      .corruption = state_corruption_,
+      .corrupt_dir = Path(kCorruptFiles)};
 }
 
 // Damage.
 
 void DataDirectory::LoadHistory(const repair::History& stored) {
-  using Kind = StateDamage::Kind;
+  using Kind = StateCorruption::Kind;
   if (std::exchange(history_, stored) == stored) return;
   context_.handle->Post(history_changed_);
-  if (history_.damaged()) {
+  if (history_.corrupt()) {
     context_.Warn("damaged disk, found before this start: " +
-                  (log_damaged() ? history_.log_damage : history_.state_damage).text);
+                  (log_corrupt() ? history_.log_corruption : history_.state_corruption).text);
   }
   // An I/O error may have passed. If not, the next read of that file reports it again.
-  if (history_.state_damage.transient()) return OnStateDamage();
-  if (history_.state_damage.empty()) return;
-  had_state_damage_ = true;
-  state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
-                        history_.state_damage);
+  if (history_.state_corruption.transient()) return OnStateCorruption();
+  if (history_.state_corruption.empty()) return;
+  had_state_corruption_ = true;
+  state_corruption_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
+                            history_.state_corruption);
 }
 
 void DataDirectory::UpdateHistory(repair::History next) {
   next.UpdateSuspect(config_.now());
   if (next == history_) return;
-  for (const auto part : {&repair::History::log_damage, &repair::History::state_damage}) {
+  for (const auto part : {&repair::History::log_corruption, &repair::History::state_corruption}) {
     const DiskErrorReport& finding = next.*part;
     if (!finding.empty() && finding != history_.*part)
       context_.Warn("damaged disk: " + finding.text);
   }
   if (next.last_repair != history_.last_repair) {
     context_.Warn("repair: the damaged files are replaced; check the disk");
-  } else if (!next.damaged()) {
+  } else if (!next.corrupt()) {
     context_.Info("repair: this member counts as sound again");
   }
   history_ = std::move(next);
-  damage_confirmed_ = false;
+  corruption_confirmed_ = false;
   WriteHistory();
   context_.handle->Post(history_changed_);
 }
@@ -413,41 +415,41 @@ void DataDirectory::WriteHistory() {
   if (!written.ok()) context_.Warn(Message(written));
 }
 
-void DataDirectory::ConfirmDamage() {
-  damage_confirmed_ = true;
+void DataDirectory::ConfirmCorruption() {
+  corruption_confirmed_ = true;
   // kvd may now advise deleting the history, and 0.3.0 kept no other record of the divergence.
   if (history_.diverged) WriteHistory();
 }
 
-void DataDirectory::OnStateDamage() {
-  const StateDamage::Finding finding = state_damage_->finding();
+void DataDirectory::OnStateCorruption() {
+  const StateCorruption::Finding finding = state_corruption_->finding();
   repair::History next = history_;
   for (; state_repairs_ < finding.repairs; ++state_repairs_) next.CountRepair(config_.now());
-  next.state_damage = {finding.text, finding.type};
-  next.diverged = finding.kind == StateDamage::Kind::kDiverged;
+  next.state_corruption = {finding.text, finding.type};
+  next.diverged = finding.kind == StateCorruption::Kind::kDiverged;
   UpdateHistory(std::move(next));
 }
 
-void DataDirectory::OnLogDamage(const absl::Status& damage) {
+void DataDirectory::OnLogCorruption(const absl::Status& corruption) {
   repair::History next = history_;
-  const DiskErrorReport finding = DiskErrorReport::Of(damage);
-  if (finding.IsMoreSevereThan(next.log_damage)) next.log_damage = finding;
+  const DiskErrorReport finding = DiskErrorReport::Of(corruption);
+  if (finding.IsMoreSevereThan(next.log_corruption)) next.log_corruption = finding;
   UpdateHistory(std::move(next));
 }
 
-void DataDirectory::WithdrawLogDamage(bool repaired) {
+void DataDirectory::WithdrawLogCorruption(bool repaired) {
   repair::History next = history_;
-  next.log_damage = {};
+  next.log_corruption = {};
   if (repaired) next.CountRepair(config_.now());
   UpdateHistory(std::move(next));
 }
 
-void DataDirectory::ForgetDamage() {
-  state_damage_->OnReplaced();
-  state_repairs_ = state_damage_->finding().repairs;
+void DataDirectory::ForgetCorruption() {
+  state_corruption_->OnReplaced();
+  state_repairs_ = state_corruption_->finding().repairs;
   repair::History next{.last_repair = history_.last_repair,
                        .repair_before = history_.repair_before};
-  if (log_damaged() && !identity_.record)
+  if (log_corrupt() && !identity_.record)
     next.CountRepair(config_.now());  // The disk has joined again.
   UpdateHistory(std::move(next));
 }
@@ -456,18 +458,18 @@ bool DataDirectory::CheckSmallFiles() {
   // Report damage only if two checks agree, because a snapshot may be replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
-    state_damage_->Report(StateDamage::Kind::kFiles, DiskErrorReport::Of(state));
+    state_corruption_->Report(StateCorruption::Kind::kFiles, DiskErrorReport::Of(state));
   }
   const auto identity = cluster::ReadIdentity(env_, Path("identity"));
   absl::Status status = identity.status();
   if (status.ok() && !*identity) status = absl::DataLossError(Path("identity") + " is missing");
   status.Update(LogWatermark::ReadOwner(env_, Path(kWatermarkFile)).status());
-  if (absl::IsDataLoss(status)) OnLogDamage(status);
+  if (absl::IsDataLoss(status)) OnLogCorruption(status);
   return status.ok();
 }
 
-void DataDirectory::RemoveDamagedFilesIfShort() {
-  const std::string path = Path(kDamagedFiles);
+void DataDirectory::RemoveCorruptFilesIfShort() {
+  const std::string path = Path(kCorruptFiles);
   if (!storage_.measure_disk || !FileExists(env_, path).value_or(false)) return;
   const std::optional<DiskSpace> disk = storage_.measure_disk();
   if (!disk || disk->free > 2 * disk->used || !RemoveDirectory(env_, path).ok()) return;
@@ -492,7 +494,7 @@ void DataDirectory::EndAsStale(std::string_view evidence) {
                     StaleNextStep(identity_, config_, storage_)));
 }
 
-void DataDirectory::EndAsDamaged() {
+void DataDirectory::EndAsCorrupt() {
   if (identity_.state != cluster::State::kMember) return;
   COVER("repair.running_member_gives_up_its_id");
   std::string message =
@@ -536,12 +538,12 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
 absl::Status DataDirectory::MakeBlank() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
-  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.
+  if (log_corrupt()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.
   if (exists) {
     // Delete the data that was moved aside earlier, so that only one old copy remains.
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, storage_.data_dir));
     for (const std::string& name : names) {
-      if (name.starts_with(kRemovedPrefix) || (name == kDamagedFiles && log_damaged()))
+      if (name.starts_with(kRemovedPrefix) || (name == kCorruptFiles && log_corrupt()))
         RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
     }
     const std::string aside = AsidePath();

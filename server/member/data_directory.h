@@ -74,22 +74,24 @@ class DataDirectory {
   std::string Path(std::string_view name) const { return storage_.Path(name); }
 
   const repair::History& history() const { return history_; }
-  bool log_damaged() const { return !history_.log_damage.empty(); }  // Or a damaged identity.
+  bool log_corrupt() const { return !history_.log_corruption.empty(); }  // Or a damaged identity.
   // Whether the findings of history() were read again after a pause. Each change resets it.
-  bool damage_confirmed() const { return damage_confirmed_; }
-  void ConfirmDamage();
-  bool had_state_damage() const { return had_state_damage_; }  // An earlier process found some.
-  StateDamage& state_damage() { return *state_damage_; }
+  bool corruption_confirmed() const { return corruption_confirmed_; }
+  void ConfirmCorruption();
+  bool had_state_corruption() const {
+    return had_state_corruption_;
+  }  // An earlier process found some.
+  StateCorruption& state_corruption() { return *state_corruption_; }
   // Checks the files STATE, identity and FLOOR, and records any damage. Returns true if identity
   // and FLOOR are intact.
   bool CheckSmallFiles();
   repair::Recheck& recheck() { return recheck_; }
-  void WithdrawLogDamage(bool repaired);
-  void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can make writes fail.
+  void WithdrawLogCorruption(bool repaired);
+  void RemoveCorruptFilesIfShort();  // Deletes damaged/ before it can make writes fail.
 
   // Each EndAs function records that this member must never run again, and ends the process.
   void EndAsRemoved();
-  void EndAsDamaged();
+  void EndAsCorrupt();
   void EndAsStale(std::string_view evidence);
 
   // Records that the member's cluster was given up for cluster `by`. An error ends the process.
@@ -107,9 +109,9 @@ class DataDirectory {
   void LoadHistory(const repair::History& stored);
   void UpdateHistory(repair::History next);
   void WriteHistory();
-  void ForgetDamage();  // Call it when the disk gets new files.
-  void OnStateDamage();
-  void OnLogDamage(const absl::Status& damage);
+  void ForgetCorruption();  // Call it when the disk gets new files.
+  void OnStateCorruption();
+  void OnLogCorruption(const absl::Status& corruption);
   absl::Status CreateState(Position at, raft::Members members,
                            const std::optional<PendingRestore>& restore);
   DatabaseOptions LogOptions();
@@ -125,17 +127,17 @@ class DataDirectory {
   rocksdb::Env* const env_;
   const OnLeases on_leases_;
   const std::function<void()> history_changed_;
-  const std::shared_ptr<StateDamage> state_damage_;
+  const std::shared_ptr<StateCorruption> state_corruption_;
   repair::History history_;
   repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
-  uint64_t state_repairs_ = 0;  // The repairs of `state_damage_` that `history_` has counted.
+  uint64_t state_repairs_ = 0;  // The repairs of `state_corruption_` that `history_` has counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;
   std::string backup_;
   std::vector<std::string> refused_orders_;
-  bool damage_confirmed_ = false;
-  bool had_state_damage_ = false;
+  bool corruption_confirmed_ = false;
+  bool had_state_corruption_ = false;
   bool halted_ = false;      // The plan of the last Load changes no data.
   bool unreadable_ = false;  // See StartPlan.
   std::optional<cluster::Holding> holding_;

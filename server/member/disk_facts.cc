@@ -44,7 +44,7 @@ absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
   auto read = cluster::ReadIdentity(env, path);
   if (facts.has_member && read.ok() && !*read) read = absl::DataLossError(path + " is missing");
   if (read.ok()) facts.identity = read->value_or(cluster::Identity());
-  if (!facts.has_member || !IsDamage(read.status())) return read.status();
+  if (!facts.has_member || !IsCorruption(read.status())) return read.status();
   facts.identity_error = read.status();
   const absl::StatusOr<LogWatermark::Owner> owner =
       LogWatermark::ReadOwner(env, storage.Path(kWatermarkFile));
@@ -90,7 +90,7 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, storage.Path("member")));
   const auto version = StateDirectory::ReadClusterVersion(env, storage.Path("member"));
-  if (!IsDamage(version.status())) {  // Opening the state reports the damage.
+  if (!IsCorruption(version.status())) {  // Opening the state reports the damage.
     ASSIGN_OR_RETURN(facts.cluster_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
@@ -153,7 +153,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   MemberData data;
   LogStore::Contents contents;
   data.log_error = OpenLog(identity, log, state, data, contents);
-  if (!data.log_error.ok() && !IsDamage(data.log_error)) return data;
+  if (!data.log_error.ok() && !IsCorruption(data.log_error)) return data;
   absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(state);
   if (machine.ok() && data.log_error.ok() && (*machine)->applied().index < contents.base.index) {
     machine =
@@ -162,7 +162,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   }
   data.state_error = machine.status();
   const auto base_members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
-  if (IsDamage(data.state_error) && data.log_error.ok() && !state.read_only) {
+  if (IsCorruption(data.state_error) && data.log_error.ok() && !state.read_only) {
     COVER("repair.state_cannot_be_opened");
     machine = KvMachine::OpenPlaceholder(state, contents.base, base_members, data.state_error);
     if (!machine.ok()) data.state_error = machine.status();

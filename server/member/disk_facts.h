@@ -51,7 +51,7 @@ struct StorageOptions {
 };
 
 // Whether an error of opening a file or a database means that data is gone or unreadable.
-inline bool IsDamage(const absl::Status& error) {
+inline bool IsCorruption(const absl::Status& error) {
   return absl::IsDataLoss(error) || absl::IsNotFound(error);
 }
 

@@ -100,7 +100,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
       [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
   // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
-  if (machine_.health() != raft::Health::kSound)
+  if (machine_.health() != raft::Health::kHealthy)
     co_return cluster::RetryJoin("the leader's data is damaged");
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
                            .token_hash = self_.token_hash(),

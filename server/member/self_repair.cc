@@ -23,7 +23,7 @@ void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
   replica_ = &replica;
   machine_ = &machine;
   log_ = &log;
-  trusts_files_ = !disk_.had_state_damage();
+  trusts_files_ = !disk_.had_state_corruption();
   if (options_.scrub_interval > absl::ZeroDuration()) {
     scrubber_.emplace(context_.runtime, options_.scrub_interval, [&machine, &log] {
       const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
@@ -64,28 +64,28 @@ void SelfRepair::CheckFiles() {
   const ReplicaStatus status = replica_->Status();
   const bool has_data = status.applied != cluster::kBootstrapPosition && status.core.leader != 0 &&
                         status.core.members.IsVoter(replica_->id());
-  if (has_data && !disk_.history().damaged()) disk_.RemoveDamagedFilesIfShort();
+  if (has_data && !disk_.history().corrupt()) disk_.RemoveCorruptFilesIfShort();
   context_.After(kFileCheckInterval, [this] { CheckFiles(); });
 }
 
 void SelfRepair::OnChange() {
   if (closed_) return;
   const repair::History& history = disk_.history();
-  const bool log_damaged = !history.log_damage.empty();
-  rewritten_ = rewritten_ && log_damaged;
+  const bool log_corrupt = !history.log_corruption.empty();
+  rewritten_ = rewritten_ && log_corrupt;
   if (IsRunning()) {
     replica_->AllowRepair(false);
-    replica_->SetLogDamaged(log_damaged);
+    replica_->SetLogCorrupt(log_corrupt);
     disk_.recheck().Restart(history.least_certain());
   }
   ++changes_;
   most_free_bytes_ = 0;
-  if (!history.damaged()) {
+  if (!history.corrupt()) {
     health_.clear_next_step();
     health_.clear_needs_operator();
   }
   Publish();
-  if (history.damaged()) Survey();
+  if (history.corrupt()) Survey();
 }
 
 // Reads the files of the findings again, on another thread.
@@ -93,24 +93,25 @@ void SelfRepair::ReadAgain() {
   if (closed_) return;
   if (!IsRunning()) return Survey();
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
-  auto done = OnLoop(context_.handle, [this, change = changes_, history = disk_.history()](
-                                          bool log, bool state) {
-    // If a recheck can see this damage, a later one can also see its end.
-    trusts_files_ |= !state && !history.state_damage.empty() && !history.state_damage.transient();
-    const bool is_outdated = change != changes_ || history != disk_.history();
-    if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
-    const DiskErrorReport& finding = history.least_certain();
-    if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
-    Survey();
-  });
-  const bool checks_log = disk_.log_damaged() && disk_.CheckSmallFiles();
-  rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
+  auto done = OnLoop(
+      context_.handle, [this, change = changes_, history = disk_.history()](bool log, bool state) {
+        // If a recheck can see this damage, a later one can also see its end.
+        trusts_files_ |=
+            !state && !history.state_corruption.empty() && !history.state_corruption.transient();
+        const bool is_outdated = change != changes_ || history != disk_.history();
+        if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
+        const DiskErrorReport& finding = history.least_certain();
+        if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
+        Survey();
+      });
+  const bool checks_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
+  rechecks_->Post([this, done, checks_log, finding = disk_.state_corruption().finding()]() mutable {
     bool state = false;
-    if (finding.kind == StateDamage::Kind::kLost) {
+    if (finding.kind == StateCorruption::Kind::kLost) {
       const auto opened = KvMachine::Open(
           ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
       state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
-    } else if (finding.kind != StateDamage::Kind::kNone) {
+    } else if (finding.kind != StateCorruption::Kind::kNone) {
       state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
               machine_->backend().database()->Recheck(finding.text).ok();
     }
@@ -125,27 +126,27 @@ void SelfRepair::ReadAgain() {
 
 // Returns true if a finding has ended, so that OnChange follows.
 bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
-  using Kind = StateDamage::Kind;
+  using Kind = StateCorruption::Kind;
   // A log that has lost entries is sound only after it was rewritten from memory.
-  const bool has_lost = disk_.damage_confirmed() && !disk_.history().log_damage.transient();
+  const bool has_lost = disk_.corruption_confirmed() && !disk_.history().log_corruption.transient();
   if (log_is_sound && (rewritten_ || !has_lost)) {
-    disk_.WithdrawLogDamage(/*repaired=*/has_lost);
+    disk_.WithdrawLogCorruption(/*repaired=*/has_lost);
     StartScrubber();
     return true;
   }
-  const StateDamage::Finding finding = disk_.state_damage().finding();
+  const StateCorruption::Finding finding = disk_.state_corruption().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
   if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
   if (finding.kind <= Kind::kFiles) {
     COVER("repair.error_has_passed");
     trusts_files_ &= !wrong_bytes;
-    disk_.state_damage().Withdraw(finding.text);
+    disk_.state_corruption().Withdraw(finding.text);
     StartScrubber();
     return true;
   }
   // A stalled machine has dropped entries. A start replays them, so it needs a sound log.
-  if (disk_.log_damaged() && !log_is_sound) return false;
+  if (disk_.log_corrupt() && !log_is_sound) return false;
   COVER("repair.stall_has_passed");
   context_.process.Restart("repair: the state can be read again; kvd restarts");
   return true;
@@ -153,15 +154,15 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
 
 void SelfRepair::Confirm() {
   const repair::History& history = disk_.history();
-  replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
-  if (disk_.damage_confirmed()) return;
-  disk_.ConfirmDamage();
+  replica_->AllowRepair(!history.state_corruption.empty() && !history.suspect);
+  if (disk_.corruption_confirmed()) return;
+  disk_.ConfirmCorruption();
   // Without its directory the flush would stall the state, whose keys can still be exported.
   if (!FileExists(context_.env, disk_.Path("member")).value_or(true)) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
   // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
-  if (disk_.log_damaged() && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
+  if (disk_.log_corrupt() && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
     log_->ReleaseBuffers().IgnoreError();
 }
 
@@ -179,25 +180,26 @@ void SelfRepair::Survey() {
 
 void SelfRepair::Decide(Seen others) {
   using Action = repair::Decision::Action;
-  repair::Decision decision = repair::DecideRepair(
-      {.self = read_self_(),
-       .others = std::move(others),
-       .history = disk_.history(),
-       .votes = IsRunning(),
-       .readable = IsRunning() && machine_->store().IsTrusted(),
-       .discovers = context_.config.discovery.has_value(),
-       .missing_bytes = MissingBytes(),
-       .data_dir = disk_.storage().data_dir,
-       .backup_url = options_.backup_url,
-       .backup_key_file = options_.backup_key_file,
-       .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale,
-       .outage = disk_.recheck().outage()});
+  repair::Decision decision =
+      repair::DecideRepair({.self = read_self_(),
+                            .others = std::move(others),
+                            .history = disk_.history(),
+                            .votes = IsRunning(),
+                            .readable = IsRunning() && machine_->store().IsTrusted(),
+                            .discovers = context_.config.discovery.has_value(),
+                            .missing_bytes = MissingBytes(),
+                            .data_dir = disk_.storage().data_dir,
+                            .backup_url = options_.backup_url,
+                            .backup_key_file = options_.backup_key_file,
+                            .confirmed = disk_.corruption_confirmed() ||
+                                         disk_.identity().state == cluster::State::kStale,
+                            .outage = disk_.recheck().outage()});
   if (decision.next_step != health_.next_step())
     context_.Warn("damaged disk: " + decision.next_step);
   health_.set_next_step(std::move(decision.next_step));
   health_.set_needs_operator(decision.needs_operator);
   Publish();
-  if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
+  if (decision.action == Action::kGiveUpId) return disk_.EndAsCorrupt();
   if (decision.action != Action::kRewrite || rewritten_) return;
   rewritten_ = true;
   disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
@@ -215,10 +217,11 @@ uint64_t SelfRepair::MissingBytes() {
 
 void SelfRepair::Publish() {
   const repair::History& history = disk_.history();
-  const bool both = !history.log_damage.empty() && !history.state_damage.empty();
-  health_.set_damage(history.log_damage.text + (both ? "; " : "") + history.state_damage.text);
-  if (IsRunning() && history.damaged() &&
-      disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
+  const bool both = !history.log_corruption.empty() && !history.state_corruption.empty();
+  health_.set_damage(history.log_corruption.text + (both ? "; " : "") +
+                     history.state_corruption.text);
+  if (IsRunning() && history.corrupt() &&
+      disk_.state_corruption().kind() == StateCorruption::Kind::kStalled) {
     *health_.mutable_damage() +=
         fmt::format("; the member cannot apply any write after revision {}",
                     machine_->store().applied_state().revision);

@@ -60,7 +60,7 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
         "cluster={:x}; move {} away and add it as a new one with \"kvctl member add {}\"",
         identity.member_id, identity.cluster_id, config.storage.data_dir, config.member.name);
   }
-  if (state == State::kStale && !config.member.discovery && facts.history.log_damage.empty()) {
+  if (state == State::kStale && !config.member.discovery && facts.history.log_corruption.empty()) {
     if (identity.superseded_by != 0) {
       return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
                                 identity.cluster_id, identity.superseded_by,
@@ -163,7 +163,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   std::optional<MemberRecord> self;
   if (identity.initialized) {
     // Keep damaged data, because it may only appear to be empty.
-    if (!facts.holds || !facts.log_error.ok() || !facts.history.state_damage.empty())
+    if (!facts.holds || !facts.log_error.ok() || !facts.history.state_corruption.empty())
       return std::nullopt;
     const raft::Members members = cluster::MembersIn(*facts.holds);
     self = RecordOf(members, identity.member_id);
@@ -303,11 +303,11 @@ StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
     return {Step::kResume, reason};
   }
   repair::History history = facts.history;
-  if (!error.ok()) history.log_damage = DiskErrorReport::Of(error);
+  if (!error.ok()) history.log_corruption = DiskErrorReport::Of(error);
   history.UpdateSuspect(config.member.now());
   // After a fork, only an operator may give up the writes of this disk.
   const bool needs_operator = !config.member.discovery ||
-                              (history.suspect && !history.log_damage.empty()) ||
+                              (history.suspect && !history.log_corruption.empty()) ||
                               (forked && identity.state == State::kMember);
   if (!needs_operator)
     return {Step::kRejoin, who + " must not vote again, because this disk is damaged or outdated"};
@@ -319,11 +319,11 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
                          absl::Duration failing_for) {
   for (const absl::Status& error : {facts.log_error, facts.state_error}) {
     const bool runs = facts.identity.state == State::kMember;
-    if (runs && !error.ok() && !IsDamage(error)) return CannotUse(error, config);
+    if (runs && !error.ok() && !IsCorruption(error)) return CannotUse(error, config);
   }
-  const DiskErrorReport damage = IsDamage(facts.voting_error())
-                                     ? DiskErrorReport::Of(facts.voting_error())
-                                     : DiskErrorReport();
+  const DiskErrorReport corruption = IsCorruption(facts.voting_error())
+                                         ? DiskErrorReport::Of(facts.voting_error())
+                                         : DiskErrorReport();
   if (!facts.restore_error.ok() || (facts.restore && !IsLeftOver(*facts.restore, facts))) {
     for (const absl::Status& part :
          {facts.restore_error, facts.voting_error(), facts.state_error}) {
@@ -331,15 +331,15 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
     }
     return RefuseForGood(RestoreConflictMessage(config.storage.data_dir));
   }
-  if (!damage.empty() && failing_for < repair::TimeToConfirm(damage)) {
-    if (damage.transient()) return CannotUse(facts.voting_error(), config);
+  if (!corruption.empty() && failing_for < repair::TimeToConfirm(corruption)) {
+    if (corruption.transient()) return CannotUse(facts.voting_error(), config);
     return {.step = Step::kHalt,
             .reason = "the disk seems damaged, so kvd reads it again",
             .unreadable = true};
   }
   StartPlan plan = DecideWayOn(facts, config);
-  plan.damage_confirmed = !damage.empty();
-  plan.unreadable |= damage.transient();
+  plan.corruption_confirmed = !corruption.empty();
+  plan.unreadable |= corruption.transient();
   plan.removes_restore = plan.acts() && (facts.restore || facts.restore_interrupted);
   return plan;
 }

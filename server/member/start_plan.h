@@ -44,10 +44,11 @@ struct StartPlan {
   };
   Step step = Step::kRefuse;
   std::string reason;
-  int exit_status = 1;            // See main.cc.
-  bool damage_confirmed = false;  // The disk counts as STALE, although its identity is unchanged.
-  bool unreadable = false;        // The content of the disk is unknown.
-  bool removes_restore = false;   // Delete restore/ and restore.part/, which kvd has left.
+  int exit_status = 1;  // See main.cc.
+  bool corruption_confirmed =
+      false;                     // The disk counts as STALE, although its identity is unchanged.
+  bool unreadable = false;       // The content of the disk is unknown.
+  bool removes_restore = false;  // Delete restore/ and restore.part/, which kvd has left.
 
   bool acts() const { return step > Step::kAwaitSpace; }  // Otherwise no data may change.
   friend bool operator==(const StartPlan&, const StartPlan&) = default;

@@ -49,9 +49,9 @@ void Startup::Start() {
       disk_.recheck().Record(DiskErrorReport::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, options_, failing_for);
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
-  if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)
+  if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
-  const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
+  const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
   if (std::exchange(plan_, plan) != plan) Execute();
   if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
 }
@@ -220,7 +220,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .max_cluster_version = config.max_cluster_version,
                                     .cluster_exists = options_.bootstrap.cluster_exists,
                                     .backup = disk_.backup(),
-                                    .log_damaged = disk_.log_damaged(),
+                                    .log_corrupt = disk_.log_corrupt(),
                                     .asks_backup = MustAskBackup(options_.restore),
                                     .automatic_restore = facts_.automatic_restore.has_value(),
                                     .needs_backup = !options_.restore.from.empty()};

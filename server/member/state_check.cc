@@ -152,7 +152,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
 void StateCheck::Hash(Revision revision, Index index,
                       absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
   const std::weak_ptr<const Database> state = machine_.backend().database();
-  if (machine_.health() != raft::Health::kSound) return std::move(done)(DamagedMemberError());
+  if (machine_.health() != raft::Health::kHealthy) return std::move(done)(CorruptMemberError());
   const auto rest = index != 0 ? machine_.backend().StateAt(index)
                                : KvBackend::CheckedState{.revision = revision};
   const absl::StatusOr<View> view =
@@ -191,7 +191,7 @@ Task<> StateCheck::Run() {
   while (true) {
     co_await context_.Sleep(pause);
     // Each member first checks its own large values.
-    if (machine_.health() == raft::Health::kSound) {
+    if (machine_.health() == raft::Health::kHealthy) {
       const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
       co_await context_.AwaitOnLoop<bool>([&](auto done) {
         context_.work->Post([view = machine_.store().Latest().WithCancel(wanted),
@@ -206,7 +206,7 @@ Task<> StateCheck::Run() {
 }
 
 Task<absl::Duration> StateCheck::Compare() {
-  while (replica_.leading() && machine_.health() == raft::Health::kSound) {
+  while (replica_.leading() && machine_.health() == raft::Health::kHealthy) {
     // The members of an idle cluster are at one index anyway, and its log should not grow.
     Index index = machine_.applied().index;
     if (busy_) {
@@ -360,8 +360,8 @@ void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
   if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.backend().database()) return;
   if (verdict == Verdict::kConfirmed) return machine_.backend().ForgetSources(hashed_.lock().get());
   COVER("state_check.member_is_outvoted");
-  machine_.options().damage->Report(
-      StateDamage::Kind::kDiverged,
+  machine_.options().corruption->Report(
+      StateCorruption::Kind::kDiverged,
       {fmt::format("its data differs from that of a majority of the voters at revision {}",
                    hash.revision()),
        DiskErrorType::kCorrupt});

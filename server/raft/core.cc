@@ -535,7 +535,7 @@ void Core::RefreshStatus() {
   set(status_.successor, successor);
   set(status_.members_committed, committed);
   std::optional<RepairOffer> repair;
-  if (health_ != Health::kSound) {
+  if (health_ != Health::kHealthy) {
     repair = leader_ == 0 || IsLeader() ? RepairOffer::kNone : repair_offer_;
   }
   set(status_.repair, repair);

@@ -478,7 +478,7 @@ class Core {
   Term installing_term_ = 0;         // The term in which `installing_` was offered.
   bool snapshot_submitted_ = false;  // The snapshot was returned in Output::install.
 
-  Health health_ = Health::kSound;
+  Health health_ = Health::kHealthy;
   bool wants_repair_ = false;
   RepairOffer repair_offer_ = RepairOffer::kLater;  // The offer in the leader's last heartbeat.
   int leaderless_timeouts_ = 0;                     // Elections skipped because of corruption.

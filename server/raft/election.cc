@@ -17,7 +17,7 @@ void Core::PeerDown(MemberId peer) {
   COVER("raft.early_election");
   BecomeFollower(hard_state_.term, 0);
   // Retry for 2 * election_ticks. By then, voters that got no PeerDown have timed out too.
-  if (MayCampaign() && health_ == Health::kSound)
+  if (MayCampaign() && health_ == Health::kHealthy)
     early_election_ticks_ = 2 * options_.election_ticks;
   RefreshStatus();
 }
@@ -39,7 +39,7 @@ void Core::TickElection() {
   ResetElectionTimer();
   if (IsStartingUp()) return;
   const bool sits_out =
-      health_ != Health::kSound && leaderless_timeouts_ < kTimeoutsSkippedIfCorrupt;
+      health_ != Health::kHealthy && leaderless_timeouts_ < kTimeoutsSkippedIfCorrupt;
   if (sits_out) ++leaderless_timeouts_;
   if (MayCampaign() && !sits_out) {
     StartPreVote();

@@ -100,7 +100,7 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
 // still valid, because it contains only committed entries.
 void Core::On(MemberId from, SnapshotOffer& offer) {
   if (from == leader_) ResetElectionTimer();
-  if (IsLeader() || replacing_ || (health_ != Health::kSound && !wants_repair_)) {
+  if (IsLeader() || replacing_ || (health_ != Health::kHealthy && !wants_repair_)) {
     refused_snapshots_.push_back(std::move(offer));
     return;
   }

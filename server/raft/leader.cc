@@ -205,7 +205,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
     // A corrupt leader sends no snapshots, and a corrupt follower must wait its turn (RULE 102).
-    if (health_ != Health::kSound || follower.health != Health::kSound) return;
+    if (health_ != Health::kHealthy || follower.health != Health::kHealthy) return;
     COVER("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
     need_snapshot_.push_back(to);

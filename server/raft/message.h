@@ -84,8 +84,8 @@ using ReadRound = uint64_t;
 
 // The extent of corruption on a member's disk. Higher values are worse.
 enum class Health : uint8_t {
-  kSound = 0,
-  kDamaged = 1,  // The member still applies entries, but sends no snapshots.
+  kHealthy = 0,
+  kCorrupt = 1,  // The member still applies entries, but sends no snapshots.
   kStalled = 2,  // The member only stores entries and votes, until a snapshot replaces its state.
 };
 
@@ -107,7 +107,7 @@ struct Heartbeat {
 struct HeartbeatReply {
   ReadRound round = 0;  // The heartbeat's round, or 0 if the reply only reports a newer term.
   Flow flow = Flow::kOpen;
-  Health health = Health::kSound;
+  Health health = Health::kHealthy;
   bool wants_repair = false;
   Index paused_at = 0;  // The minimum index of a repair snapshot, or 0 if not paused.
   friend bool operator==(const HeartbeatReply&, const HeartbeatReply&) = default;

@@ -59,7 +59,7 @@ class Progress {
   bool fetching = false;     // Entries for the follower are being read from the backlog.
   bool catching_up = false;  // The follower still needs a snapshot or the backlog.
   bool may_probe = true;     // The next heartbeat reply may trigger an append (RULE 49).
-  Health health = Health::kSound;
+  Health health = Health::kHealthy;
   bool wants_repair = false;
   bool repair_requested = false;  // A repair snapshot was requested; SnapshotSent is pending.
   int repair_cooldown = 0;        // Ticks until the follower may get another repair snapshot.

@@ -20,7 +20,7 @@ void Core::SetHealth(Health health, bool wants_repair) {
   wants_repair_ = wants_repair;
   if (health_ == health) return;
   health_ = health;
-  if (health != Health::kSound) early_election_ticks_ = 0;
+  if (health != Health::kHealthy) early_election_ticks_ = 0;
   RefreshStatus();
 }
 
@@ -48,7 +48,7 @@ void Core::TickRepairs(Leader& leader) {
   MemberId next = 0;
   for (auto& [id, follower] : leader.followers) {
     if (follower.repair_cooldown > 0) --follower.repair_cooldown;
-    if (health_ != Health::kSound || !follower.wants_repair || !IsResponsive(follower)) continue;
+    if (health_ != Health::kHealthy || !follower.wants_repair || !IsResponsive(follower)) continue;
     if (id != leader.repairing && follower.repair_requested) continue;
     if (next == 0 || rank(id) > rank(next)) next = id;
   }
@@ -56,7 +56,7 @@ void Core::TickRepairs(Leader& leader) {
 }
 
 RepairOffer Core::OfferFor(MemberId follower) const {
-  if (health_ != Health::kSound) return RepairOffer::kNone;
+  if (health_ != Health::kHealthy) return RepairOffer::kNone;
   return std::get<Leader>(role_).repairing == follower ? RepairOffer::kNow : RepairOffer::kLater;
 }
 

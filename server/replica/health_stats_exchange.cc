@@ -114,7 +114,7 @@ std::string HealthStatsExchange::Serve(bool probe_disk) {
 void HealthStatsExchange::ProbeDisk() {
   const SyncMeter& meter = parts_.log.meter();
   const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kHealthStatsRound / 4;
-  if (idle && !stopping_ && parts_.core.health() == raft::Health::kSound) parts_.log.ProbeDisk();
+  if (idle && !stopping_ && parts_.core.health() == raft::Health::kHealthy) parts_.log.ProbeDisk();
 }
 
 HealthStats& HealthStatsExchange::Refresh() {
@@ -130,7 +130,7 @@ HealthStats& HealthStatsExchange::Refresh() {
   own.sync_age = parts_.log.meter().age();
   own.sync_pending = parts_.log.meter().pending();
   own.disk = parts_.board.disk();
-  own.available = !stopping_ && facts_.health == raft::Health::kSound && !behind_ &&
+  own.available = !stopping_ && facts_.health == raft::Health::kHealthy && !behind_ &&
                   !parts_.board.full_standby();
   return own;
 }
@@ -288,7 +288,7 @@ void HealthStatsExchange::TransferIfDue(MemberId just_answered) {
   if (parts_.core.TransferLeadership(transfer->to) != raft::TransferRefusal::kNone) return;
   if (!transfer->forced()) COVER("leadership.hand_over");
   if (transfer->cause == LeaderPolicy::Cause::kHungDisk) COVER("leadership.hung_disk");
-  if (transfer->cause == LeaderPolicy::Cause::kDamage) COVER("repair.leader_steps_aside");
+  if (transfer->cause == LeaderPolicy::Cause::kCorruption) COVER("repair.leader_steps_aside");
   policy_.OnTransferBegun(*transfer, facts_.now);
   transfer_reason_ = transfer->reason;
 }

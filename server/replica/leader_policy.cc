@@ -68,7 +68,7 @@ bool IsEligibleSuccessor(const raft::FollowerStatus& follower, LeaderPolicy::Cau
   }
   if (cause == LeaderPolicy::Cause::kRemoval) return facts.remaining.contains(follower.id);
   // A corrupt leader can still serve, so it only steps down for a healthier voter.
-  if (cause == LeaderPolicy::Cause::kDamage) {
+  if (cause == LeaderPolicy::Cause::kCorruption) {
     return IsConnected(follower) && follower.health && *follower.health < facts.health;
   }
   return true;
@@ -171,7 +171,8 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedCause(const Facts& fac
       !IsRoutineStall(hang, hung_rounds_, facts)) {
     return because(Cause::kHungDisk, "has a disk that hangs");
   }
-  if (facts.health != raft::Health::kSound) return because(Cause::kDamage, "has a damaged disk");
+  if (facts.health != raft::Health::kHealthy)
+    return because(Cause::kCorruption, "has a damaged disk");
   return std::nullopt;
 }
 
@@ -181,9 +182,9 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& 
   if (transfer->cause == forced_cause_ && facts.now < forced_retry_at_) return std::nullopt;
   // Health statistics may be a second old, so Raft's view of a follower outweighs its rank.
   const auto key = [&](const raft::FollowerStatus& follower) {
-    const int damage = static_cast<int>(follower.health.value_or(raft::Health::kSound));
+    const int corruption = static_cast<int>(follower.health.value_or(raft::Health::kHealthy));
     const bool caught_up = IsConnected(follower) && follower.match >= facts.commit;
-    return std::tuple(-damage, caught_up, RankOf(follower.id, facts), follower.match);
+    return std::tuple(-corruption, caught_up, RankOf(follower.id, facts), follower.match);
   };
   const raft::FollowerStatus* best = nullptr;
   for (const raft::FollowerStatus& follower : facts.followers) {

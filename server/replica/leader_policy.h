@@ -25,13 +25,13 @@ namespace kv {
 class LeaderPolicy {
  public:
   // In order of precedence.
-  enum class Cause : uint8_t { kShutdown, kRemoval, kHungDisk, kDamage, kSlow, kPriority };
+  enum class Cause : uint8_t { kShutdown, kRemoval, kHungDisk, kCorruption, kSlow, kPriority };
 
   struct Facts {
     absl::Duration now{};
     raft::Members members{};
     HealthStatsByMember health_stats{};  // Includes this member.
-    raft::Health health = raft::Health::kSound;
+    raft::Health health = raft::Health::kHealthy;
     bool shutting_down = false;
 
     // The remaining fields are set only on the leader.

@@ -232,7 +232,7 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
       proposals_->Add(std::move(posted));
     });
   };
-  if (parts_.machine->health() == raft::Health::kSound) return add(proposal);
+  if (parts_.machine->health() == raft::Health::kHealthy) return add(proposal);
   // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. Once
   // committed, it would block all later commands if no member is healthy.
   std::string command_copy = proposal.command;
@@ -260,10 +260,10 @@ void Replica::Commit(std::string command, absl::Duration timeout, ProposalDone d
 
 absl::Status Replica::CheckApplies() const {
   const raft::Health health = parts_.machine->health();
-  if (health == raft::Health::kSound) return absl::OkStatus();
+  if (health == raft::Health::kHealthy) return absl::OkStatus();
   const bool repair_offered =
       board_->Get().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
-  if (repair_offered || health == raft::Health::kStalled) return DamagedMemberError();
+  if (repair_offered || health == raft::Health::kStalled) return CorruptMemberError();
   return absl::OkStatus();
 }
 
@@ -415,8 +415,8 @@ void Replica::ReportCommitted() {
 
 void Replica::ReportHealth() {
   const raft::Health state = parts_.machine->health();
-  const raft::Health log = log_damaged_ ? raft::Health::kDamaged : raft::Health::kSound;
-  core_.SetHealth(std::max(state, log), state != raft::Health::kSound && repair_allowed_);
+  const raft::Health log = log_corrupt_ ? raft::Health::kCorrupt : raft::Health::kHealthy;
+  core_.SetHealth(std::max(state, log), state != raft::Health::kHealthy && repair_allowed_);
 }
 
 void Replica::RecordBaseMembers() {

@@ -126,7 +126,7 @@ class Replica {
   // Sets whether to ask the leader for a repair when the state machine reports corruption.
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // A member with corrupt log files avoids becoming or staying the leader.
-  void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
+  void SetLogCorrupt(bool corrupt) { log_corrupt_ = corrupt; }
   // These two values are sent to the other members with the health statistics.
   void SetFullStandby(bool full) { board_->PublishFullStandby(full); }
   void SetDiskSpace(DiskSpace disk) { board_->PublishDisk(disk); }
@@ -221,7 +221,7 @@ class Replica {
   // Any thread may use these fields.
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> repair_allowed_ = false;
-  std::atomic<bool> log_damaged_ = false;
+  std::atomic<bool> log_corrupt_ = false;
   Inflight inflight_proposals_;
   Inflight inflight_reads_;
   LoopProgress log_progress_;                 // The id of the last durable write.

@@ -47,8 +47,8 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
 }
 
 // The error for a request that a corrupt member cannot serve. Clients may try another member.
-inline absl::Status DamagedMemberError() {
-  return kTryAnotherMemberTag.AddTo(ToStatus(api::Error::kDamagedMember));
+inline absl::Status CorruptMemberError() {
+  return kTryAnotherMemberTag.AddTo(ToStatus(api::Error::kCorruptMember));
 }
 
 // From this cluster version on, a member applies entries without waiting for its own disk. 0.3.0

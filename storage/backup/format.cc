@@ -120,7 +120,7 @@ std::string BackupHead::Encode() const {
   PutU64(bytes, landmark);
   PutPoint(bytes, first);
   PutU64(bytes, promised);
-  PutBytes(bytes, fmt::format("{}", fmt::join(damaged, " ")));
+  PutBytes(bytes, fmt::format("{}", fmt::join(corrupt, " ")));
   if (!relations) return bytes;
   PutSourceClusters(bytes, relations->sources);
   PutU8(bytes, static_cast<uint8_t>(relations->seen.size()));
@@ -141,7 +141,7 @@ std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
                   .landmark = reader.U64(),
                   .first = ReadPoint(reader),
                   .promised = reader.U64()};
-  if (const auto names = reader.Bytes(); !names.empty()) head.damaged = Split(names, ' ');
+  if (const auto names = reader.Bytes(); !names.empty()) head.corrupt = Split(names, ' ');
   if (!reader.rest().empty()) {
     Relations& relations = head.relations.emplace();
     relations.sources = ReadSourceClusters(reader);

@@ -107,7 +107,7 @@ struct BackupHead {
   Point first = {};       // All states from here through `restorable` can be restored.
   Index promised = 0;     // The first log index that the retention period requires.
   // Names of objects that look fine in a listing but were found damaged. May be incomplete.
-  std::vector<std::string> damaged = {};
+  std::vector<std::string> corrupt = {};
   std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.
 
   bool HasRetentionGap() const { return first.index > promised; }

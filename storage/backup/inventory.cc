@@ -9,7 +9,7 @@
 namespace kv::backup {
 namespace {
 
-constexpr size_t kDamagedNamesMax = 16;  // Limits BackupHead::damaged, to keep `head` small.
+constexpr size_t kCorruptNamesMax = 16;  // Limits BackupHead::corrupt, to keep `head` small.
 constexpr uint64_t kScrubBytes = uint64_t{32} << 20;
 constexpr uint64_t kScrubSegments = 128;
 
@@ -18,19 +18,19 @@ struct Inspector {
   absl::StatusOr<bool> IsUsable(const absl::Status& read) {
     if (read.ok() || (options.without_key && NeedsOtherKey(read))) return true;
     if (!IsUnreadable(read)) return read;
-    if (result.damage.size() < kDamagedNamesMax) result.damage.emplace_back(Message(read));
+    if (result.corruption.size() < kCorruptNamesMax) result.corruption.emplace_back(Message(read));
     return false;
   }
-  bool IsKnownDamaged(const std::string& name) const {
-    return std::ranges::count(options.head.damaged, name) > 0;
+  bool IsKnownCorrupt(const std::string& name) const {
+    return std::ranges::count(options.head.corrupt, name) > 0;
   }
-  absl::Status CheckNotDamaged(const std::string& name) {
-    if (!IsKnownDamaged(name)) return absl::OkStatus();
-    if (std::ranges::count(result.damaged, name) == 0) result.damaged.push_back(name);
-    return DamagedObject(repository.UrlOf(name), "has failed a verification");
+  absl::Status CheckNotCorrupt(const std::string& name) {
+    if (!IsKnownCorrupt(name)) return absl::OkStatus();
+    if (std::ranges::count(result.corrupt, name) == 0) result.corrupt.push_back(name);
+    return CorruptObject(repository.UrlOf(name), "has failed a verification");
   }
   bool WasRepaired(const std::string& name, const ManifestEntry& file) const {
-    if (!IsKnownDamaged(name) || std::ranges::count(result.damaged, name) > 0) return false;
+    if (!IsKnownCorrupt(name) || std::ranges::count(result.corrupt, name) > 0) return false;
     uint32_t crc32c = 0;
     const auto add = [&crc32c](std::string_view piece) {
       crc32c = Crc32c(piece, crc32c);
@@ -40,20 +40,20 @@ struct Inspector {
   }
 
   absl::Status CheckBase(const Base& base) {
-    RETURN_IF_ERROR(CheckNotDamaged(base.Name()));
+    RETURN_IF_ERROR(CheckNotCorrupt(base.Name()));
     ASSIGN_OR_RETURN(BaseManifest manifest, repository.ReadManifest(base));
     options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
     RETURN_IF_ERROR(repository.CheckFiles(manifest, result.files));
     for (size_t i = 0; i < manifest.objects.size(); ++i) {
       const std::string name = kFilesFolder + manifest.objects[i];
-      if (!WasRepaired(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
+      if (!WasRepaired(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotCorrupt(name));
     }
     result.newest = std::move(manifest);
     return absl::OkStatus();
   }
 
   absl::Status CheckSegment(const Segment& segment) {
-    if (options.without_key) RETURN_IF_ERROR(CheckNotDamaged(segment.Name()));
+    if (options.without_key) RETURN_IF_ERROR(CheckNotCorrupt(segment.Name()));
     ASSIGN_OR_RETURN(const std::string bytes, repository.ReadSegment(segment));
     std::string_view rest = bytes;
     while (const auto entry = TakeEntry(rest))
@@ -77,9 +77,9 @@ struct Inspector {
         scrubbed += std::max(one.stored_bytes, kScrubBytes / kScrubSegments);
         result.scrub_next = i > 0 ? one.to.index - 1 : UINT64_MAX;
       }
-      if (!looks_intact || scrubs || IsKnownDamaged(one.Name())) {
+      if (!looks_intact || scrubs || IsKnownCorrupt(one.Name())) {
         ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckSegment(one)));
-        if (!usable && looks_intact) result.damaged.push_back(one.Name());
+        if (!usable && looks_intact) result.corrupt.push_back(one.Name());
         if (!usable) continue;
       }
       result.segments.push_back(one);
@@ -101,14 +101,14 @@ struct Inspector {
       result.bases.push_back(base);
       oldest = std::min(oldest, base.at.index);
     }
-    std::ranges::reverse(result.damaged);  // Newest first, because the list is truncated below.
+    std::ranges::reverse(result.corrupt);  // Newest first, because the list is truncated below.
     for (const Verification& one : verifications) {
       if (std::ranges::none_of(result.bases, std::bind_front(&Verification::IsOf, one))) continue;
       ASSIGN_OR_RETURN(const bool usable, IsUsable(repository.Authenticate(one.Name())));
       if (usable) result.verifications.push_back(one);
     }
     if (!result.bases.empty()) RETURN_IF_ERROR(AddSegments(oldest));
-    result.damaged.resize(std::min(result.damaged.size(), kDamagedNamesMax));
+    result.corrupt.resize(std::min(result.corrupt.size(), kCorruptNamesMax));
     return std::move(result);
   }
 

@@ -2,7 +2,7 @@
 //
 // Anyone with access to the store can forge a name, so the inventory authenticates every manifest
 // and verification, and every segment that doesn't line up with its neighbors. For other objects it
-// checks only the size, except that it rereads the files and segments in BackupHead::damaged.
+// checks only the size, except that it rereads the files and segments in BackupHead::corrupt.
 #pragma once
 
 #include <functional>
@@ -22,9 +22,9 @@ struct Inventory {
   std::vector<Verification> verifications;
   BaseManifest newest;  // The manifest of the last usable base.
 
-  std::vector<std::string> damage;   // A message for each of the first few unusable objects.
-  std::vector<std::string> damaged;  // The new value of BackupHead::damaged.
-  Index scrub_next = UINT64_MAX;     // The next value of InventoryOptions::scrub_from.
+  std::vector<std::string> corruption;  // A message for each of the first few unusable objects.
+  std::vector<std::string> corrupt;     // The new value of BackupHead::corrupt.
+  Index scrub_next = UINT64_MAX;        // The next value of InventoryOptions::scrub_from.
 };
 
 struct InventoryOptions {

@@ -134,7 +134,7 @@ absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
                                                .without_key = !has_key_}));
   bases_ = inventory.bases;
   segments_ = inventory.segments;
-  if (bases_.empty() && !inventory.damage.empty()) why_no_base_ = inventory.damage.front();
+  if (bases_.empty() && !inventory.corruption.empty()) why_no_base_ = inventory.corruption.front();
   return inventory;
 }
 
@@ -147,15 +147,15 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
   const auto has_name = [&name](const auto& object) { return object.Name() == name; };
   std::erase_if(bases_, has_name);
   std::erase_if(segments_, has_name);
-  damage_.emplace_back(Message(error));
-  first_damage_.Update(kDamagedObjectTag.IsOn(error)
-                           ? error
-                           : kDamagedObjectTag.AddTo(error, repository_.UrlOf(name)));
+  corruption_.emplace_back(Message(error));
+  first_corruption_.Update(kCorruptObjectTag.IsOn(error)
+                               ? error
+                               : kCorruptObjectTag.AddTo(error, repository_.UrlOf(name)));
   return error;
 }
 
 absl::Status Planner::OutOfRange(const std::string& why) const {
-  std::vector<std::string> parts = damage_;
+  std::vector<std::string> parts = corruption_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases may share an error.
   if (!ignored_.empty()) parts.push_back(ignored_.front());
   if (!why_no_base_.empty()) parts.push_back(why_no_base_);
@@ -189,7 +189,7 @@ absl::Status Planner::CheckComplete() const {
   const Index end = chains.back().end.index;
   Index missing = head_result_.head->last.index;
   if (end >= missing) return absl::OkStatus();
-  if (!damage_.empty()) return OutOfRange("");
+  if (!corruption_.empty()) return OutOfRange("");
   for (const Segment& segment : segments_) {
     if (segment.to.index > end) missing = std::min(missing, segment.from.index);
   }
@@ -289,9 +289,9 @@ absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
 
 absl::StatusOr<Plan> Planner::Choose(const Target& target) {
   while (true) {
-    const size_t damaged = damage_.size();
+    const size_t corrupt = corruption_.size();
     absl::StatusOr<Plan> plan = TryToChoose(target);
-    if (damage_.size() != damaged) continue;
+    if (corruption_.size() != corrupt) continue;
     if (!absl::IsOutOfRange(plan.status()) || !has_key_) return plan;
     // Forged object names may have misled the planner. Retry with only the usable objects.
     Planner inspected = *this;

@@ -39,7 +39,7 @@ class Planner {
   static absl::StatusOr<Planner> Open(const Repository& repository);  // Lists the objects.
 
   // Takes an inventory and excludes unusable objects from later plans, without adding them to
-  // damage(). If the key is missing, it checks only names and sizes.
+  // corruption(). If the key is missing, it checks only names and sizes.
   absl::StatusOr<Inventory> Inspect(Index scrub_from = 0);
 
   const std::optional<BackupHead>& head() const { return head_result_.head; }
@@ -55,8 +55,12 @@ class Planner {
   // Tells the planner that reading this base or segment has failed. If the object is damaged, later
   // plans avoid it. Returns `error`.
   absl::Status Avoid(const std::string& name, absl::Status error);
-  const std::vector<std::string>& damage() const { return damage_; }  // One message per object.
-  const absl::Status& first_damage() const { return first_damage_; }  // It has kDamagedObjectTag.
+  const std::vector<std::string>& corruption() const {
+    return corruption_;
+  }  // One message per object.
+  const absl::Status& first_corruption() const {
+    return first_corruption_;
+  }  // It has kCorruptObjectTag.
   // Messages about the first few unreadable objects that were ignored because they may be forged.
   const std::vector<std::string>& ignored() const { return ignored_; }
 
@@ -77,8 +81,8 @@ class Planner {
   bool has_key_ = false;  // Whether the keyring authenticates the `head` object or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
-  std::vector<std::string> damage_;
-  absl::Status first_damage_;
+  std::vector<std::string> corruption_;
+  absl::Status first_corruption_;
   std::vector<std::string> ignored_;
   std::string why_no_base_;  // Set if Inspect has rejected every base.
 };

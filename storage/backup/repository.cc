@@ -38,7 +38,7 @@ bool AgreeWithName(std::string_view entries, const Segment& segment) {
 }
 
 bool IsForged(const Repository& repository) {
-  const auto are_damaged = [&repository](const auto& listed) {
+  const auto are_corrupt = [&repository](const auto& listed) {
     constexpr int kObjectsRead = 64;
     return listed.ok() &&
            std::ranges::all_of(*listed | std::views::reverse | std::views::take(kObjectsRead),
@@ -47,8 +47,8 @@ bool IsForged(const Repository& repository) {
                                });
   };
   const absl::StatusOr<Repository::HeadResult> found = repository.ReadHead();
-  return found.ok() && !found->head && are_damaged(repository.ListBases()) &&
-         are_damaged(repository.ListSegments(0));
+  return found.ok() && !found->head && are_corrupt(repository.ListBases()) &&
+         are_corrupt(repository.ListSegments(0));
 }
 
 }  // namespace
@@ -131,10 +131,10 @@ absl::Status Repository::Put(const std::string& name, std::string content) const
 absl::Status Repository::GetStored(const std::string& name, const ObjectStore::Sink& sink) const {
   const absl::Status status = store_->Get(folder_ + name, sink);
   if (kColdStorageTag.IsOn(status)) {
-    return DamagedObject(UrlOf(name),
+    return CorruptObject(UrlOf(name),
                          "is in cold storage; check the lifecycle rules of the bucket");
   }
-  return absl::IsNotFound(status) ? DamagedObject(UrlOf(name), "is missing") : status;
+  return absl::IsNotFound(status) ? CorruptObject(UrlOf(name), "is missing") : status;
 }
 absl::Status Repository::Get(const std::string& name, const ObjectStore::Sink& content) const {
   return keys_.Open(folder_ + name, UrlOf(name),
@@ -144,7 +144,7 @@ absl::Status Repository::Get(const std::string& name, const ObjectStore::Sink& c
 ObjectStore::Sink Repository::AppendTo(std::string& bytes, size_t bytes_max,
                                        const std::string& name) const {
   return [this, &bytes, bytes_max, name](std::string_view piece) {
-    if (bytes.size() + piece.size() > bytes_max) return DamagedObject(UrlOf(name), "is too large");
+    if (bytes.size() + piece.size() > bytes_max) return CorruptObject(UrlOf(name), "is too large");
     bytes += piece;
     return absl::OkStatus();
   };
@@ -174,7 +174,7 @@ absl::StatusOr<Repository::HeadResult> Repository::ReadHead() const {
   const auto head = body.U64() == cluster_id_ ? BackupHead::Decode(body.rest()) : std::nullopt;
   if (!head)
     return HeadResult{std::nullopt,
-                      DamagedObject(url,
+                      CorruptObject(url,
                                     "is damaged, foreign, or of another kvd release (for a backup "
                                     "from before 0.3.0, go through kvd 0.3.0 first)")};
   const absl::Status authentic = keys_.Open(
@@ -202,7 +202,7 @@ absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) cons
   std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
   if (ZSTD_decompress(entries.data(), entries.size(), packed.data(), packed.size()) != bytes ||
       !AgreeWithName(entries, segment)) {
-    return DamagedObject(UrlOf(name), "does not have the log entries that its name promises");
+    return CorruptObject(UrlOf(name), "does not have the log entries that its name promises");
   }
   return entries;
 }
@@ -213,7 +213,7 @@ absl::StatusOr<BaseManifest> Repository::ReadManifest(const Base& base) const {
   RETURN_IF_ERROR(Get(name, AppendTo(bytes, kManifestBytesMax, name)));
   std::optional<BaseManifest> manifest = BaseManifest::Decode(bytes);
   if (!manifest) {
-    return DamagedObject(UrlOf(name),
+    return CorruptObject(UrlOf(name),
                          "is not a valid manifest; if a release before 0.3.0 wrote it, restore it "
                          "with kvd 0.3.0 first");
   }
@@ -274,7 +274,7 @@ absl::Status Repository::CheckFiles(const BaseManifest& manifest, const Files& f
     const auto file = files.find(manifest.objects[i]);
     const uint64_t bytes = Keyring::SealedBytes(manifest.snapshot.files[i].bytes);
     if (file != files.end() && file->second == bytes) continue;
-    return DamagedObject(UrlOf(kFilesFolder + manifest.objects[i]),
+    return CorruptObject(UrlOf(kFilesFolder + manifest.objects[i]),
                          file == files.end()
                              ? "is missing"
                              : fmt::format("has {} bytes instead of {}", file->second, bytes));

@@ -12,9 +12,9 @@ namespace {
 
 absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const Base& base,
                                            const Repository::Files& files,
-                                           const std::vector<std::string>& damaged) {
-  if (std::ranges::count(damaged, base.Name()) > 0) {
-    return DamagedObject(repository.UrlOf(base.Name()), "has failed a verification");
+                                           const std::vector<std::string>& corrupt) {
+  if (std::ranges::count(corrupt, base.Name()) > 0) {
+    return CorruptObject(repository.UrlOf(base.Name()), "has failed a verification");
   }
   ASSIGN_OR_RETURN(const BaseManifest manifest, repository.ReadManifest(base));
   RETURN_IF_ERROR(repository.CheckFiles(manifest, files));
@@ -22,9 +22,9 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
   RestorableEnd end{
       .at = base.at, .term = manifest.snapshot.position.term, .ancestors = manifest.ancestors};
   end.base = {base.at.index, end.term, 0, manifest.landmark};
-  std::erase_if(segments, [&damaged](const Segment& one) {
+  std::erase_if(segments, [&corrupt](const Segment& one) {
     return one.stored_bytes <= Keyring::SealedBytes(0) ||
-           std::ranges::count(damaged, one.Name()) > 0;
+           std::ranges::count(corrupt, one.Name()) > 0;
   });
   while (true) {
     const Chain chain = FindChains({base}, segments, Point()).front();
@@ -55,10 +55,10 @@ absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository) {
   ASSIGN_OR_RETURN(const Repository::Files files, repository.ListFiles());
   std::ranges::sort(bases, std::greater(),
                     [](const Base& base) { return std::pair(base.at.index, base.serial); });
-  absl::StatusOr<RestorableEnd> end = DamagedObject(repository.UrlOf(kBasesFolder), "has no base");
+  absl::StatusOr<RestorableEnd> end = CorruptObject(repository.UrlOf(kBasesFolder), "has no base");
   for (const Base& base : bases) {
     end = FindEndAfter(repository, base, files,
-                       found.authentic.ok() ? found.head->damaged : std::vector<std::string>());
+                       found.authentic.ok() ? found.head->corrupt : std::vector<std::string>());
     if (!IsUnreadable(end.status())) break;
   }
   if (end.ok()) {

@@ -49,8 +49,8 @@ absl::Status OtherKeyError(std::string_view url, std::string_view how) {
 
 bool NeedsOtherKey(const absl::Status& status) { return kOtherKeyTag.IsOn(status); }
 
-absl::Status DamagedObject(std::string_view url, std::string_view how) {
-  return kDamagedObjectTag.AddTo(DataLoss("the object {} {}", url, how), std::string(url));
+absl::Status CorruptObject(std::string_view url, std::string_view how) {
+  return kCorruptObjectTag.AddTo(DataLoss("the object {} {}", url, how), std::string(url));
 }
 
 Keyring::Keyring() : keys_{{std::string(kNoKey), std::string(crypto_kdf_KEYBYTES, '\0')}} {
@@ -118,7 +118,7 @@ absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
                                                std::string_view url) const {
   const absl::StatusOr<Record> record = DecodeRecord(header, kSealKind, url);
   if (!record.ok()) {
-    return DamagedObject(url, "has an unknown header: it is damaged, foreign, or of a newer kvd");
+    return CorruptObject(url, "has an unknown header: it is damaged, foreign, or of a newer kvd");
   }
   const auto key = std::ranges::find(keys_, record->body, &SecretKey::id);
   if (key != keys_.end()) return &*key;
@@ -146,7 +146,7 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
     if (crypto_secretstream_xchacha20poly1305_pull(&*state, Out(plain), nullptr, &tag, In(block),
                                                    block.size(), In(name), name.size()) != 0 ||
         tag != expected_tag) {
-      return DamagedObject(url, "is damaged: it was changed, cut off, or copied from another name");
+      return CorruptObject(url, "is damaged: it was changed, cut off, or copied from another name");
     }
     return content(plain);
   };
@@ -168,7 +168,7 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
     }
   };
   RETURN_IF_ERROR(read(take));
-  if (!state || block.size() < kTagBytes) return DamagedObject(url, "is cut off");
+  if (!state || block.size() < kTagBytes) return CorruptObject(url, "is cut off");
   return open_block(kLastBlock);
 }
 

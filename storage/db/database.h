@@ -134,7 +134,7 @@ class DatabaseView {
     return absl::UnimplementedError("this view has no files");
   }
   // Passes an invalid row, which file checksums can't detect, to DatabaseOptions::on_corruption.
-  virtual void ReportDamage(const absl::Status& /*error*/) const {}
+  virtual void ReportCorruption(const absl::Status& /*error*/) const {}
 };
 
 // Whether `name` is an SST or blob file. These files are immutable.
@@ -252,7 +252,7 @@ struct DatabaseOptions {
   std::function<void(const absl::Status&)> on_background_error;
   // Called from any thread, whenever an operation or a compaction of the open database finds a
   // corrupt, missing or unreadable file. The error is DataLoss and names the file. Must not block.
-  std::function<void(const absl::Status&)> on_damage = nullptr;
+  std::function<void(const absl::Status&)> on_corruption = nullptr;
 };
 
 // Opens the RocksDB database in the directory `path`. Its files are accessed through `env`:

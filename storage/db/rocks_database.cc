@@ -340,17 +340,18 @@ struct OpenDatabase {
     CheckFiles([&](const std::string& name) { return all || mentions(name); }).IgnoreError();
   }
   absl::Status Report(const absl::Status& error) const {
-    if (absl::IsDataLoss(error) && configured.on_damage && !closed) configured.on_damage(error);
+    if (absl::IsDataLoss(error) && configured.on_corruption && !closed)
+      configured.on_corruption(error);
     return error;
   }
 
   absl::Status ConvertStatus(const rocksdb::Status& status, std::string_view action) const {
     if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
-    if (ShowsDamage(status)) {
+    if (ShowsCorruption(status)) {
       std::string text = ErrorText(status);
       if (text.find(path) == text.npos)
         text += "; the last file read was " + FileLedger::LastRead();
-      return Report(DamagedFile("the database " + path, text, TypeOfRocksError(status)));
+      return Report(CorruptFile("the database " + path, text, TypeOfRocksError(status)));
     }
     return FromRocks(status, fmt::format("cannot {} the database {}", action, path));
   }
@@ -373,13 +374,13 @@ class BackgroundErrors : public rocksdb::EventListener {
       : open_(open), report_(std::move(report)) {}
 
   void OnCompactionCompleted(rocksdb::DB*, const rocksdb::CompactionJobInfo& job) override {
-    if (ShowsDamage(job.status)) open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
+    if (ShowsCorruption(job.status)) open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
   }
 
   void OnBackgroundError(rocksdb::BackgroundErrorReason reason, rocksdb::Status* error) override {
     // Ignore a flush that the shutdown interrupted, because the Raft log still has the data.
     if (error->IsShutdownInProgress()) return;
-    if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsDamage(*error)) {
+    if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsCorruption(*error)) {
       open_.compaction_failed = true;
       open_.ConvertStatus(*error, "compact").IgnoreError();
       *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
@@ -674,7 +675,7 @@ class RocksView : public DatabaseView {
   absl::Status WithRocks(const ReadRocks& read) const override {
     return read(*pinned_->database->db, pinned_->ReadOptions());
   }
-  void ReportDamage(const absl::Status& error) const override {
+  void ReportCorruption(const absl::Status& error) const override {
     pinned_->database->Report(error).IgnoreError();
   }
 
@@ -817,7 +818,7 @@ class RocksDatabase : public Database {
     DatabaseOptions options;
     options.write_ahead_log = false;
     options.read_only = true;
-    options.on_damage = [weak = std::weak_ptr(open_)](const absl::Status& error) {
+    options.on_corruption = [weak = std::weak_ptr(open_)](const absl::Status& error) {
       if (const auto original = weak.lock()) original->CheckSourceFiles(error);
     };
     auto copy = std::make_shared<OpenDatabase>(env_, path, options);
@@ -924,7 +925,7 @@ class RocksDatabase : public Database {
     ASSIGN_OR_RETURN(const std::string tail,
                      reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
     if (tail == file.tail && !file.was_truncated) return absl::OkStatus();
-    return DamagedFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
+    return CorruptFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
   }
 
   bool CanCompact() const {
@@ -953,7 +954,7 @@ class RocksDatabase : public Database {
         options, family, {newest_first.back().name}, files.levels.back().level);
     // Ignore these two errors: they mean that an automatic compaction has taken the file.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
-    if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();
+    if (ShowsCorruption(status) && open_->compaction_failed) return absl::OkStatus();
     return open_->ConvertStatus(status, "compact");
   }
 
@@ -1006,8 +1007,8 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
         "the database {} was written by a newer release; start that release, or a newer one ({})",
         path, text);
   }
-  if (ShowsDamage(status) || unknown_format || mentions("Column family not found")) {
-    return DamagedFile("the database " + path, text, type);
+  if (ShowsCorruption(status) || unknown_format || mentions("Column family not found")) {
+    return CorruptFile("the database " + path, text, type);
   }
   return FromRocks(
       status,
@@ -1087,7 +1088,7 @@ absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
   for (const std::string& name : names) {
     if (!described.contains(name)) {
       // Only a closed database, which has IDENTITY, may have obsolete files. A checkpoint may not.
-      if (!has("IDENTITY")) return DamagedFile("the MANIFEST of " + path, "it lacks " + name);
+      if (!has("IDENTITY")) return CorruptFile("the MANIFEST of " + path, "it lacks " + name);
       ASSIGN_OR_RETURN(described[name], MeasureFile(env, path, name));
     }
     files.push_back(described[name]);

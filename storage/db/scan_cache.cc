@@ -165,7 +165,9 @@ class CachedView final : public DatabaseView {
     if (scans_ <= kUncachedScans) return data_->Scan(lower, upper);
     return DatabaseView::Scan(lower, upper);
   }
-  void ReportDamage(const absl::Status& error) const override { data_->ReportDamage(error); }
+  void ReportCorruption(const absl::Status& error) const override {
+    data_->ReportCorruption(error);
+  }
 
  private:
   const std::shared_ptr<const DatabaseView> data_;

@@ -17,14 +17,15 @@ namespace {
 constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
 
 absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) {
-  if (status.IsPathNotFound() || status.IsNotFound()) return DamagedFile(path, "it is missing");
-  if (ShowsDamage(status)) return DamagedFile(path, ErrorText(status), TypeOfRocksError(status));
+  if (status.IsPathNotFound() || status.IsNotFound()) return CorruptFile(path, "it is missing");
+  if (ShowsCorruption(status))
+    return CorruptFile(path, ErrorText(status), TypeOfRocksError(status));
   return FromRocks(status, "cannot read " + path);
 }
 
 }  // namespace
 
-absl::Status DamagedFile(const std::string& path, std::string_view how, DiskErrorType type) {
+absl::Status CorruptFile(const std::string& path, std::string_view how, DiskErrorType type) {
   return DiskError(DataLoss("{} is damaged: {}", path, how), type);
 }
 
@@ -34,7 +35,7 @@ absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
   uint64_t bytes = 0;
   RETURN_IF_ERROR(ReadFailed(path, env->GetFileSize(path, &bytes)));
   if (bytes == file.bytes || (file.grows && bytes > file.bytes)) return absl::OkStatus();
-  return DamagedFile(path, fmt::format("it has {} bytes instead of {}", bytes, file.bytes));
+  return CorruptFile(path, fmt::format("it has {} bytes instead of {}", bytes, file.bytes));
 }
 
 absl::StatusOr<ExpectedFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
@@ -72,7 +73,7 @@ absl::StatusOr<std::string> CheckedFile::Next() {
   offset_ += bytes;
   crc32c_ = Crc32c(*piece, crc32c_);
   if (offset_ < file_.bytes || crc32c_ == file_.crc32c.value_or(crc32c_)) return piece;
-  return DamagedFile(
+  return CorruptFile(
       path_, fmt::format("it has the checksum {:08x} instead of {:08x}", crc32c_, *file_.crc32c));
 }
 
@@ -100,7 +101,7 @@ absl::StatusOr<std::string> CheckedFile::ReadUnchecked(uint64_t offset, size_t b
   RETURN_IF_ERROR(ReadFailed(
       path_, handle_->Read(offset, (bytes + unit - 1) / unit * unit, {}, &read, start, nullptr)));
   if (read.size() < bytes) {
-    return DamagedFile(path_, fmt::format("it has fewer than {} bytes", offset + bytes));
+    return CorruptFile(path_, fmt::format("it has fewer than {} bytes", offset + bytes));
   }
   if (read.data() != buffer.data()) buffer.assign(read.data(), bytes);
   buffer.resize(bytes);

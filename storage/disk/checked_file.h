@@ -29,7 +29,7 @@ struct ExpectedFile {
   bool grows = false;  // If true, the file may be longer than `bytes`; the rest is unchecked.
 };
 
-absl::Status DamagedFile(const std::string& path, std::string_view how,
+absl::Status CorruptFile(const std::string& path, std::string_view how,
                          DiskErrorType type = DiskErrorType::kCorrupt);
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
                            const ExpectedFile& file);

@@ -59,7 +59,7 @@ absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
 }  // namespace
 
 // Matches on the text, because RocksDB drops errno and reports some failed syscalls as corruption.
-bool ShowsDamage(const rocksdb::Status& status) {
+bool ShowsCorruption(const rocksdb::Status& status) {
   if (status.ok()) return false;
   const std::string text = status.ToString();
   const auto contains = [&text](const char* words) { return text.find(words) != text.npos; };
@@ -90,7 +90,7 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   absl::StatusCode code = absl::StatusCode::kUnavailable;
   if (status.IsNotFound() || status.IsPathNotFound()) {
     code = absl::StatusCode::kNotFound;
-  } else if (ShowsDamage(status)) {
+  } else if (ShowsCorruption(status)) {
     code = absl::StatusCode::kDataLoss;
   } else if (status.IsNoSpace()) {
     return DiskError(

@@ -36,7 +36,7 @@ inline constexpr std::string_view kReplaceMemberStep =
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
 // Whether an error on a file that must exist means that it is corrupt, missing or unreadable.
 // Running out of descriptors, memory or space doesn't count, and neither does a permission error.
-bool ShowsDamage(const rocksdb::Status& status);
+bool ShowsCorruption(const rocksdb::Status& status);
 // Evicts the files in `directory` from the page cache (best effort), so that reads hit the disk.
 void DropFromPageCache(rocksdb::Env* env, const std::string& directory);
 

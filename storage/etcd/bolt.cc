@@ -135,7 +135,7 @@ absl::StatusOr<bool> BoltReader::FindMeta(uint64_t file_bytes) {
     if (!meta || (at != 0 && at != meta->page_bytes)) continue;
     if (!newest || meta->transaction > newest->transaction) newest = meta;
   }
-  if (!newest && has_magic) return Damaged("neither this meta page nor the next one is valid");
+  if (!newest && has_magic) return Corrupt("neither this meta page nor the next one is valid");
   if (!newest) return false;
   page_bytes_ = newest->page_bytes;
   pages_ = newest->pages;
@@ -148,11 +148,11 @@ absl::StatusOr<std::string> BoltReader::Read(uint64_t offset, uint64_t bytes) co
   rocksdb::Slice read;
   const rocksdb::Status status = file_->Read(offset, bytes, &read, buffer.data());
   if (!status.ok()) return FromRocks(status, fmt::format("cannot read {}", path_));
-  if (read.size() != bytes) return Damaged("the file became shorter during the read");
+  if (read.size() != bytes) return Corrupt("the file became shorter during the read");
   return read.data() == buffer.data() ? std::move(buffer) : read.ToString();
 }
 
-absl::Status BoltReader::Damaged(std::string_view how) const {
+absl::Status BoltReader::Corrupt(std::string_view how) const {
   return DataLoss(
       "{} is damaged at page {}: {}; use another backup, or the file of another member of etcd",
       path_, current_page_, how);
@@ -163,7 +163,7 @@ absl::StatusOr<std::vector<std::string>> BoltReader::Buckets() {
   std::vector<std::string> names;
   const auto add = [&](std::string_view name, std::string_view, uint32_t) {
     names.emplace_back(name);
-    return names.size() > kBucketsMax ? Damaged("there are too many buckets") : absl::OkStatus();
+    return names.size() > kBucketsMax ? Corrupt("there are too many buckets") : absl::OkStatus();
   };
   Traversal buckets{.visit = add, .pages_left = pages_};
   RETURN_IF_ERROR(VisitPage(root_, 0, buckets));
@@ -175,7 +175,7 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   uint64_t found_in = 0;
   const auto find = [&](std::string_view key, std::string_view value, uint32_t flags) {
     if (key != bucket) return absl::OkStatus();
-    if (flags != kBucketRow) return Damaged(fmt::format("\"{}\" is no bucket", bucket));
+    if (flags != kBucketRow) return Corrupt(fmt::format("\"{}\" is no bucket", bucket));
     found = value;
     found_in = current_page_;
     return absl::OkStatus();
@@ -186,14 +186,14 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   if (!found) return false;
 
   const auto each = [&](std::string_view key, std::string_view value, uint32_t flags) {
-    return flags == 0 ? visit(key, value) : Damaged("a row has flags that etcd does not set");
+    return flags == 0 ? visit(key, value) : Corrupt("a row has flags that etcd does not set");
   };
   Traversal rows{.visit = each, .pages_left = pages_};
   current_page_ = found_in;
   ByteReader in(*found);
   const uint64_t root = in.U64();
   in.U64();  // Skip the sequence.
-  if (!in.ok()) return Damaged(fmt::format("the header of bucket \"{}\" is too short", bucket));
+  if (!in.ok()) return Corrupt(fmt::format("the header of bucket \"{}\" is too short", bucket));
   // root == 0 marks an inline bucket, whose leaf page follows the bucket header.
   RETURN_IF_ERROR(root == 0 ? VisitLeaf(in.rest(), rows) : VisitPage(root, 0, rows));
   return true;
@@ -201,19 +201,19 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
 
 absl::StatusOr<std::string> BoltReader::ReadPage(uint64_t id, Traversal& traversal) {
   if (id < 2 || id >= pages_) {
-    return Damaged(fmt::format("it refers to page {}, which is no page with data", id));
+    return Corrupt(fmt::format("it refers to page {}, which is no page with data", id));
   }
   current_page_ = id;
   ASSIGN_OR_RETURN(std::string page, Read(id * page_bytes_, page_bytes_));
   const PageHeader header = DecodePageHeader(page);
-  if (header.id != id) return Damaged(fmt::format("its header has the number {}", header.id));
+  if (header.id != id) return Corrupt(fmt::format("its header has the number {}", header.id));
   const uint64_t pages = uint64_t{header.overflow} + 1;
-  if (pages > pages_ - id) return Damaged("it reaches beyond the end of the file");
-  if (pages > traversal.pages_left) return Damaged("the tree contains a page twice");
+  if (pages > pages_ - id) return Corrupt("it reaches beyond the end of the file");
+  if (pages > traversal.pages_left) return Corrupt("the tree contains a page twice");
   traversal.pages_left -= pages;
   const uint64_t bytes_max = header.kind == kLeafPage ? kLeafBytesMax : kBranchBytesMax;
   if (pages * page_bytes_ > bytes_max) {
-    return Damaged(
+    return Corrupt(
         fmt::format("it has {} bytes, but the limit is {}", pages * page_bytes_, bytes_max));
   }
   if (pages == 1) return page;
@@ -224,14 +224,14 @@ absl::Status BoltReader::VisitPage(uint64_t id, int depth, Traversal& traversal)
   ASSIGN_OR_RETURN(const std::string page, ReadPage(id, traversal));
   const PageHeader header = DecodePageHeader(page);
   if (header.kind != kBranchPage) return VisitLeaf(page, traversal);
-  if (depth == kDepthMax) return Damaged("the tree contains a cycle");
-  if (header.count == 0) return Damaged("the branch has no children");
+  if (depth == kDepthMax) return Corrupt("the tree contains a cycle");
+  if (header.count == 0) return Corrupt("the branch has no children");
   ByteReader elements(std::string_view(page).substr(kPageHeaderBytes));
   for (uint32_t i = 0; i < header.count; ++i) {
     current_page_ = id;
     elements.U64();  // Skip the location of the child's first key. A full scan does not need it.
     const uint64_t child = elements.U64();
-    if (!elements.ok()) return Damaged("its elements reach beyond its end");
+    if (!elements.ok()) return Corrupt("its elements reach beyond its end");
     RETURN_IF_ERROR(VisitPage(child, depth + 1, traversal));
   }
   return absl::OkStatus();
@@ -240,11 +240,11 @@ absl::Status BoltReader::VisitPage(uint64_t id, int depth, Traversal& traversal)
 absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) const {
   const PageHeader header = DecodePageHeader(page);
   if (page.size() < kPageHeaderBytes || header.kind != kLeafPage) {
-    return Damaged("it is neither a branch nor a leaf");
+    return Corrupt("it is neither a branch nor a leaf");
   }
   // Reject overlapping rows, or a small hostile file could expand to any amount of data.
   uint64_t used = kPageHeaderBytes + header.count * kElementBytes;
-  if (used > page.size()) return Damaged("its elements reach beyond its end");
+  if (used > page.size()) return Corrupt("its elements reach beyond its end");
   std::string_view previous = traversal.last_key;
   for (uint64_t i = 0; i < header.count; ++i) {
     const uint64_t element = kPageHeaderBytes + i * kElementBytes;
@@ -254,11 +254,11 @@ absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) 
     const uint64_t key_bytes = in.U32();
     const uint64_t value_bytes = in.U32();
     if (begin < used || begin + key_bytes + value_bytes > page.size()) {
-      return Damaged(fmt::format("its row {} is outside of its place", i));
+      return Corrupt(fmt::format("its row {} is outside of its place", i));
     }
     used = begin + key_bytes + value_bytes;
     const std::string_view key = page.substr(begin, key_bytes);
-    if (key <= previous) return Damaged(fmt::format("the key of its row {} is out of order", i));
+    if (key <= previous) return Corrupt(fmt::format("the key of its row {} is out of order", i));
     previous = key;
     RETURN_IF_ERROR(traversal.visit(key, page.substr(begin + key_bytes, value_bytes), flags));
   }

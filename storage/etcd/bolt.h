@@ -40,7 +40,7 @@ class BoltReader {
   absl::StatusOr<std::vector<std::string>> Buckets();  // The names, in ascending order.
 
   // Returns the error with which a visitor reports damage in the current page.
-  absl::Status Damaged(std::string_view how) const;
+  absl::Status Corrupt(std::string_view how) const;
   uint64_t bytes() const { return pages_ * page_bytes_; }  // The size of all pages, used or free.
 
  private:

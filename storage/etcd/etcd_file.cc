@@ -65,7 +65,7 @@ absl::StatusOr<std::optional<EtcdReader>> EtcdReader::Open(rocksdb::Env* env,
     if (name == "consistent_index" && value.size() == 8) reader.applied_ = ReadBigEndian(value);
     if (name != kScheduledCompactionRow && name != kFinishedCompactionRow) return absl::OkStatus();
     const std::optional<ChangeId> at = DecodeChangeId(value);
-    if (!at) return reader.bolt_.Damaged("the compacted revision is malformed");
+    if (!at) return reader.bolt_.Corrupt("the compacted revision is malformed");
     reader.compacted_ = std::max(reader.compacted_, at->revision);
     return absl::OkStatus();
   };
@@ -88,7 +88,7 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
     const bool duplicate =
         at && before && before->revision == at->revision && before->sub == at->sub;
     if (!at || at->revision < 2 || duplicate) {
-      return bolt_.Damaged("the key of a row is no valid revision");
+      return bolt_.Corrupt("the key of a row is no valid revision");
     }
     const Revision expected = std::max(last_row_, compacted_) + 1;
     if (at->revision > expected && !gap_) gap_ = expected;
@@ -100,7 +100,7 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
                                     pair.version() < kRevisionMax && pair.create_revision() > 0 &&
                                     pair.create_revision() <= at->revision));
     if (!valid) {
-      return bolt_.Damaged(fmt::format("a change of revision {} is malformed", at->revision));
+      return bolt_.Corrupt(fmt::format("a change of revision {} is malformed", at->revision));
     }
     KeyRecord record{.mod = at->revision, .sub = at->sub, .tombstone = deleted};
     if (!deleted) {
@@ -112,7 +112,7 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
     return visit(pair.key(), record);
   };
   ASSIGN_OR_RETURN(const bool found, bolt_.Visit(kKeyBucket, read));
-  return found ? absl::OkStatus() : bolt_.Damaged("the bucket \"key\" is missing");
+  return found ? absl::OkStatus() : bolt_.Corrupt("the bucket \"key\" is missing");
 }
 
 absl::StatusOr<EtcdMetadata> EtcdReader::ReadMetadata() {
@@ -146,7 +146,7 @@ absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
     if (!Parse(lease, value) || lease.id() == 0 ||
         id != BigEndian(static_cast<uint64_t>(lease.id())) || !in_range(lease.ttl()) ||
         !in_range(lease.remainingttl())) {
-      return bolt_.Damaged("a lease is malformed");
+      return bolt_.Corrupt("a lease is malformed");
     }
     if (leases.size() == kLeasesMax) {
       return FailedPrecondition(
@@ -174,17 +174,17 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
     if (name == kAuthEnabledRow) {
       // A malformed value must not read as "off": that would open the store to everybody.
       if (value.size() != 1 || ReadBigEndian(value) > 1) {
-        return bolt_.Damaged("the row authEnabled is malformed");
+        return bolt_.Corrupt("the row authEnabled is malformed");
       }
       users.enabled = value[0] == 1;
     } else if (name == kAuthRevisionRow) {
       users.revision = ReadBigEndian(value);
       if (value.size() != 8 || users.revision > uint64_t{kRevisionMax}) {
-        return bolt_.Damaged("the row authRevision is malformed");
+        return bolt_.Corrupt("the row authRevision is malformed");
       }
       users.revision = std::max<uint64_t>(users.revision, 1);
     } else {
-      return bolt_.Damaged("the bucket \"auth\" has an unknown row");
+      return bolt_.Corrupt("the bucket \"auth\" has an unknown row");
     }
     return absl::OkStatus();
   };
@@ -193,8 +193,8 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
   const auto read_user = [&](std::string_view name, std::string_view value) {
     RETURN_IF_ERROR(CountUsersBytes(bytes, value.size()));
     authpb::User user;
-    if (!found) return bolt_.Damaged("there are users, but the bucket \"auth\" is missing");
-    if (!Parse(user, value) || user.name() != name) return bolt_.Damaged("a user is malformed");
+    if (!found) return bolt_.Corrupt("there are users, but the bucket \"auth\" is missing");
+    if (!Parse(user, value) || user.name() != name) return bolt_.Corrupt("a user is malformed");
     // etcd stores no password revision. Use the auth revision, so all older tokens are invalid.
     users.users[user.name()] = {.password_hash = user.password(),
                                 .no_password = user.options().no_password(),
@@ -212,7 +212,7 @@ absl::Status EtcdReader::ReadRoles(Users& users, uint64_t& bytes) {
   const auto read = [&](std::string_view name, std::string_view value) {
     RETURN_IF_ERROR(CountUsersBytes(bytes, value.size()));
     authpb::Role stored;
-    if (!Parse(stored, value) || stored.name() != name) return bolt_.Damaged("a role is malformed");
+    if (!Parse(stored, value) || stored.name() != name) return bolt_.Corrupt("a role is malformed");
     Role& role = users.roles[stored.name()];
     for (const authpb::Permission& each : stored.keypermission()) {
       role.permissions.push_back({each.permtype(), each.key(), each.range_end()});
@@ -230,7 +230,7 @@ absl::StatusOr<std::vector<std::string>> EtcdReader::ReadAlarms() {
   std::set<std::string> names;
   const auto read = [&](std::string_view key, std::string_view) {
     etcdserverpb::AlarmMember alarm;
-    if (!Parse(alarm, key)) return bolt_.Damaged("an alarm is malformed");
+    if (!Parse(alarm, key)) return bolt_.Corrupt("an alarm is malformed");
     if (alarm.alarm() == etcdserverpb::NOSPACE) names.insert("NOSPACE");
     if (alarm.alarm() == etcdserverpb::CORRUPT) names.insert("CORRUPT");
     return absl::OkStatus();

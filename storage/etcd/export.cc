@@ -89,7 +89,7 @@ class EtcdPages {
       ByteReader row(old_->value());
       const std::string_view key = row.Bytes();
       RecordView record;
-      if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
+      if (!DecodeKeyRecord(row.rest(), record)) return CorruptStateError("has a malformed version");
       RETURN_IF_ERROR(values.Add(key, record));
       bytes += old_->value().size() + record.out_of_line.bytes;
       revision_ = record.mod;

@@ -53,7 +53,7 @@ std::string EncodePair(uint64_t first, uint64_t second) {
 }
 
 template <typename... Args>
-absl::Status DamagedLog(fmt::format_string<Args...> format, Args&&... args) {
+absl::Status CorruptLog(fmt::format_string<Args...> format, Args&&... args) {
   return DataLoss("the Raft log (member/log in the data directory) is damaged: {}",
                   fmt::format(format, std::forward<Args>(args)...));
 }
@@ -67,7 +67,7 @@ absl::StatusOr<std::optional<Pair>> ReadPair(const DatabaseView& view, std::stri
   const Pair pair{reader.U64(), reader.U64()};
   const uint32_t stored = reader.U32();
   if (!reader.AtEnd() || stored != Crc32c(std::string_view(*value).substr(0, 16))) {
-    return DamagedLog("the checksum of its record \"{}\" is wrong", name);
+    return CorruptLog("the checksum of its record \"{}\" is wrong", name);
   }
   return pair;
 }
@@ -81,9 +81,9 @@ absl::StatusOr<EntryPtr> DecodeEntry(Index index, std::string_view value) {
   entry->kind = static_cast<EntryKind>(kind);
   entry->checksum = reader.U32();
   entry->data = std::string(reader.rest());
-  if (!reader.ok()) return DamagedLog("entry {} is too short ({} bytes)", index, value.size());
+  if (!reader.ok()) return CorruptLog("entry {} is too short ({} bytes)", index, value.size());
   if (!HasValidChecksum(*entry)) {
-    return DamagedLog("the checksum of entry {} (term {}) is wrong", index, entry->term);
+    return CorruptLog("the checksum of entry {} (term {}) is wrong", index, entry->term);
   }
   if (kind > static_cast<uint8_t>(EntryKind::kMembers)) {
     return FailedPrecondition(
@@ -96,11 +96,11 @@ absl::StatusOr<EntryPtr> DecodeEntry(Index index, std::string_view value) {
 
 absl::Status CheckConsecutive(Position previous, Position next) {
   if (next.index != previous.index + 1) {
-    return DamagedLog("entry {} is missing (entry {} of term {} is followed by entry {})",
+    return CorruptLog("entry {} is missing (entry {} of term {} is followed by entry {})",
                       previous.index + 1, previous.index, previous.term, next.index);
   }
   if (next.term < previous.term) {
-    return DamagedLog("entry {} has term {}, but the entry before it has the higher term {}",
+    return CorruptLog("entry {} has term {}, but the entry before it has the higher term {}",
                       next.index, next.term, previous.term);
   }
   return absl::OkStatus();
@@ -112,7 +112,7 @@ absl::Status LoadEntries(const DatabaseView& view, LogStore::Contents& contents)
   Position previous = contents.base;
   for (; cursor->Valid(); cursor->Next()) {
     const std::optional<Index> index = IndexOf(cursor->key());
-    if (!index) return DamagedLog("it has an unknown key of {} bytes", cursor->key().size());
+    if (!index) return CorruptLog("it has an unknown key of {} bytes", cursor->key().size());
     ASSIGN_OR_RETURN(EntryPtr entry, DecodeEntry(*index, cursor->value()));
     RETURN_IF_ERROR(CheckConsecutive(previous, entry->position()));
     previous = entry->position();
@@ -156,9 +156,9 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
   if (members && members->starts_with(prefix))
     contents.base_members = members->substr(prefix.size());
   RETURN_IF_ERROR(LoadEntries(*view, contents));
-  if (!format && !contents.empty()) return DamagedLog("its format record is missing");
+  if (!format && !contents.empty()) return CorruptLog("its format record is missing");
   if (contents.hard_state.term < contents.last().term) {
-    return DamagedLog("it ends at index {} in term {}, but its hard state has the older term {}",
+    return CorruptLog("it ends at index {} in term {}, but its hard state has the older term {}",
                       contents.last().index, contents.last().term, contents.hard_state.term);
   }
   loaded_ = true;

@@ -81,7 +81,7 @@ KeyRecordPtr Batch::ReadBase(std::string_view key) const {
   absl::StatusOr<std::optional<std::string>> bytes = store_.database_->Get(CurrentKey(key));
   if (!Require(bytes.status()) || !*bytes) return nullptr;
   if (RecordView record; DecodeKeyRecord(**bytes, record)) return CopyKeyRecord(record);
-  Require(DamagedStateError("has a malformed record"));
+  Require(CorruptStateError("has a malformed record"));
   return nullptr;
 }
 

@@ -69,7 +69,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
     if (!at || !row) {
-      return DamagedStateError("has a malformed row in the history table");
+      return CorruptStateError("has a malformed row in the history table");
     }
     if (at->revision < compaction.target) {
       if (row->milestone) {

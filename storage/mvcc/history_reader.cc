@@ -12,7 +12,7 @@ constexpr int kStepsBeforeMilestone = 4;
 constexpr int64_t kRunMin = 16;
 
 absl::Status Malformed(Revision revision) {
-  return DamagedStateError(fmt::format("has no valid history row for revision {}", revision));
+  return CorruptStateError(fmt::format("has no valid history row for revision {}", revision));
 }
 
 // Returns the oldest milestone of `key` that is newer than `at`.
@@ -92,7 +92,7 @@ absl::Status VisitHistory(const DatabaseView& data, Revision first, Revision las
   for (; history->Valid(); history->Next()) {
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
-    if (!at || !row) return DamagedStateError("has a malformed row in the history table");
+    if (!at || !row) return CorruptStateError("has a malformed row in the history table");
     visit(*at, *row);
   }
   return history->status();

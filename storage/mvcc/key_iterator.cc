@@ -91,7 +91,7 @@ void KeyIterator::ReadMilestone() {
   if (!milestones_->Valid()) return;
   std::optional<MilestoneId> milestone = ParseMilestoneKey(milestones_->key());
   if (!milestone) {
-    status_ = DamagedStateError("has a malformed key in the milestone table");
+    status_ = CorruptStateError("has a malformed key in the milestone table");
     return;
   }
   milestone_ = *std::move(milestone);
@@ -192,7 +192,7 @@ bool KeyIterator::Resolve() {
   }
   if (in_current_) {
     if (!DecodeKeyRecord(current_->value(), record_)) {
-      status_ = DamagedStateError("has a malformed row in the key table");
+      status_ = CorruptStateError("has a malformed row in the key table");
       return false;
     }
     if (record_.mod <= at_) return true;
@@ -206,7 +206,7 @@ bool KeyIterator::Resolve() {
   }
   const std::optional<uint32_t> sub = DecodeMilestone(milestones_->value());
   if (!sub) {
-    status_ = DamagedStateError("has a malformed row in the milestone table");
+    status_ = CorruptStateError("has a malformed row in the milestone table");
     return false;
   }
   return ResolvePast({{.revision = milestone_.revision, .sub = *sub}});

@@ -28,8 +28,8 @@ std::unique_ptr<rocksdb::Iterator> RowsFrom(NewRows file, const std::string& fro
 // Returns the first row key after the corrupt block at which a seek to `from` failed. RocksDB does
 // not expose block bounds, but its error has the block offset. So this does a binary search for the
 // greatest key at which a seek fails with the same error.
-std::string EndOfDamage(NewRows file, const std::string& error, const std::string& from,
-                        const std::string& upper) {
+std::string EndOfCorruption(NewRows file, const std::string& error, const std::string& from,
+                            const std::string& upper) {
   const auto before_end = [&](const std::string& row) {
     return row <= from || (row < upper && RowsFrom(file, row)->status().ToString() == error);
   };
@@ -56,7 +56,7 @@ void SearchRows(NewRows file, std::string from, const std::string& upper, KeySea
     if (!rows->status().ok()) {
       KeyRange& gap = search.gaps.emplace_back();
       gap.first = KeyOfCurrent(from);
-      from = EndOfDamage(file, rows->status().ToString(), from, upper);
+      from = EndOfCorruption(file, rows->status().ToString(), from, upper);
       gap.end = KeyOfCurrent(from);  // gap.end is empty at the end of the table.
       const bool inside = !gap.unbounded() && search.range.Contains(gap.end);
       if (inside && search.gaps.size() >= kGapsMax) search.range.end = gap.end;

@@ -25,7 +25,7 @@ bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->t
 
 }  // namespace
 
-absl::Status DamagedStateError(std::string_view what) {
+absl::Status CorruptStateError(std::string_view what) {
   return DiskError(DataLoss(
       "the state database (member/state-* in the data directory) is damaged: it {}", what));
 }
@@ -61,14 +61,14 @@ absl::StatusOr<AppliedState> DecodeAppliedState(std::string_view bytes) {
   state.digest = reader.U64();
   if (!reader.AtEnd()) state.time_ms = static_cast<int64_t>(reader.U64());
   if (!reader.AtEnd() || state.revision < 1 || state.compacted > state.revision || state.keys < 0) {
-    return DamagedStateError("has a malformed head");
+    return CorruptStateError("has a malformed head");
   }
   return state;
 }
 
 absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data) {
   ASSIGN_OR_RETURN(const std::optional<std::string> row, data.Get(MetadataKey(kAppliedStateRow)));
-  if (!row) return DamagedStateError("does not contain its applied position");
+  if (!row) return CorruptStateError("does not contain its applied position");
   return DecodeAppliedState(*row);
 }
 
@@ -88,7 +88,7 @@ absl::StatusOr<Mvcc::Compaction> Mvcc::DecodeCompaction(std::string_view bytes) 
   compaction.target = static_cast<Revision>(reader.U64());
   compaction.next.revision = static_cast<Revision>(reader.U64());
   compaction.next.sub = reader.U32();
-  if (!reader.AtEnd()) return DamagedStateError("has a malformed compaction row");
+  if (!reader.AtEnd()) return CorruptStateError("has a malformed compaction row");
   return compaction;
 }
 
@@ -112,12 +112,12 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   loaded.data = database->View();
   ASSIGN_OR_RETURN(const std::optional<std::string> format,
                    loaded.data->Get(MetadataKey(kFormatRow)));
-  if (!format) return DamagedStateError("is empty, or kvd did not write it");
+  if (!format) return CorruptStateError("is empty, or kvd did not write it");
   RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
   ASSIGN_OR_RETURN(loaded.state, ReadAppliedState(*loaded.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
                    loaded.data->Get(MetadataKey(kCompactionRow)));
-  if (!compaction) return DamagedStateError("does not contain its compacted position");
+  if (!compaction) return CorruptStateError("does not contain its compacted position");
   ASSIGN_OR_RETURN(loaded.compaction, DecodeCompaction(*compaction));
   ASSIGN_OR_RETURN(const bool has_counts, LoadCounts(loaded));
   if (!has_counts) RETURN_IF_ERROR(RebuildCounts(loaded));
@@ -126,7 +126,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   ASSIGN_OR_RETURN(loaded.quotas, ReadQuotas(*loaded.data, loaded.state.revision));
   ASSIGN_OR_RETURN(loaded.leases, ReadLeases(*loaded.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> size, loaded.data->Get(MetadataKey(kSizeRow)));
-  if (!size) return DamagedStateError("does not contain its size");
+  if (!size) return CorruptStateError("does not contain its size");
   loaded.row_bytes = ByteReader(*size).U64();
 
   // make_shared cannot call the private constructor.
@@ -189,7 +189,7 @@ absl::Status Mvcc::RebuildCounts(LoadedState& loaded) {
   }
   RETURN_IF_ERROR(keys->status());
   if (counts.keys() != loaded.state.keys) {
-    return DamagedStateError(
+    return CorruptStateError(
         fmt::format("has {} keys, but its head says {}", counts.keys(), loaded.state.keys));
   }
   loaded.counts = std::move(counts);
@@ -203,7 +203,7 @@ absl::StatusOr<std::map<int64_t, Lease>> Mvcc::ReadLeases(const DatabaseView& da
     const std::optional<int64_t> id = ParseLeaseKey(rows->key());
     std::optional<Lease> lease;
     if (id) lease = DecodeLease(*id, rows->value());
-    if (!lease) return DamagedStateError("has a malformed lease");
+    if (!lease) return CorruptStateError("has a malformed lease");
     leases.emplace(*id, *lease);
   }
   RETURN_IF_ERROR(rows->status());
@@ -349,7 +349,7 @@ absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
 absl::StatusOr<AppliedState> Mvcc::DurableState() const {
   ASSIGN_OR_RETURN(const std::optional<std::string> row,
                    database_->GetPersisted(MetadataKey(kAppliedStateRow)));
-  if (!row) return DamagedStateError("has no durable head");
+  if (!row) return CorruptStateError("has no durable head");
   return DecodeAppliedState(*row);
 }
 

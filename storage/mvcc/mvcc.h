@@ -41,7 +41,7 @@ absl::Status CompactedError();
 absl::Status FutureRevisionError();
 
 // Returns the error for a corrupt state database. `what` is a phrase like "has a malformed lease".
-absl::Status DamagedStateError(std::string_view what);
+absl::Status CorruptStateError(std::string_view what);
 
 // A summary of the store after the last applied entry, written atomically with that entry.
 struct AppliedState {

@@ -120,7 +120,7 @@ absl::StatusOr<std::shared_ptr<Quotas>> ReadQuotas(const DatabaseView& data, Rev
     }
     if (!is_measured) entry.measured.reset();
   }
-  if (!reader.ok() || counted > revision) return DamagedStateError("has malformed quotas");
+  if (!reader.ok() || counted > revision) return CorruptStateError("has malformed quotas");
   if (counted < revision) RETURN_IF_ERROR(CountHistory(data, counted, revision, *quotas));
   return quotas;
 }

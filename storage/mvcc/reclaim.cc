@@ -88,7 +88,7 @@ absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   WriteSet writes;
   for (; values->Valid() && writes.bytes() < kMovedStep; values->Next()) {
     const std::optional<ChangeId> at = ParseValueKey(values->key());
-    if (!at) return DamagedStateError("has a malformed key in the value table");
+    if (!at) return CorruptStateError("has a malformed key in the value table");
     writes.Put(values->key(), values->value());
     next_moved_ = {.revision = at->revision, .sub = at->sub + 1};
   }

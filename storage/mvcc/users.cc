@@ -104,7 +104,7 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
 absl::StatusOr<Users> UsersOf(const View& state) {
   ASSIGN_OR_RETURN(const std::optional<std::string> row, state.GetMetadata(kUsersRow));
   std::optional<Users> users = row ? DecodeUsers(*row) : Users();
-  if (!users) return DamagedStateError("has no valid list of users");
+  if (!users) return CorruptStateError("has no valid list of users");
   return *std::move(users);
 }
 

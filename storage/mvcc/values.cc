@@ -17,10 +17,10 @@ absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view
     return absl::OkStatus();
   }
   absl::Status error =
-      DiskError(DamagedStateError(fmt::format("has no valid value for change {} of revision {}",
+      DiskError(CorruptStateError(fmt::format("has no valid value for change {} of revision {}",
                                               record.sub, record.mod)),
                 DiskErrorType::kBadValue);
-  data.ReportDamage(error);
+  data.ReportCorruption(error);
   return error;
 }
 

@@ -20,7 +20,7 @@ constexpr size_t kMovesBetweenChecks = 4096;
 constexpr size_t kBytesPerMove = 1024;  // Reading this many bytes takes as long as one cursor move.
 
 absl::Status MalformedRow(std::string_view table) {
-  return DamagedStateError(fmt::format("has a malformed row in the {} table", table));
+  return CorruptStateError(fmt::format("has a malformed row in the {} table", table));
 }
 
 // Detects the cancellation of a long read: polls `wanted` every kMovesBetweenChecks cursor moves.
@@ -78,7 +78,9 @@ class CancellableView final : public DatabaseView {
     return std::make_unique<CancellableCursor>(data_->Scan(lower, upper), check_);
   }
   absl::Status WithRocks(const ReadRocks& read) const override { return data_->WithRocks(read); }
-  void ReportDamage(const absl::Status& error) const override { data_->ReportDamage(error); }
+  void ReportCorruption(const absl::Status& error) const override {
+    data_->ReportCorruption(error);
+  }
 
  private:
   class CancellableCursor final : public Cursor {

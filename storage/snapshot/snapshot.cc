@@ -41,7 +41,7 @@ absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
     ASSIGN_OR_RETURN(const ManifestEntry found,
                      Describe(env, snapshot.path, written[i], checksums));
     if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
-    return DamagedFile(
+    return CorruptFile(
         snapshot.path + "/" + names[i],
         fmt::format("it has {} bytes with checksum {:08x} instead of {} bytes with checksum {:08x}",
                     found.bytes, found.crc32c, expected.bytes, expected.crc32c));

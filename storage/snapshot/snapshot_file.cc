@@ -15,7 +15,7 @@ namespace {
 constexpr std::string_view kSnapshotFileKind = "kvd backup";
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
 
-absl::Status DamagedSnapshotFile(const std::string& path, std::string_view how) {
+absl::Status CorruptSnapshotFile(const std::string& path, std::string_view how) {
   return DataLoss("the backup {} is damaged: {}; use another copy of it, or another backup", path,
                   how);
 }
@@ -30,7 +30,7 @@ absl::Status NotASnapshotFile(const std::string& path, std::string_view why) {
 // Reads at least one and at most `bytes` bytes of a snapshot file.
 absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
-  if (piece.empty()) return DamagedSnapshotFile(input.path(), "it became shorter during the read");
+  if (piece.empty()) return CorruptSnapshotFile(input.path(), "it became shorter during the read");
   return piece;
 }
 
@@ -71,7 +71,7 @@ absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
   header.keys = static_cast<int64_t>(reader.U64());
   const std::string_view manifest = reader.Bytes();
   if (!record.WasFullyParsedBy(reader) || header.revision < 1 || header.keys < 0) {
-    return DamagedSnapshotFile(path, "its header contains impossible values");
+    return CorruptSnapshotFile(path, "its header contains impossible values");
   }
   ASSIGN_OR_RETURN(header.manifest, DecodeManifest(manifest));
   return header;
@@ -86,7 +86,7 @@ absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::strin
   }
   const uint64_t length = bytes.size() < kRecordHeadBytes ? UINT64_MAX : RecordBytes(bytes);
   if (length > std::min(content_bytes, kHeaderBytesMax)) {
-    return DamagedSnapshotFile(path, "its header has an impossible length");
+    return CorruptSnapshotFile(path, "its header has an impossible length");
   }
   ASSIGN_OR_RETURN(const std::string rest, input.Take(length - bytes.size()));
   bytes += rest;
@@ -94,11 +94,11 @@ absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::strin
   uint64_t expected = bytes.size();
   for (const ManifestEntry& file : header.manifest.files) {
     if (file.bytes > content_bytes)
-      return DamagedSnapshotFile(path, "files are missing at its end");
+      return CorruptSnapshotFile(path, "files are missing at its end");
     expected += file.bytes;
   }
   if (expected + SnapshotFilePadding(expected) != content_bytes) {
-    return DamagedSnapshotFile(
+    return CorruptSnapshotFile(
         path, fmt::format("it has {} bytes, but its header announces {}", content_bytes, expected));
   }
   return header;
@@ -120,7 +120,7 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
     left -= part.size();
   }
   if (file_crc32c == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
-  return DamagedSnapshotFile(
+  return CorruptSnapshotFile(
       input.path(), fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
                                 file.name, file_crc32c, file.crc32c));
 }
@@ -223,7 +223,7 @@ absl::StatusOr<std::string> ComputeFileSha256(rocksdb::Env* env, const std::stri
   ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
   const std::string computed = sum.Finish();
   if (stored == computed || check == CheckSha256::kNo) return HexOf(computed);
-  return DamagedSnapshotFile(
+  return CorruptSnapshotFile(
       path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
 }
 

@@ -303,13 +303,13 @@ void BackupChecker::Restore(backup::Planner planner, const backup::Target& targe
   backup::ReplayOptions options = scratch.ForReplay(cluster_);
   options.target = target;
   const auto replay = backup::Replay::Run(planner, options);
-  const bool damaged = !planner.damage().empty();
-  if (damaged && std::ranges::none_of(bases_, [](const auto& b) { return b.second.overdue; })) {
-    FailRun("a restore found damage: " + planner.damage().front());
+  const bool corrupt = !planner.corruption().empty();
+  if (corrupt && std::ranges::none_of(bases_, [](const auto& b) { return b.second.overdue; })) {
+    FailRun("a restore found damage: " + planner.corruption().front());
   }
   if (!replay.ok()) {
     const std::string error(Message(replay.status()));
-    if (damaged && (target.time || target.revision)) return;
+    if (corrupt && (target.time || target.revision)) return;
     if (error.find("expired several leases") != std::string::npos) return;
     if (clock_error_ != absl::ZeroDuration() && error.find("ambiguous") != std::string::npos)
       return;

@@ -307,7 +307,7 @@ void History::Renew(Host& host, const std::vector<int64_t>& leases,
 void History::Finish(OperationId id, const absl::Status& status, const std::string& response) {
   Operation& operation = operations_[id - 1];
   const Outcome outcome =
-      IsNotServed(status) || status == DamagedMemberError() || IsDiskError(status)
+      IsNotServed(status) || status == CorruptMemberError() || IsDiskError(status)
           ? Outcome::kRefused
       : absl::IsUnavailable(status) ? Outcome::kUnknown
                                     : Outcome::kAnswered;

@@ -745,11 +745,12 @@ InvariantChecker& Cluster::InvariantsOf(Node& node) {
 void Cluster::After(SimLoop& loop) {
   auto* const process = static_cast<Process*>(loop.runtime().owner);
   if (options_.pods && loop.kind() == LoopKind::kNode) Recognize(*process);
-  if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->damaged &&
+  if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->corrupt &&
       process->host->process.get() == process) {
-    const std::string damage = process->node->membership_status().disk.damage();
-    if (!damage.empty() && damage.find("Input/output error") == damage.npos)
-      FailRun(fmt::format("{} reports damage on an intact disk: {}", process->host->name, damage));
+    const std::string corruption = process->node->membership_status().disk.damage();
+    if (!corruption.empty() && corruption.find("Input/output error") == corruption.npos)
+      FailRun(
+          fmt::format("{} reports damage on an intact disk: {}", process->host->name, corruption));
   }
   if (!process->serving() || process->host->process.get() != process) return;
   process->port->CheckBudget();
@@ -793,7 +794,7 @@ void Cluster::CheckOldReleaseCanStart(const Host& host) {
   if (host.machine().cluster_version() >= kApplyAheadVersion || DiskOf(host.id) == nullptr) return;
   const Index applied = host.machine().applied().index;
   const bool from_snapshot =
-      host.damaged || applied > host.core().commit() || applied <= host.core().log().base().index;
+      host.corrupt || applied > host.core().commit() || applied <= host.core().log().base().index;
   if (from_snapshot) return;
   const std::optional<SimDisk::Held> held = host.disk->DurableEntry(applied);
   if (held && !held->term && held->base.index < applied) {

@@ -103,7 +103,7 @@ struct Host {
   bool joins = false;  // Added through the API: its blank disk joins with the member's record.
   bool dies_installing = false;      // Crash it, once, when its state is ahead of its log.
   bool rotten = false;               // Its disk is damaged or old: it may refuse to start.
-  bool damaged = false;              // It may report damage.
+  bool corrupt = false;              // It may report damage.
   bool retired = false;              // It never starts again.
   uint64_t disk_bytes = 0;           // Size of its disk, as far as the API knows. 0: no limit.
   int election_ticks = 0;            // From its next start on. 0: as ClusterOptions says.

@@ -125,8 +125,8 @@ TEST_CASE("a renewal clears the checkpoint before it, even on a leader with a co
       story.Outcome(story.Ask(leader, {.kind = Kind::kGrant, .lease = 1, .ttl = 20}))));
   story.RunFor(9 * kSecond);
   // A corrupt member tries each proposal on its apply loop first, which is busy here.
-  leader.damaged = true;
-  leader.machine().options().damage->Report(StateDamage::Kind::kFiles, {"a corrupt table"});
+  leader.corrupt = true;
+  leader.machine().options().corruption->Report(StateCorruption::Kind::kFiles, {"a corrupt table"});
   leader.process->runtime->Hold(LoopKind::kApply);
   story.RunFor(2 * kSecond);
   const auto lives = story.AskRenewal(leader, 1);

@@ -74,7 +74,7 @@ RunResult RepairRun::Execute() {
   for (uint64_t rounds = 1 + scheduler_.Below(2); rounds > 0; --rounds) {
     scheduler_.RunFor(scheduler_.Draw({.least = kSecond, .spread = 8 * kSecond}));
     for (const Host& host : cluster_.hosts()) kept_ids_[host.number] = host.id;
-    for (uint64_t left = 1 + scheduler_.Below(minority()); left > 0; --left) Damage(DrawHost());
+    for (uint64_t left = 1 + scheduler_.Below(minority()); left > 0; --left) Corruption(DrawHost());
     for (uint64_t left = scheduler_.Below(8); left > 0; --left) Operate();
     if (scheduler_.Below(3) == 0) FailForAWhile(10 * kSecond, /*writes=*/scheduler_.Below(2) == 0);
     AwaitAllSound();
@@ -93,9 +93,9 @@ RunResult RepairRun::Execute() {
   return ResultOf(cluster_, history_, faults_);
 }
 
-void RepairRun::Damage(Host& host) {
+void RepairRun::Corruption(Host& host) {
   ++faults_;
-  host.damaged = true;
+  host.corrupt = true;
   if (host.up() && scheduler_.Below(3) == 0) cluster_.Crash(host);
   // With a list, only an operator can replace a member.
   // Without both its identity and its FLOOR, a disk does not know its cluster, and needs one too.
@@ -159,7 +159,7 @@ void RepairRun::RunPassingErrors() {
   // Errors that last count as damage. Under --join, a member may then get a new id.
   const bool lasts = scheduler_.Below(4) == 0;
   for (Host& host : cluster_.hosts()) {
-    host.damaged = lasts;
+    host.corrupt = lasts;
     host.rotten = lasts && cluster_.options().join;
     if (!host.rotten) kept_ids_[host.number] = host.id;
   }
@@ -227,7 +227,7 @@ void RepairRun::Operate() {
       return;
     case 4: {  // The power fails just as a snapshot has replaced a state.
       const auto is_switching = [](const Host& each) {
-        return each.serving() && each.machine().health() == raft::Health::kSound &&
+        return each.serving() && each.machine().health() == raft::Health::kHealthy &&
                each.core().status().repair &&
                each.machine().applied().index > each.core().applied();
       };
@@ -274,7 +274,7 @@ void RepairRun::AwaitAllSound() {
     }
   }
   for (Host& host : cluster_.hosts()) {
-    host.damaged = host.rotten = false;
+    host.corrupt = host.rotten = false;
     if (kept_ids_.contains(host.number) && kept_ids_[host.number] != host.id) {
       FailRun(host.name + " has a new id although its log was sound");
     }

@@ -34,7 +34,7 @@ class RepairRun {
  private:
   Host& DrawHost() { return cluster_.hosts()[scheduler_.Below(cluster_.hosts().size())]; }
   size_t minority() { return (cluster_.hosts().size() - 1) / 2; }
-  void Damage(Host& host);
+  void Corruption(Host& host);
   void Operate();
   // Returns when the errors have passed. `meanwhile` runs several times a second.
   void FailForAWhile(Time longest, bool writes, const std::function<void()>& meanwhile = [] {});

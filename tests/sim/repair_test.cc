@@ -26,8 +26,8 @@ void AwaitRepair(Story& story, Host& host) {
   story.AwaitCaughtUp(host);
 }
 
-void Damage(Host& host, bool log, Rot rot) {
-  host.damaged = true;
+void Corruption(Host& host, bool log, Rot rot) {
+  host.corrupt = true;
   host.disk->RotDatabase(log, rot);
 }
 
@@ -39,31 +39,31 @@ void Reboot(Story& story, Host& host) {
 TEST_CASE("a member without its state leads if only its log can be elected") {
   Story story(3);
   Host& lost = story.Leader();
-  Host& damaged = story.Follower(0);
+  Host& corrupt = story.Follower(0);
   Host& behind = story.Follower(1);
   story.cluster().Crash(behind);
   REQUIRE(Story::IsDone(story.Put(lost, "k", "v")));
   story.cluster().Crash(lost);
-  Damage(damaged, /*log=*/false, Rot::kManifest);
-  Reboot(story, damaged);
+  Corruption(corrupt, /*log=*/false, Rot::kManifest);
+  Reboot(story, corrupt);
   story.cluster().Start(behind);
-  AwaitRepair(story, damaged);
-  CHECK(story.Get(damaged, "k") == "v");
+  AwaitRepair(story, corrupt);
+  CHECK(story.Get(corrupt, "k") == "v");
   CHECK(story.Get(behind, "k") == "v");
 }
 
 TEST_CASE("one sound state repairs two damaged ones") {
   Story story(3);
   REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
-  const std::vector<Host*> damaged = {&story.Leader(), &story.Follower()};
-  for (Host* host : damaged) Damage(*host, /*log=*/false, Rot::kMissing);
-  for (Host* host : damaged) AwaitRepair(story, *host);
-  for (Host* host : damaged) CHECK(story.Get(*host, "k") == "v");
+  const std::vector<Host*> corrupt = {&story.Leader(), &story.Follower()};
+  for (Host* host : corrupt) Corruption(*host, /*log=*/false, Rot::kMissing);
+  for (Host* host : corrupt) AwaitRepair(story, *host);
+  for (Host* host : corrupt) CHECK(story.Get(*host, "k") == "v");
 }
 
 TEST_CASE("if all states are damaged, the members keep them and go on") {
   Story story(3);
-  for (Host& host : story.cluster().hosts()) Damage(host, /*log=*/false, Rot::kMissing);
+  for (Host& host : story.cluster().hosts()) Corruption(host, /*log=*/false, Rot::kMissing);
   story.RunFor(30 * kSecond);
   const Term term = story.Leader().core().term();
   story.RunFor(60 * kSecond);
@@ -80,7 +80,7 @@ TEST_CASE("a sound learner repairs the only voter after its promotion") {
   Story story(1);
   Host& voter = story.Leader();
   Host& learner = story.Join(raft::TargetRole::kLearner);
-  Damage(voter, /*log=*/false, Rot::kMissing);
+  Corruption(voter, /*log=*/false, Rot::kMissing);
   story.cluster().Await(
       "advice", [&] { return DiskHealthOf(voter).needs_operator(); }, 60 * kSecond);
   CHECK(DiskHealthOf(voter).next_step().find(fmt::format("member promote {:x}", learner.id)) !=
@@ -91,8 +91,8 @@ TEST_CASE("a sound learner repairs the only voter after its promotion") {
 
 TEST_CASE("members with damaged logs do not give up the quorum") {
   Story story(3, GENERATE(1U, 2U, 3U));
-  const std::vector<Host*> damaged = {&story.Follower(0), &story.Follower(1)};
-  for (Host* host : damaged) Damage(*host, /*log=*/true, Rot::kMissing);
+  const std::vector<Host*> corrupt = {&story.Follower(0), &story.Follower(1)};
+  for (Host* host : corrupt) Corruption(*host, /*log=*/true, Rot::kMissing);
   story.RunFor(60 * kSecond);
   CHECK(Story::IsDone(story.Put(story.Leader(), "k", "v")));
 }
@@ -144,7 +144,7 @@ TEST_CASE("a log that stays unreadable on a working disk is replaced") {
   CAPTURE(restarts);
   Story story(3, 7, [](ClusterOptions& options) { options.join = true; });
   Host& host = ScrubbingFollower(story);
-  host.damaged = host.rotten = true;
+  host.corrupt = host.rotten = true;
   host.disk->SetPassingErrors({.permille = 1000, .state = false, .files = false});
   if (restarts) Reboot(story, host);
   const auto is_replaced = [&] { return FileExists(host.disk->env(), "/data/damaged").value(); };
@@ -157,7 +157,7 @@ TEST_CASE("a single member writes its lost identity again") {
   Story story(1);
   Host& host = story.Leader();
   REQUIRE(Story::IsDone(story.Put(host, "k", "v")));
-  host.damaged = true;
+  host.corrupt = true;
   host.disk->RotFile("/data/identity");
   AwaitFinding(story, host);
   AwaitRepair(story, host);
@@ -176,10 +176,10 @@ TEST_CASE("a member stays out at the third repair in a day, also after a restart
   story.AwaitCaughtUp(host);
   for (const int hours : {0, 13, 13}) {
     now += absl::Hours(hours);
-    Damage(host, /*log=*/false, Rot::kMissing);
+    Corruption(host, /*log=*/false, Rot::kMissing);
     AwaitRepair(story, host);
   }
-  Damage(host, /*log=*/false, Rot::kMissing);
+  Corruption(host, /*log=*/false, Rot::kMissing);
   AwaitFinding(story, host);
   now += absl::Hours(48);
   Reboot(story, host);
@@ -199,7 +199,7 @@ TEST_CASE("a member whose keys differ is repaired, unless no majority contradict
   story.AwaitAllCaughtUp();
   Host& rotten = leads ? story.Leader() : story.Follower();
   if (!has_majority) story.cluster().Crash(story.Follower(1));
-  rotten.damaged = has_majority;
+  rotten.corrupt = has_majority;
   REQUIRE(rotten.disk->RotKey("k"));
   if (!has_majority) {
     story.RunFor(100 * kSecond);
@@ -223,7 +223,7 @@ TEST_CASE("a member whose keys differ serves nothing after it loses the file of 
   };
   Host& rotten = story.Follower();
   Reboot(story, rotten);
-  rotten.damaged = true;
+  rotten.corrupt = true;
   for (int finding = 1; finding <= 3; ++finding) {
     REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", std::to_string(finding))));
     story.AwaitAllCaughtUp();
@@ -260,10 +260,10 @@ TEST_CASE("the file of repairs stores the types of findings, and stays compatibl
   old.body.append(2 + 2 * sizeof(uint64_t), '\0');
   REQUIRE(WriteRecord(disk.env(), path, old).ok());
   repair::History history = repair::History::Read(disk.env(), path).value();
-  CHECK(history.state_damage.type == DiskErrorType::kBadValue);
-  CHECK(history.log_damage.type == DiskErrorType::kTransient);
+  CHECK(history.state_corruption.type == DiskErrorType::kBadValue);
+  CHECK(history.log_corruption.type == DiskErrorType::kTransient);
 
-  history.log_damage.type = DiskErrorType::kCorrupt;
+  history.log_corruption.type = DiskErrorType::kCorrupt;
   REQUIRE(history.Write(disk.env(), path).ok());
   CHECK(repair::History::Read(disk.env(), path).value() == history);
   const Record written = ReadRecord(disk.env(), path, old.kind).value().value();

@@ -408,7 +408,7 @@ void Run::CheckRottenState() {
     }
     return named;
   };
-  rotten.damaged = true;
+  rotten.corrupt = true;
   const auto agrees = [&](MemberId id) {
     return id != rotten.id && std::ranges::count(holders, id, &Host::id) > 0;
   };
@@ -420,7 +420,9 @@ void Run::CheckRottenState() {
   const Time limit =
       100 * kSecond *
       static_cast<Time>(leader.core().members().All().size());  // A call may time out.
-  const auto repaired = [&] { return rotten.machine().options().damage->finding().repairs > 0; };
+  const auto repaired = [&] {
+    return rotten.machine().options().corruption->finding().repairs > 0;
+  };
   cluster_.Await(
       "a repair or an alarm for a damaged state", [&] { return repaired() || !corrupt().empty(); },
       limit);

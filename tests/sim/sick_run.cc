@@ -244,7 +244,7 @@ void SickRun::Inflict(const DiskFault& fault) {
       if (fault.loop == LoopKind::kLog) return disk.FailNextSync(SyncFault::kLost);
       if (fault.loop == LoopKind::kFiles) return disk.FailFlushes(true);
       // Only once, because a disk that is damaged again and again needs an operator.
-      if (!std::exchange(victim_->damaged, true)) disk.RotDatabase(/*log=*/false, Rot::kRows);
+      if (!std::exchange(victim_->corrupt, true)) disk.RotDatabase(/*log=*/false, Rot::kRows);
       return;
     case DiskFault::Effect::kShort:
       victim_->disk_bytes = 1000;

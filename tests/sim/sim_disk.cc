@@ -99,7 +99,7 @@ class SimStore {
     absl::Status error = fails ? DiskError(DataLoss("a simulated read: Input/output error"),
                                            DiskErrorType::kTransient)
                                : DiskError(DataLoss("a simulated file is damaged"));
-    if (on_damage) on_damage(error);
+    if (on_corruption) on_corruption(error);
     return error;
   }
   absl::Status CheckRow(std::string_view key) const {
@@ -109,7 +109,7 @@ class SimStore {
   std::function<bool()> read_fails;
   std::optional<Rot> rot;
   std::set<std::string, std::less<>> unreadable;
-  std::function<void(const absl::Status&)> on_damage;
+  std::function<void(const absl::Status&)> on_corruption;
 
  private:
   // A row as it was before a batch changed it.
@@ -553,7 +553,7 @@ absl::StatusOr<std::unique_ptr<Database>> SimDisk::Open(const std::string& path,
     return FailsRead(log ? errors_.log : errors_.state);
   };
   if (!options.read_only) {
-    store->on_damage = options.on_damage;
+    store->on_corruption = options.on_corruption;
     (options.write_ahead_log ? log_store_ : state_store_) = id;
   }
   return std::make_unique<SimDatabase>(this, std::move(store), options.read_only);

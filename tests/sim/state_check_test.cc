@@ -11,11 +11,13 @@ namespace {
 
 constexpr Time kCheckInterval = 60 * kSecond;
 
-uint64_t RepairsOf(const Host& host) { return host.machine().options().damage->finding().repairs; }
+uint64_t RepairsOf(const Host& host) {
+  return host.machine().options().corruption->finding().repairs;
+}
 
 void CopyLeaderTo(Story& story, Host& host) {
   const uint64_t before = RepairsOf(host);
-  host.damaged = true;
+  host.corrupt = true;
   host.disk->RotDatabase(/*log=*/false, Rot::kMissing);
   story.cluster().Await("a snapshot", [&] { return RepairsOf(host) > before; }, 20 * kSecond);
   story.AwaitCaughtUp(host);
@@ -24,7 +26,7 @@ void CopyLeaderTo(Story& story, Host& host) {
 void Falsify(Story& story, Host& host) {
   REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
   story.AwaitAllCaughtUp();
-  host.damaged = true;
+  host.corrupt = true;
   REQUIRE(host.disk->RotKey("k"));
 }
 

@@ -46,7 +46,7 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
         }
         return kOk;
       });
-  if (newest && !job.planner.damage().empty()) {
+  if (newest && !job.planner.corruption().empty()) {
     fmt::print(stderr,
                "Next: move a damaged object out of the backup. A running cluster then makes a new "
                "base, by default within ten minutes.\n");
@@ -102,7 +102,7 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
   ASSIGN_OR_RETURN(Planner planner, Planner::Open(repository));
   ASSIGN_OR_RETURN(const backup::Inventory inventory, planner.Inspect(UINT64_MAX));
   for (const std::string& ignored : planner.ignored()) Warn(ignored);
-  for (const std::string& damage : inventory.damage) Warn(damage);
+  for (const std::string& corruption : inventory.corruption) Warn(corruption);
   if (const absl::Status complete = planner.CheckComplete(); !complete.ok()) Warn(Text(complete));
   const backup::BackupHead head = planner.head().value_or(backup::BackupHead());
   std::vector<backup::Chain> chains = planner.Chains();

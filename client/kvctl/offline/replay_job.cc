@@ -112,7 +112,8 @@ Outcome WithScratchState(ReplayJob& job, const std::string& parent,
     const auto replay = backup::Replay::Run(job.planner, job.options);
     ProgressLine::Clear();  // `use` may write to standard error directly.
     if (!replay.ok()) return WithTagsOf(replay.status(), AsGeneralError(replay.status()));
-    for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
+    for (const std::string& corruption : job.planner.corruption())
+      Warn(corruption + "; it was not needed");
     return use(**replay);
   });
 }

@@ -85,7 +85,7 @@ std::string DescribeAbsent(const Process& process) {
   const kvd::v1::NodeStatusResponse& status = process.node_status();
   if (status.recovery().unreadable()) return name + " (its disk cannot be read now)";
   if (status.recovery().has_restored_backup()) return name + " (its disk holds a restored backup)";
-  if (status.recovery().log_damaged()) return name + " (its disk is damaged)";
+  if (status.recovery().log_corrupt()) return name + " (its disk is damaged)";
   if (status.state() == kvd::v1::STATE_BLANK || status.state() == kvd::v1::STATE_PROMISED)
     return name + " (its disk is blank)";
   if (status.state() != kvd::v1::STATE_MEMBER) {
@@ -364,20 +364,20 @@ class RecoveryPlanner {
 
   void PlanOneCluster(const Disk& best) {
     const auto& voters = best.recovery().voter_ids();
-    const auto is_damaged = [](const Disk* disk) { return disk->recovery().state_damaged(); };
-    const bool all_damaged = std::ranges::all_of(disks_, is_damaged);
-    if (all_damaged && best.recovery().only_bad_values()) {
+    const auto is_corrupt = [](const Disk* disk) { return disk->recovery().state_corrupt(); };
+    const bool all_corrupt = std::ranges::all_of(disks_, is_corrupt);
+    if (all_corrupt && best.recovery().only_bad_values()) {
       Step(
           "some values are damaged. As soon as the cluster has a leader, delete the keys that "
           "\"kvctl export --skip-unreadable\" skips, and compact the history");
-    } else if (all_damaged) {
+    } else if (all_corrupt) {
       plan_.verdict = fmt::format("all members of cluster {:x} that answer have damaged data",
                                   best.cluster_id());
       if (!UnknownDisks().empty()) {
         Step("if another disk still exists, start its member, and ask for a new plan");
         AddSwitchOff();
       }
-      return PlanAroundDamage(best);
+      return PlanAroundCorruption(best);
     }
     std::set<MemberId> running;
     for (const Disk* disk : disks_) {
@@ -438,7 +438,7 @@ class RecoveryPlanner {
     const int64_t revision = best.log().revision();
     const Position last = LastOf(best);
     const Backup* backup = NewerBackup(facts_, best);
-    if (backup == nullptr && details.log_empty() && details.log_damaged()) {
+    if (backup == nullptr && details.log_empty() && details.log_corrupt()) {
       plan_.loss = "all writes that no snapshot has";
       Step("keep the data directory of {}: its writes are in a log that kvd cannot read",
            best.name());
@@ -462,7 +462,7 @@ class RecoveryPlanner {
     AddSwitchOff();
     AddLaterBackups(best);
     AddChoiceOfTimelines(best);
-    if (details.state_damaged() && !details.only_bad_values()) return PlanAroundDamage(best);
+    if (details.state_corrupt() && !details.only_bad_values()) return PlanAroundCorruption(best);
     if (backup != nullptr) {
       plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
                                LastOf(*backup).index, backup->log().revision());
@@ -486,16 +486,16 @@ class RecoveryPlanner {
                            best.name(), last.index, last.term, revision)
                      : fmt::format("nothing: every majority includes {}",
                                    disks_.size() == 1 ? best.name() : "a running member");
-    if (details.log_damaged()) {
+    if (details.log_corrupt()) {
       plan_.loss = fmt::format("writes after entry {}, which the damaged disk of {} may have had",
                                last.index, best.name());
       Step("copy the data directory of {}, because the next step replaces its files", best.name());
     }
     Step("create a new cluster from {}, which has the newest data that could be reached:",
          best.name());
-    AddForce(best, best.cluster_id(), details.log_damaged() ? kDiscardNewer : "");
+    AddForce(best, best.cluster_id(), details.log_corrupt() ? kDiscardNewer : "");
     for (const Disk* disk : disks_) {
-      if (disk == &best || !disk->recovery().log_damaged()) continue;
+      if (disk == &best || !disk->recovery().log_corrupt()) continue;
       Step("when {} serves, stop {}, and move its data directory away", best.name(), disk->name());
     }
     AddRejoin();
@@ -538,7 +538,7 @@ class RecoveryPlanner {
     Step("copy the data directories of {} and {}, because kvd cannot merge two histories",
          copy.name(), witness.name());
     const auto keep = [&](const Disk& disk) {
-      const bool discards = &disk != &best || disk.recovery().log_damaged();
+      const bool discards = &disk != &best || disk.recovery().log_corrupt();
       AddForce(disk, disk.cluster_id(), discards ? kDiscardNewer : "");
       AddRejoin();
     };
@@ -551,14 +551,14 @@ class RecoveryPlanner {
   }
 
   // Plans a recovery from other sources, because `best` has the newest log but a damaged state.
-  void PlanAroundDamage(const Disk& best) {
-    std::vector<const Disk*> damaged = disks_;
-    std::erase_if(damaged, [](const Disk* disk) { return !disk->recovery().state_damaged(); });
-    std::ranges::sort(damaged, {}, [](const Disk* disk) { return disk->log().revision(); });
+  void PlanAroundCorruption(const Disk& best) {
+    std::vector<const Disk*> corrupt = disks_;
+    std::erase_if(corrupt, [](const Disk* disk) { return !disk->recovery().state_corrupt(); });
+    std::ranges::sort(corrupt, {}, [](const Disk* disk) { return disk->log().revision(); });
     Step(
         "stop the writes of the clients, and save the readable keys of each member that still "
         "serves:");
-    for (const Disk* disk : damaged) {
+    for (const Disk* disk : corrupt) {
       Step("kvctl --endpoints {} export --skip-unreadable > {}",
            ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls(), ","))),
            ShellQuoted(disk->name() + ".jsonl"));
@@ -568,7 +568,7 @@ class RecoveryPlanner {
         "soon shows no damage, stop here");
     Facts sound;
     for (const Process& process : facts_.processes()) {
-      if (!process.node_status().recovery().state_damaged()) *sound.add_processes() = process;
+      if (!process.node_status().recovery().state_corrupt()) *sound.add_processes() = process;
     }
     const Disk* disk = NewestDisk(sound, best.cluster_id());
     if (disk != nullptr && disk->recovery().log_empty()) disk = nullptr;

@@ -377,7 +377,7 @@ void AddSpeed(const Gauges& g, MetricsPage& page) {
 }
 
 void AddDiskHealth(MetricsPage& page, const kvd::v1::DiskHealth& disk) {
-  page.AddGauge("kvd_disk_damaged", "1 if the member knows of damage on its disk.",
+  page.AddGauge("kvd_disk_corrupt", "1 if the member knows of damage on its disk.",
                 !disk.damage().empty());
   page.AddGauge("kvd_disk_last_repair_timestamp_seconds",
                 "When the member last repaired its disk; 0: never.", disk.last_repair_time());

@@ -69,7 +69,7 @@ std::string QuotaReconciler::warning() const {
 }
 
 void QuotaReconciler::Tick() {
-  if (!parts_.replica->leading() || parts_.store->health() != raft::Health::kSound) return;
+  if (!parts_.replica->leading() || parts_.store->health() != raft::Health::kHealthy) return;
   const Plan plan = PlanDeclared();
   for (const std::string& prefix : plan.removed) {
     spdlog::warn("removing the quota of {}, because this leader's settings do not declare it",

@@ -87,7 +87,7 @@ struct BootstrapOptions {
   uint32_t max_cluster_version = 1;
   bool cluster_exists = false;  // --initial-cluster-state=existing
   std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
-  bool log_damaged = false;     // The disk is stale, but may have writes that no other disk has.
+  bool log_corrupt = false;     // The disk is stale, but may have writes that no other disk has.
   bool asks_backup = false;     // No empty cluster is founded before OnBackup allows it.
   bool automatic_restore = false;  // `backup` may be used only while OnBackup says to restore.
   bool needs_backup = false;       // --restore-from: no empty cluster is founded.

@@ -215,8 +215,8 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
 }
 
 absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
-  const bool is_damaged = identity_.state == State::kStale && options_.log_damaged;
-  if (is_damaged && identity_.superseded_by == 0 && member.cluster_id() != identity_.cluster_id) {
+  const bool is_corrupt = identity_.state == State::kStale && options_.log_corrupt;
+  if (is_corrupt && identity_.superseded_by == 0 && member.cluster_id() != identity_.cluster_id) {
     return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
                               member.name(), member.cluster_id());
   }

@@ -48,7 +48,7 @@ ForceDecision DecideByData(const ForceFacts& facts) {
         fmt::format("the backup {} has cluster {:x}, which has already replaced cluster {:x}",
                     backup->url(), backup->cluster_id(), facts.given_up));
   }
-  if (facts.self.holds().log_damaged()) {
+  if (facts.self.holds().log_corrupt()) {
     return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
   }
   for (const auto& [who, status] : facts.others.processes) {
@@ -102,7 +102,7 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   if (successor != 0) return Over(facts, "another process knows its successor,", successor);
   if (facts.given_up != self.cluster_id()) return DecideByData(facts);
   std::set<MemberId> answering;
-  if (!self.holds().log_damaged() && !self.holds().stale()) answering.insert(self.member_id());
+  if (!self.holds().log_corrupt() && !self.holds().stale()) answering.insert(self.member_id());
   for (const PeerStatus& other : facts.others.processes) {
     if (!other.node_status.ok() || StateOf(*other.node_status) != State::kMember) continue;
     const NodeStatus& node_status = *other.node_status;

@@ -28,8 +28,8 @@ void AddLogSummary(const NodeStatus& status, recovery::Disk& out) {
 
   kvd::v1::RecoveryDetails& details = *out.mutable_recovery();
   details.set_log_empty(LastOf(status) == kBootstrapPosition);
-  details.set_log_damaged(holds.log_damaged());
-  details.set_state_damaged(holds.state_damaged());
+  details.set_log_corrupt(holds.log_corrupt());
+  details.set_state_corrupt(holds.state_corrupt());
   details.set_only_bad_values(holds.only_bad_values());
   details.set_stale(holds.stale());
   details.set_given_up(IsGivenUp(status));

@@ -35,10 +35,10 @@ Help FindHelp(const Facts& facts) {
         !answering.insert(other->member_id()).second)
       continue;
     const bool sound =
-        !other->holds().state_damaged() && cluster::LastOf(*other) != cluster::kBootstrapPosition;
+        !other->holds().state_corrupt() && cluster::LastOf(*other) != cluster::kBootstrapPosition;
     help.sound_copy |= sound;
     if (cluster::StateOf(*other) != cluster::State::kMember) continue;
-    if (other->holds().log_damaged()) continue;
+    if (other->holds().log_corrupt()) continue;
     if (sound && other->leader_id() != 0 &&
         cluster::MembersOf(*other).IsLearner(other->member_id())) {
       help.sound_learner = other->member_id();
@@ -109,12 +109,12 @@ Decision DecideForRunningLog(const Help& help) {
       Action::kRewrite);
 }
 
-Decision DecideForDamage(const Facts& facts, const Help& help) {
-  const bool log_damaged = !facts.history.log_damage.empty();
+Decision DecideForCorruption(const Facts& facts, const Help& help) {
+  const bool log_corrupt = !facts.history.log_corruption.empty();
   const bool is_last = help.all_answer && !help.sound_copy;
-  const bool can_copy_state = facts.history.state_damage.empty();
-  if (log_damaged && facts.votes && (can_copy_state || !is_last)) return DecideForRunningLog(help);
-  if (log_damaged && help.other_cluster != 0 && !help.sound_leader) {
+  const bool can_copy_state = facts.history.state_corruption.empty();
+  if (log_corrupt && facts.votes && (can_copy_state || !is_last)) return DecideForRunningLog(help);
+  if (log_corrupt && help.other_cluster != 0 && !help.sound_leader) {
     return Manual(
         fmt::format("The history may have forked: other members belong to cluster {:x}, which may "
                     "lack writes of this disk. "
@@ -148,12 +148,12 @@ Decision DecideForDamage(const Facts& facts, const Help& help) {
         "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
         "are down, if any. If that does not help, run `kvctl recover plan`.");
   }
-  if (!log_damaged && facts.missing_bytes > 0) {
+  if (!log_corrupt && facts.missing_bytes > 0) {
     return Manual(
         fmt::format("The disk is too full for a repair. Enlarge it, or free {} MiB on it.",
                     ((facts.missing_bytes >> 20) / 100 + 1) * 100));
   }
-  if (!log_damaged) {
+  if (!log_corrupt) {
     return Automatic(
         "The member repairs itself with a snapshot. That needs free space for a second copy of "
         "the data.");
@@ -183,11 +183,11 @@ Decision DecideRepair(const Facts& facts) {
   if (is_blank) return Rejoin();
   if (!facts.confirmed && !facts.outage.empty()) return DecideForOutage(facts, FindHelp(facts));
   if (!facts.confirmed) return Automatic(kRetries);
-  Decision decision = DecideForDamage(facts, FindHelp(facts));
+  Decision decision = DecideForCorruption(facts, FindHelp(facts));
   if (!facts.history.unreadable()) return decision;
   // With a list, a lost id needs an operator. So an error that may still pass never costs the id.
   if (decision.action == Action::kGiveUpId && !facts.discovers &&
-      facts.history.log_damage.transient())
+      facts.history.log_corruption.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);
   decision.next_step = fmt::format("{} If the error stays: {}", kRetries, decision.next_step);
   return decision;

@@ -27,7 +27,7 @@ void History::UpdateSuspect(absl::Time now) {
   // Use the absolute difference, because the clock may have gone back.
   const bool is_third = repair_before != absl::UnixEpoch() &&
                         absl::AbsDuration(now - repair_before) < absl::Hours(24);
-  suspect = damaged() && (suspect || is_third);
+  suspect = corrupt() && (suspect || is_third);
 }
 
 absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
@@ -39,16 +39,16 @@ absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path
   if (!record.ok() || !*record) {
     ASSIGN_OR_RETURN(const bool was_outvoted, FileExists(env, DivergedFileBeside(path)));
     if (!was_outvoted) return History();
-    return History{.state_damage = {kDivergedText, DiskErrorType::kCorrupt}, .diverged = true};
+    return History{.state_corruption = {kDivergedText, DiskErrorType::kCorrupt}, .diverged = true};
   }
   ByteReader reader((*record)->body);
-  History history{.state_damage = {std::string(reader.Bytes())},
-                  .log_damage = {std::string(reader.Bytes())},
+  History history{.state_corruption = {std::string(reader.Bytes())},
+                  .log_corruption = {std::string(reader.Bytes())},
                   .diverged = reader.U8() != 0,
                   .suspect = reader.U8() != 0,
                   .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
                   .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
-  for (DiskErrorReport* finding : {&history.state_damage, &history.log_damage}) {
+  for (DiskErrorReport* finding : {&history.state_corruption, &history.log_corruption}) {
     if ((*record)->format >= kTypedHistoryFormat) {
       finding->type = static_cast<DiskErrorType>(reader.U8());
     } else if (!finding->empty()) {
@@ -60,13 +60,13 @@ absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path
 
 absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {
   Record record{.kind = kHistoryKind, .format = kTypedHistoryFormat};
-  PutBytes(record.body, state_damage.text);
-  PutBytes(record.body, log_damage.text);
+  PutBytes(record.body, state_corruption.text);
+  PutBytes(record.body, log_corruption.text);
   for (const bool flag : {diverged, suspect}) PutU8(record.body, flag ? 1 : 0);
   for (const absl::Time time : {last_repair, repair_before}) {
     PutU64(record.body, static_cast<uint64_t>(absl::ToUnixSeconds(time)));
   }
-  for (const DiskErrorType type : {state_damage.type, log_damage.type})
+  for (const DiskErrorType type : {state_corruption.type, log_corruption.type})
     PutU8(record.body, static_cast<uint8_t>(type));
   RETURN_IF_ERROR(WriteRecord(env, path, record));
   const std::string marker = DivergedFileBeside(path);

@@ -17,21 +17,23 @@ class Env;
 namespace kv::repair {
 
 struct History {
-  DiskErrorReport state_damage = {};
-  DiskErrorReport log_damage = {};  // Of the log or the identity.
+  DiskErrorReport state_corruption = {};
+  DiskErrorReport log_corruption = {};  // Of the log or the identity.
   bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
   bool suspect = false;   // The damage came after two repairs in a day, so it is not repaired.
   absl::Time last_repair = absl::UnixEpoch();
   absl::Time repair_before = absl::UnixEpoch();
 
-  bool damaged() const { return !state_damage.empty() || !log_damage.empty(); }
+  bool corrupt() const { return !state_corruption.empty() || !log_corruption.empty(); }
   // Returns a transient finding if there is one, because that takes the longest to confirm.
   const DiskErrorReport& least_certain() const {
-    return log_damage.transient() || state_damage.empty() ? log_damage : state_damage;
+    return log_corruption.transient() || state_corruption.empty() ? log_corruption
+                                                                  : state_corruption;
   }
   bool unreadable() const { return least_certain().transient(); }
   void CountRepair(absl::Time now);
-  void UpdateSuspect(absl::Time now);  // Call it when `state_damage` or `log_damage` changes.
+  void UpdateSuspect(
+      absl::Time now);  // Call it when `state_corruption` or `log_corruption` changes.
 
   // Fails only after an I/O error, because a diverged member must not forget that by chance.
   static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);

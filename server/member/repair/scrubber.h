@@ -1,6 +1,6 @@
 // The Scrubber reads all files of a member's databases again and again, so that damage is found
 // before a client or a snapshot needs the data. The databases report what it finds
-// (DatabaseOptions::on_damage).
+// (DatabaseOptions::on_corruption).
 //
 // A pass is spread evenly over the interval. The first one is faster, because a member that
 // restarts often would never finish it otherwise. Thread-safe; it runs on a sequence of its own.

@@ -37,7 +37,7 @@ absl::Status Failed(std::string_view what, const absl::Status& status) {
 // Returns the name of the damaged object. If `error` names none, RocksDB has rejected `base`.
 std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
   const std::string folder = repository.UrlOf("");
-  const std::string url = kDamagedObjectTag.SubjectOf(error).value_or("");
+  const std::string url = kCorruptObjectTag.SubjectOf(error).value_or("");
   return url.starts_with(folder) ? url.substr(folder.size()) : base.Name();
 }
 
@@ -156,7 +156,7 @@ absl::Status Bases::TryWork() {
       if (backoff_ == absl::ZeroDuration())
         spdlog::info("backup: making a base, because {}", reason);
       made = Failed("cannot make a base", BeginBase(repository, inventory.bases));
-      if (made.ok() || damaged_ || NeedsCheck()) return made;
+      if (made.ok() || corrupt_ || NeedsCheck()) return made;
     }
   }
   // If BeginBase failed, skip the hash but still verify: that does not read the local state.
@@ -184,7 +184,7 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
     if (interrupted_) return absl::AbortedError("the turn has ended");
     head = *head_;
     head.promised = std::max(head.promised, findings_.promised);
-    if (findings_.chain_end) head.damaged = findings_.damaged;
+    if (findings_.chain_end) head.corrupt = findings_.corrupt;
   }
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   EntryClaim suspect;
@@ -199,8 +199,9 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
       TakeInventory(repository,
                     {.head = head, .scrub_from = scrubs ? scrub_from_ : 0, .visit = visit}));
   if (scrubs) scrub_from_ = inventory.scrub_next;
-  if (std::exchange(logged_damage_, inventory.damage) != inventory.damage) {
-    for (const std::string& damage : inventory.damage) spdlog::warn("backup: {}", damage);
+  if (std::exchange(logged_corruption_, inventory.corruption) != inventory.corruption) {
+    for (const std::string& corruption : inventory.corruption)
+      spdlog::warn("backup: {}", corruption);
   }
   const auto chains = FindChains(inventory.bases, inventory.segments, head.last);
   const Chain chain = chains.empty() ? Chain() : chains.back();
@@ -218,7 +219,7 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
     found.suspect = suspect;
     found.first = first;
     found.promised = head.promised;
-    found.damaged = inventory.damaged;
+    found.corrupt = inventory.corrupt;
     found.verified = LastVerified(chain, inventory.verifications);
   });
   changed_();
@@ -229,7 +230,7 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
 std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inventory) {
   const std::vector<Base>& bases = inventory.bases;
   const std::vector<Verification>& verifications = inventory.verifications;
-  if (damaged_) return "the verification has found damage";
+  if (corrupt_) return "the verification has found damage";
   if (bases.empty()) return "the backup has none that is usable";
   const Base& newest = bases.back();
   if (std::exchange(newest_, newest).serial != newest.serial)
@@ -274,7 +275,7 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(view));
   std::erase_if(usable, [this](const Base& base) {
-    return damaged_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
+    return corrupt_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
   });
   ASSIGN_OR_RETURN(upload_,
                    BaseUpload::Begin(
@@ -293,7 +294,7 @@ absl::Status Bases::ContinueBase() {
   spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
-  if (std::exchange(damaged_, false)) {
+  if (std::exchange(corrupt_, false)) {
     verification_ = absl::DataLossError(
         "a verification has found damage, so older states may be lost; a new base was made, and "
         "\"kvctl backup verify\" checks it");
@@ -341,9 +342,9 @@ absl::Status Bases::Verify(const Repository& repository) {
     next_verification_ = begun;
     return absl::OkStatus();
   }
-  damaged_ = absl::IsDataLoss(status);
-  if (damaged_) {
-    Report([&](Findings& found) { found.damaged.push_back(Culprit(repository, status, newest_)); });
+  corrupt_ = absl::IsDataLoss(status);
+  if (corrupt_) {
+    Report([&](Findings& found) { found.corrupt.push_back(Culprit(repository, status, newest_)); });
   }
   RETURN_IF_ERROR(status);
   Report([this](Findings& found) { found.verified = parts_.Now(); });

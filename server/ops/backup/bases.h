@@ -36,7 +36,7 @@ class Bases {
     // The Uploader copies the next five fields into BackupHead.
     Point first;
     Index promised = 0;
-    std::vector<std::string> damaged;
+    std::vector<std::string> corrupt;
     RecordedHash hash;
     absl::Time verified = absl::UnixEpoch();
     std::string error;
@@ -73,13 +73,13 @@ class Bases {
   absl::Duration next_try_;
   absl::Duration backoff_;
   Index scrub_from_ = UINT64_MAX;
-  std::vector<std::string> logged_damage_;
+  std::vector<std::string> logged_corruption_;
   Base newest_;  // The newest usable base. This member first saw it at newest_since_.
   absl::Duration newest_since_;
   std::string checked_key_;    // The id of the encryption key at the last Check.
   absl::Status expired_;       // The result of the last DeleteExpired.
   absl::Status verification_;  // The result of the last verification.
-  bool damaged_ = false;       // If true, the next base must upload all its files again.
+  bool corrupt_ = false;       // If true, the next base must upload all its files again.
   std::optional<BaseUpload> upload_;
   std::function<bool()> upload_wanted_;
   absl::Duration upload_begun_;

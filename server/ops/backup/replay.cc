@@ -47,10 +47,10 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
                                                     const ReplayOptions& options) {
   while (true) {
     absl::StatusOr<Plan> plan = planner.Choose(options.target);
-    const size_t damaged = planner.damage().size();
-    if (options.verify && damaged > 0) {
-      return WithTagsOf(planner.first_damage(),
-                        absl::DataLossError(plan.ok() ? planner.damage().front() +
+    const size_t corrupt = planner.corruption().size();
+    if (options.verify && corrupt > 0) {
+      return WithTagsOf(planner.first_corruption(),
+                        absl::DataLossError(plan.ok() ? planner.corruption().front() +
                                                             "; a restore would try other objects"
                                                       : std::string(Message(plan.status()))));
     }
@@ -60,7 +60,7 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
     absl::Status made = replay->Make();
     if (made.ok()) return replay;
     if (options.verify && NeedsOtherKey(made)) return made;  // The key may have been rotated.
-    if (planner.damage().size() == damaged) return made;
+    if (planner.corruption().size() == corrupt) return made;
   }
 }
 
@@ -112,7 +112,7 @@ absl::Status Replay::Download(const std::string& path) {
     };
     RETURN_IF_ERROR(planner_.repository().Get(object, append));
     if (crc32c != expected.crc32c) {
-      return DamagedObject(planner_.repository().UrlOf(object),
+      return CorruptObject(planner_.repository().UrlOf(object),
                            "is not the file that its base lists");
     }
     RETURN_IF_ERROR(file.Finish());
@@ -136,7 +136,7 @@ absl::Status Replay::OpenBase() {
   machine.open_database = options_.open_database;
   ASSIGN_OR_RETURN(machine_, KvMachine::OpenSnapshot(std::move(machine), snapshot));
   if (machine_->applied().index != plan_.base.at.index) {
-    return DamagedObject(planner_.repository().UrlOf(plan_.base.Name()),
+    return CorruptObject(planner_.repository().UrlOf(plan_.base.Name()),
                          "does not have the state that its name promises");
   }
   return CompareHash(plan_.manifest.hash, plan_.base.Name());
@@ -145,7 +145,7 @@ absl::Status Replay::OpenBase() {
 absl::Status Replay::ApplySegment(const Segment& segment) {
   ASSIGN_OR_RETURN(const std::string bytes, planner_.repository().ReadSegment(segment));
   const auto mismatch = [&](Index index) {
-    return DamagedObject(
+    return CorruptObject(
         planner_.repository().UrlOf(segment.Name()),
         fmt::format("does not continue the state before it: the digest differs at log entry {}",
                     index));
@@ -187,7 +187,7 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
   ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
   hashed_revision_ = view.revision();
   if (hash == recorded) return absl::OkStatus();
-  return DamagedObject(
+  return CorruptObject(
       planner_.repository().UrlOf(object),
       fmt::format("leads to other keys, leases or users than the cluster had at revision {}: their "
                   "hash is {:08x} instead of {:08x}",

@@ -60,8 +60,8 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
     info.sha256 = HexSha256(fmt::format("{} {} {}", info.header.cluster_id,
                                         copied.head.applied.index, copied.head.digest));
     info.warnings = planner.ignored();
-    for (const std::string& damage : planner.damage()) {
-      info.warnings.push_back(damage + "; the restore did not need it");
+    for (const std::string& corruption : planner.corruption()) {
+      info.warnings.push_back(corruption + "; the restore did not need it");
     }
     return info;
   };

@@ -375,7 +375,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
       head_.first = found.first;
       head_.promised = found.promised;
     }
-    head_.damaged = found.damaged;
+    head_.corrupt = found.corrupt;
     head_.verified = found.verified;
   }
   if (found.hash.index > head_.hash.index && found.hash.index <= head_.last.index) {

@@ -240,7 +240,7 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
              fmt::format("the disk of member {} is {}", member.name(), state), step);
 }
 
-void AddDamage(const MemberStatus& member, Cluster& cluster) {
+void AddCorruption(const MemberStatus& member, Cluster& cluster) {
   const kvd::v1::DiskHealth& disk = member.disk_health();
   AddProblem(cluster, disk.needs_operator() ? Problem::CRITICAL : Problem::WARNING,
              fmt::format("the disk of member {} is damaged: {}", member.name(), disk.damage()),
@@ -520,7 +520,7 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   CheckAlarms(cluster, history);
   for (const MemberStatus& member : cluster.members()) {
     if (!member.disk_health().damage().empty()) {
-      AddDamage(member, cluster);
+      AddCorruption(member, cluster);
     } else if (!Answers(member) && !LacksRoom(member, cluster)) {
       AddDown(members, member, cluster);
     }

@@ -389,7 +389,7 @@ void Monitor::ServeEvents(const std::string& request, absl::Duration, PeerComple
   caller.Answer(known->SerializeAsString());
 }
 
-void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read) {
+void ServeCorruptionReports(Network& network, std::function<kvd::v1::DiskHealth()> read) {
   network.Handle(kReportCall, [read = std::move(read)](const std::string&, absl::Duration,
                                                        Network::Answer answer) {
     kvd::internal::Report report;

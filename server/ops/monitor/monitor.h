@@ -104,7 +104,7 @@ class Monitor final : public ClusterMonitor {
 
 // Answers the other members' report requests with this member's disk health, until a Monitor
 // starts. `read` runs on any thread, until the network stops.
-void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read);
+void ServeCorruptionReports(Network& network, std::function<kvd::v1::DiskHealth()> read);
 
 std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // Uses the JSON API's format.
 

@@ -206,10 +206,10 @@ CASES = [
     ("hours left", OK | series(DAYS, 0.5, 'port="peer"'), "CertificateExpiresSoon CertificateExpiresToday", ""),
     ("one audit line is lost", OK | series("kvd_audit_lines_lost_total", "0x5 1x75"), "AuditLinesLost", ""),
     ("audit lines were lost long ago", OK | series("kvd_audit_lines_lost_total", 7), "", "AuditLinesLost"),
-    ("damage stays", OK | series("kvd_disk_damaged", 1), "DiskDamaged", ""),
+    ("damage stays", OK | series("kvd_disk_corrupt", 1), "DiskDamaged", ""),
     (
         "damage is repaired",
-        OK | series("kvd_disk_damaged", "1x2 0x78") | series("kvd_disk_last_repair_timestamp_seconds", "0x2 150x78"),
+        OK | series("kvd_disk_corrupt", "1x2 0x78") | series("kvd_disk_last_repair_timestamp_seconds", "0x2 150x78"),
         "DiskRepaired",
         "DiskDamaged",
     ),

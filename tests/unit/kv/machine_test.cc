@@ -402,15 +402,15 @@ TEST_CASE("a damaged body ends no member") {
   Dice dice(test::Seed());
   MachineFixture fixture;
   for (std::string& command : RandomCommands(dice, 3000)) {
-    kvd::internal::Command damaged;
-    REQUIRE(damaged.ParseFromString(command));
-    std::string& body = *damaged.mutable_body();
+    kvd::internal::Command corrupt;
+    REQUIRE(corrupt.ParseFromString(command));
+    std::string& body = *corrupt.mutable_body();
     for (uint64_t changes = dice.Below(4); changes > 0 && !body.empty(); --changes) {
       body[dice.Below(body.size())] = static_cast<char>(dice.Next());
     }
-    if (dice.OneIn(4)) damaged.set_kind(static_cast<kvd::internal::Kind>(dice.Below(25)));
-    if (damaged.kind() == CLUSTER_VERSION) continue;
-    fixture.Apply({fixture.Append(EntryKind::kCommand, damaged.SerializeAsString())});
+    if (dice.OneIn(4)) corrupt.set_kind(static_cast<kvd::internal::Kind>(dice.Below(25)));
+    if (corrupt.kind() == CLUSTER_VERSION) continue;
+    fixture.Apply({fixture.Append(EntryKind::kCommand, corrupt.SerializeAsString())});
   }
   fixture.CrashAndRecover();
 }

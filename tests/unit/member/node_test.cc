@@ -130,7 +130,7 @@ class Nodes {
   }
 
   // The damage that a member reports. It must serve no keys.
-  std::string Damage(const std::string& name) {
+  std::string Corruption(const std::string& name) {
     const bool started = AwaitStarted(name, absl::Seconds(3));
     if (started && !process(name).started->ok()) return Refusal(name);
     CHECK_FALSE((started && node(name).store().IsTrusted()));
@@ -503,29 +503,29 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
   SECTION("the identity is gone") {
     fs::remove(data + "/identity");
     nodes.Start("a");
-    CHECK(Contains(nodes.Damage("a"), "identity is missing"));
+    CHECK(Contains(nodes.Corruption("a"), "identity is missing"));
     CHECK_FALSE(fs::exists(data + "/identity"));
   }
   SECTION("the log is gone") {
     fs::remove_all(data + "/member/log");
     nodes.Start("a");
-    CHECK(Contains(nodes.Damage("a"), "no database in " + data + "/member/log"));
+    CHECK(Contains(nodes.Corruption("a"), "no database in " + data + "/member/log"));
     CHECK_FALSE(fs::exists(data + "/member/log"));
   }
   SECTION("the state is gone") {
     fs::remove(data + "/member/STATE");
     nodes.Start("a");
-    CHECK(Contains(nodes.Damage("a"), "member/STATE is missing"));
+    CHECK(Contains(nodes.Corruption("a"), "member/STATE is missing"));
   }
   SECTION("all data is gone but the identity") {
     fs::remove_all(data + "/member");
     nodes.Start("a");
-    CHECK(Contains(nodes.Damage("a"), "no database in " + data + "/member/log"));
+    CHECK(Contains(nodes.Corruption("a"), "no database in " + data + "/member/log"));
   }
   SECTION("the floor is gone") {
     fs::remove(data + "/member/log/FLOOR");
     nodes.Start("a");
-    CHECK(Contains(nodes.Damage("a"), "FLOOR is missing"));
+    CHECK(Contains(nodes.Corruption("a"), "FLOOR is missing"));
   }
   SECTION("the identity is blank, the data is not") {
     cluster::Identity blank;
@@ -539,14 +539,14 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     ++identity.member_id;
     SetIdentity(data, identity);
     nodes.Start("a");
-    CHECK_FALSE(nodes.Damage("a").empty());
+    CHECK_FALSE(nodes.Corruption("a").empty());
   }
   SECTION("the identity is of another cluster") {
     cluster::Identity identity = IdentityAt(data);
     ++identity.cluster_id;
     SetIdentity(data, identity);
     nodes.Start("a");
-    CHECK_FALSE(nodes.Damage("a").empty());
+    CHECK_FALSE(nodes.Corruption("a").empty());
   }
   SECTION("the member was removed") {
     cluster::Identity identity = IdentityAt(data);
@@ -567,11 +567,11 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     std::ifstream in(data + "/identity", std::ios::binary);
     const std::string bytes((std::istreambuf_iterator<char>(in)), std::istreambuf_iterator<char>());
     for (size_t i = 0; i < bytes.size(); ++i) {
-      std::string damaged = bytes;
-      damaged[i] = static_cast<char>(damaged[i] ^ 0x10);
-      std::ofstream(data + "/identity", std::ios::binary) << damaged;
+      std::string corrupt = bytes;
+      corrupt[i] = static_cast<char>(corrupt[i] ^ 0x10);
+      std::ofstream(data + "/identity", std::ios::binary) << corrupt;
       nodes.Start("a");
-      CHECK(Contains(nodes.Damage("a"), "identity"));
+      CHECK(Contains(nodes.Corruption("a"), "identity"));
       nodes.Crash("a");
     }
     std::ofstream(data + "/identity", std::ios::binary) << bytes;
@@ -906,8 +906,8 @@ TEST_CASE("the member whose keys differ from those of the others counts as damag
   nodes.Crash("b");
   RotOneValue(nodes.DataDir("b") + "/member");
   nodes.Start("b");
-  const auto damaged = [&] { return !nodes.node("b").membership_status().disk.damage().empty(); };
-  REQUIRE(nodes.runtime().RunUntil(damaged, absl::Minutes(5)));
+  const auto corrupt = [&] { return !nodes.node("b").membership_status().disk.damage().empty(); };
+  REQUIRE(nodes.runtime().RunUntil(corrupt, absl::Minutes(5)));
   CHECK_FALSE(nodes.node("b").store().IsTrusted());
   nodes.Put("a", "k", "w");
   CHECK(nodes.node("a").store().maintenance()->alarms().empty());

@@ -37,7 +37,7 @@ DiskFacts ChooseFacts(Choices& choose) {
   using enum cluster::State;
   static const absl::Status sound,
       io = DiskError(absl::DataLossError("unreadable"), DiskErrorType::kTransient),
-      damaged = absl::DataLossError("damaged"), foreign = absl::FailedPreconditionError("foreign");
+      corrupt = absl::DataLossError("damaged"), foreign = absl::FailedPreconditionError("foreign");
   DiskFacts facts;
   facts.error = choose.Among({sound, io, foreign});
   facts.of_etcd = choose.Either();
@@ -45,7 +45,7 @@ DiskFacts ChooseFacts(Choices& choose) {
   if (!facts.error.ok() || facts.of_etcd || facts.cluster_version > kMaxClusterVersion)
     return facts;
   facts.restore_interrupted = choose.Either();
-  facts.restore_error = choose.Among({sound, io, damaged});
+  facts.restore_error = choose.Among({sound, io, corrupt});
   if (facts.restore_error.ok() && choose.Either()) {
     const std::string sha256 = choose.Among<const char*>({"", "used", kSupplied});
     facts.restore = {.revision = sha256 == kSupplied ? 9 : 5, .sha256 = sha256};
@@ -64,10 +64,10 @@ DiskFacts ChooseFacts(Choices& choose) {
   if (!identity.initialized || identity.state == kRemoved) return facts;
   identity.superseded_by = choose.Among({0U, 2U});
   if (identity.state == kMember && !identity.record && facts.has_member)
-    facts.identity_error = choose.Among({sound, io, damaged});
-  facts.log_error = facts.has_member ? choose.Among({sound, io, damaged, foreign}) : damaged;
-  facts.state_error = facts.has_member ? choose.Among({sound, io, damaged}) : damaged;
-  if (choose.Either()) facts.history = {.log_damage = {"earlier"}, .suspect = choose.Either()};
+    facts.identity_error = choose.Among({sound, io, corrupt});
+  facts.log_error = facts.has_member ? choose.Among({sound, io, corrupt, foreign}) : corrupt;
+  facts.state_error = facts.has_member ? choose.Among({sound, io, corrupt}) : corrupt;
+  if (choose.Either()) facts.history = {.log_corruption = {"earlier"}, .suspect = choose.Either()};
   if (!facts.state_error.ok()) return facts;
   facts.was_written = choose.Either();
   const raft::Members members{.voters = {1}, .records = {{1, Encode(MemberRecord())}}};
@@ -116,8 +116,8 @@ std::string_view Violation(const DiskFacts& facts, const StartPlan& plan,
   if (plan.step == Step::kForce && (!facts.refused_orders.empty() || is_io))
     return "a refused order acts, or an unreadable disk is forced";
   const bool too_early = failing_for < absl::Seconds(is_io ? 30 : 1);
-  if (too_early && facts.has_member && IsDamage(facts.voting_error()) &&
-      (!stops || plan.damage_confirmed))
+  if (too_early && facts.has_member && IsCorruption(facts.voting_error()) &&
+      (!stops || plan.corruption_confirmed))
     return "a verdict follows from one observation";
   return "";
 }

@@ -319,12 +319,12 @@ TEST_CASE("damaged encodings decode to nothing or to a valid configuration") {
   for (int run = 0; run < 300; ++run) {
     const std::string bytes = Encode(DrawMembers(chance));
     for (size_t at = 0; at < bytes.size(); ++at) {
-      std::string damaged = bytes;
-      damaged[at] = static_cast<char>(damaged[at] ^ static_cast<char>(1 + chance.Below(255)));
-      const std::optional<Members> decoded = DecodeMembers(damaged);
+      std::string corrupt = bytes;
+      corrupt[at] = static_cast<char>(corrupt[at] ^ static_cast<char>(1 + chance.Below(255)));
+      const std::optional<Members> decoded = DecodeMembers(corrupt);
       if (!decoded) continue;
       REQUIRE(decoded->IsValid());
-      REQUIRE(Encode(*decoded) == damaged);  // One value, one encoding.
+      REQUIRE(Encode(*decoded) == corrupt);  // One value, one encoding.
     }
   }
   // Lengths that claim more than there is must not make it allocate or read past the end.

@@ -1503,14 +1503,14 @@ TEST_CASE("74 a snapshot is handed out once its term is durable") {
 TEST_CASE("100 a damaged leader repairs nobody, and reports the health of its followers") {
   BareCluster cluster = Three();
   cluster.Elect(1);
-  cluster.core(1).SetHealth(Health::kDamaged, true);
-  cluster.core(2).SetHealth(Health::kDamaged, true);
+  cluster.core(1).SetHealth(Health::kCorrupt, true);
+  cluster.core(2).SetHealth(Health::kCorrupt, true);
   CHECK_FALSE(cluster.core(1).Followers().at(0).health.has_value());
   LeaderTicks(cluster, 30);
   CHECK(cluster.record(1).need_snapshot.empty());
   CHECK(cluster.core(2).status().repair == RepairOffer::kNone);
-  CHECK(cluster.core(1).Followers().at(0).health == Health::kDamaged);
-  CHECK(cluster.core(1).Followers().at(1).health == Health::kSound);
+  CHECK(cluster.core(1).Followers().at(0).health == Health::kCorrupt);
+  CHECK(cluster.core(1).Followers().at(1).health == Health::kHealthy);
 }
 
 TEST_CASE("101 a damaged member campaigns late") {
@@ -1524,8 +1524,8 @@ TEST_CASE("101 a damaged member campaigns late") {
 
 TEST_CASE("102 one follower at a time pauses for its repair, until its snapshot fails") {
   BareCluster cluster = Led();
-  cluster.core(2).SetHealth(Health::kDamaged, true);
-  cluster.core(3).SetHealth(Health::kDamaged, true);
+  cluster.core(2).SetHealth(Health::kCorrupt, true);
+  cluster.core(3).SetHealth(Health::kCorrupt, true);
   LeaderTicks(cluster, 5);
   CHECK(cluster.record(1).need_snapshot == Ids{2});
   cluster.Propose(1, {"x"});
@@ -1558,7 +1558,7 @@ TEST_CASE("103 a repair replaces only the state, and never by an older one") {
 
 TEST_CASE("104 a repair waits until the log is durable up to the snapshot") {
   BareCluster cluster = Three({}, 2);
-  cluster.core(1).SetHealth(Health::kDamaged, true);
+  cluster.core(1).SetHealth(Health::kCorrupt, true);
   Hear(cluster, 2, 1, 2, AppendOf({.index = 1, .term = 1}, {Command(2, 2)}));
   Hear(cluster, 2, 1, 2, Offer({.index = 2, .term = 2}, {.voters = {1, 2, 3}}));
   CHECK_FALSE(cluster[1].installation());

@@ -35,7 +35,7 @@ TEST_CASE_METHOD(PreferredFollower, "the preferred member takes over, and then t
 
 TEST_CASE_METHOD(PreferredFollower, "a member that cannot lead gets no leadership") {
   SECTION("stopping") { replica(preferred).AnnounceStop(); }
-  SECTION("damaged") { replica(preferred).SetLogDamaged(true); }
+  SECTION("damaged") { replica(preferred).SetLogCorrupt(true); }
   SECTION("without vitals") {
     members.at(preferred).network->Handle(kHealthStatsCall, [](auto, auto, Network::Answer answer) {
       std::move(answer)(NotServed());
@@ -65,12 +65,12 @@ TEST_CASE_METHOD(PreferredFollower,
 
 TEST_CASE("a damaged leader hands over, and move-leader does not bring it back") {
   Cluster cluster({1, 2, 3});
-  const MemberId damaged = cluster.AwaitLeader();
-  cluster.replica(damaged).SetLogDamaged(true);
+  const MemberId corrupt = cluster.AwaitLeader();
+  cluster.replica(corrupt).SetLogCorrupt(true);
   cluster.runtime.RunFor(absl::Seconds(1));
-  REQUIRE(cluster.AwaitLeader() != damaged);
+  REQUIRE(cluster.AwaitLeader() != corrupt);
   std::optional<ReplicaError> result;
-  cluster.replica(damaged).TransferLeadership(damaged, absl::Seconds(5),
+  cluster.replica(corrupt).TransferLeadership(corrupt, absl::Seconds(5),
                                               [&](ReplicaError error) { result = error; });
   REQUIRE(cluster.runtime.RunUntil([&] { return result.has_value(); }));
   CHECK(*result == ReplicaError::kNotAccepted);

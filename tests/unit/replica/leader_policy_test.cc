@@ -287,7 +287,7 @@ struct ForcedTransfers : Policies {
                                  .state = raft::Progress::State::kReplicate,
                                  .match = 10,
                                  .active = true,
-                                 .health = raft::Health::kSound});
+                                 .health = raft::Health::kHealthy});
     }
   }
   void Force(Cause cause) {
@@ -297,7 +297,7 @@ struct ForcedTransfers : Policies {
       facts.disk_hangs = true;
       facts.health_stats[1].sync_pending = absl::Seconds(3);
     }
-    if (cause == Cause::kDamage) facts.health = raft::Health::kDamaged;
+    if (cause == Cause::kCorruption) facts.health = raft::Health::kCorrupt;
   }
   MemberId Successor() const {
     return policies.at(1).Decide(facts).value_or(LeaderPolicy::Transfer()).to;
@@ -307,7 +307,8 @@ struct ForcedTransfers : Policies {
 
 TEST_CASE_METHOD(ForcedTransfers, "every forced transfer goes to the best voter at once") {
   REQUIRE(Successor() == 0);
-  const Cause cause = GENERATE(Cause::kShutdown, Cause::kRemoval, Cause::kHungDisk, Cause::kDamage);
+  const Cause cause =
+      GENERATE(Cause::kShutdown, Cause::kRemoval, Cause::kHungDisk, Cause::kCorruption);
   Force(cause);
   REQUIRE(Successor() == 3);
   CHECK(policies.at(1).Decide(facts)->cause == cause);
@@ -315,7 +316,7 @@ TEST_CASE_METHOD(ForcedTransfers, "every forced transfer goes to the best voter 
   SECTION("not one that has lost its connection") {
     follower(3).state = raft::Progress::State::kProbe;
   }
-  SECTION("not a damaged one") { follower(3).health = raft::Health::kDamaged; }
+  SECTION("not a damaged one") { follower(3).health = raft::Health::kCorrupt; }
   SECTION("not one that is stopping") { facts.health_stats[3].available = false; }
   SECTION("not a learner") { facts.members.voters = {1, 2}; }
   CHECK(Successor() == 2);
@@ -327,8 +328,8 @@ TEST_CASE_METHOD(ForcedTransfers, "a leader that is removed hands over to a vote
 }
 
 TEST_CASE_METHOD(ForcedTransfers, "a damaged leader only makes way for a healthier voter") {
-  Force(Cause::kDamage);
-  follower(2).health = raft::Health::kDamaged;
+  Force(Cause::kCorruption);
+  follower(2).health = raft::Health::kCorrupt;
   follower(3).health.reset();
   CHECK(Successor() == 0);
   facts.health = raft::Health::kStalled;

@@ -52,7 +52,7 @@ class ListMachine final : public StateMachine {
     ++runs_;
     return replies;
   }
-  raft::Health health() const override { return raft::Health::kSound; }
+  raft::Health health() const override { return raft::Health::kHealthy; }
   absl::Status DryRun(std::string_view) override { return absl::OkStatus(); }
   absl::Status CheckCommand(std::string_view command) const override {
     return WithoutId(command) == "malformed" ? absl::InvalidArgumentError("as asked")

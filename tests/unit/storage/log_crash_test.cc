@@ -428,9 +428,9 @@ TEST_CASE("a flipped bit in a synced file of the log is harmless or detected") {
     const uint64_t size = image.file(inode).bytes.size();
     for (uint64_t offset = dice.Below(every); offset < size; offset += every) {
       const int bit = static_cast<int>(dice.Below(8));
-      DiskImage damaged = image;
-      damaged.FlipBit(inode, offset, bit);
-      FaultDisk with(damaged);
+      DiskImage corrupt = image;
+      corrupt.FlipBit(inode, offset, bit);
+      FaultDisk with(corrupt);
       const auto opened = OpenLog(with);
       INFO(fmt::format("{} byte {} bit {}, seed {}", path, offset, bit, seed));
       if (opened.ok()) {

@@ -261,7 +261,7 @@ TEST_CASE("invalid updates of the log end the process before anything is written
 }
 
 // Damages the log through its database, in ways that no crash can cause.
-absl::Status LoadAfter(const std::function<void(WriteSet&)>& damage) {
+absl::Status LoadAfter(const std::function<void(WriteSet&)>& corruption) {
   FaultDisk disk;
   {
     OpenLog log(disk);
@@ -271,7 +271,7 @@ absl::Status LoadAfter(const std::function<void(WriteSet&)>& damage) {
   {
     const std::unique_ptr<Database> database = OpenDatabase(disk);
     WriteSet writes;
-    damage(writes);
+    corruption(writes);
     REQUIRE(database->Write(writes, Sync::kYes).ok());
   }
   LogStore store(OpenDatabase(disk));

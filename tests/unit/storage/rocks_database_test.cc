@@ -346,8 +346,8 @@ TEST_CASE("errors about a damaged database name it, when it is opened or read") 
     if (!path.ends_with(".sst")) continue;
     DiskImage image = disk.image();
     image.FlipBit(*image.Find(path), 100, 3);
-    FaultDisk damaged(image);
-    auto opened = OpenRocksDatabase(damaged.env(), "/db", Options(false));
+    FaultDisk corrupt(image);
+    auto opened = OpenRocksDatabase(corrupt.env(), "/db", Options(false));
     absl::Status status = opened.status();
     if (status.ok()) {
       const auto cursor = (*opened)->View()->NewCursor("", "");

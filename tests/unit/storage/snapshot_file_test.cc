@@ -101,9 +101,9 @@ TEST_CASE("a backup with any changed byte is refused, and nothing is written") {
   const std::string bytes = MakeBackup(disk);
   for (size_t at = 0; at < bytes.size(); at += 1 + at / 97) {
     CAPTURE(at);
-    std::string damaged = bytes;
-    damaged[at] = static_cast<char>(damaged[at] ^ 0x10);
-    WriteFile(disk, "/b", damaged);
+    std::string corrupt = bytes;
+    corrupt[at] = static_cast<char>(corrupt[at] ^ 0x10);
+    WriteFile(disk, "/b", corrupt);
     const auto restored =
         PrepareRestore(disk.env(), OpenSnapshotFile(disk.env(), "/b"), "/data", {});
     REQUIRE(!restored.ok());

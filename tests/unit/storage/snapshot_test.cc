@@ -58,9 +58,9 @@ TEST_CASE("any flipped, missing or additional byte of a snapshot is found") {
     const InodeId inode = image.Find(path).value();
     const uint64_t size = image.file(inode).bytes.size();
     for (uint64_t offset = 0; offset < size; offset += 97) {
-      DiskImage damaged = image;
-      damaged.FlipBit(inode, offset, static_cast<int>(offset % 8));
-      FaultDisk with(damaged);
+      DiskImage corrupt = image;
+      corrupt.FlipBit(inode, offset, static_cast<int>(offset % 8));
+      FaultDisk with(corrupt);
       CHECK_FALSE(VerifySnapshot(with.env(), "/outgoing/s").ok());
     }
     const std::string& bytes = image.file(inode).bytes;

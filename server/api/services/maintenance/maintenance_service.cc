@@ -59,7 +59,7 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
   const OnProgress may_continue = [&, measure = parts.options.measure_disk](
                                       std::string_view step, auto...) -> absl::Status {
     RETURN_IF_ERROR(check());
-    if (parts.store.health() != raft::Health::kSound) {
+    if (parts.store.health() != raft::Health::kHealthy) {
       return absl::DataLossError("this member's state is damaged; save a backup of another member");
     }
     if (step != kSortingStep || !measure) return absl::OkStatus();

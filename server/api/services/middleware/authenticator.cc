@@ -153,7 +153,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
     const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
                            need == Need::kPermissionsForEachMessage;
-    if (uses_keys && !parts_.store.IsTrusted()) status.Update(DamagedMemberError());
+    if (uses_keys && !parts_.store.IsTrusted()) status.Update(CorruptMemberError());
     if (need == Need::kNothing) std::exchange(call->call().token, {});  // Saves copies of it.
     if (status.ok()) return start(std::move(call), std::move(message));
     parts_.audit.Refused(call->call(), rule, status);

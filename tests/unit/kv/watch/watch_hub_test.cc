@@ -118,7 +118,7 @@ class Sink final : public WatchSink {
     watchers.at(id).compacted = compacted;
   }
   void Failed(int64_t id, const absl::Status& status) override {
-    if (id != damaged || !absl::IsDataLoss(status)) FAIL(status.ToString());
+    if (id != corrupt || !absl::IsDataLoss(status)) FAIL(status.ToString());
     watchers.at(id).over = true;
   }
   void OnEvents(const WatchEvents& news) override {
@@ -160,7 +160,7 @@ class Sink final : public WatchSink {
     said = revision;
   }
 
-  std::optional<int64_t> damaged;  // The only watcher that may fail.
+  std::optional<int64_t> corrupt;  // The only watcher that may fail.
   WatchSpec ordered;               // The one under way.
   bool full_ = false;
   size_t room = SIZE_MAX;
@@ -236,7 +236,7 @@ class Member {
     followed_ = first_.entries().size();
   }
 
-  void DamageLargeValue() {
+  void CorruptionLargeValue() {
     for (const auto& entry : std::filesystem::recursive_directory_iterator(second_.path())) {
       if (entry.path().extension() != ".blob") continue;
       std::fstream(entry.path()).seekp(static_cast<std::streamoff>(entry.file_size() / 2)) << "bad";
@@ -592,14 +592,14 @@ TEST_CASE(
   for (const char* key : {"large", "small"}) {
     Order(member, *sink, id, {.range = KeyRange::FromRequest(key, "")});
   }
-  sink->damaged = 0;
+  sink->corrupt = 0;
   std::string value(4000, 0);
   Dice dice(1);
   for (char& byte : value) byte = static_cast<char>(dice.Next());
   member.Put("large", value);
   member.Put("small", "1");
   member.FollowBySnapshot();
-  member.DamageLargeValue();
+  member.CorruptionLargeValue();
   member.runtime().RunFor(absl::Seconds(1));
   member.Put("small", "2");
   member.Follow(1);

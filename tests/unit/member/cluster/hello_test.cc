@@ -72,11 +72,11 @@ TEST_CASE("bytes that are not a message are refused, never trusted") {
   raft::SplitMix64 random(42);
   const std::string bytes = EncodeHello(SomeNodeStatus(State::kPromised), "b");
   for (int i = 0; i < 5000; ++i) {
-    std::string damaged = bytes;
-    const uint64_t at = random.Below(damaged.size());
-    damaged[at] = static_cast<char>(random.Below(256));
-    if (random.Below(4) == 0) damaged.resize(random.Below(damaged.size()));
-    const absl::StatusOr<Hello> hello = DecodeHello(damaged);
+    std::string corrupt = bytes;
+    const uint64_t at = random.Below(corrupt.size());
+    corrupt[at] = static_cast<char>(random.Below(256));
+    if (random.Below(4) == 0) corrupt.resize(random.Below(corrupt.size()));
+    const absl::StatusOr<Hello> hello = DecodeHello(corrupt);
     if (hello.ok() && hello->self().has_promise())
       CHECK(hello->self().promise().initial_members_size() > 0);
   }

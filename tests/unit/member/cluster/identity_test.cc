@@ -79,9 +79,9 @@ TEST_CASE("an identity with any byte changed is refused") {
     const std::string bytes = EncodeIdentity(identity);
     for (size_t i = 0; i < bytes.size(); ++i) {
       for (const int flip : {0x01, 0x80, 0xff}) {
-        std::string damaged = bytes;
-        damaged[i] = static_cast<char>(damaged[i] ^ flip);
-        const absl::StatusOr<Identity> read = DecodeIdentity(damaged, "data/identity");
+        std::string corrupt = bytes;
+        corrupt[i] = static_cast<char>(corrupt[i] ^ flip);
+        const absl::StatusOr<Identity> read = DecodeIdentity(corrupt, "data/identity");
         INFO("byte " << i << " of " << bytes.size());
         REQUIRE_FALSE(read.ok());
         CHECK(Message(read.status()).find("data/identity") != std::string_view::npos);

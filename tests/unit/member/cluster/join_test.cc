@@ -56,13 +56,13 @@ TEST_CASE("damaged joins are refused, or read as something that is whole") {
   const std::string asked = SomeJoin().SerializeAsString();
   const std::string granted = SomeGrant().SerializeAsString();
   for (int i = 0; i < 5000; ++i) {
-    std::string damaged = i % 2 == 0 ? asked : granted;
-    const uint64_t at = random.Below(damaged.size());
-    damaged[at] = static_cast<char>(random.Below(256));
-    if (random.Below(4) == 0) damaged.resize(random.Below(damaged.size()));
-    const absl::StatusOr<JoinRequest> request = DecodeJoinRequest(damaged);
+    std::string corrupt = i % 2 == 0 ? asked : granted;
+    const uint64_t at = random.Below(corrupt.size());
+    corrupt[at] = static_cast<char>(random.Below(256));
+    if (random.Below(4) == 0) corrupt.resize(random.Below(corrupt.size()));
+    const absl::StatusOr<JoinRequest> request = DecodeJoinRequest(corrupt);
     if (request.ok()) CHECK_FALSE(request->peer_urls().empty());
-    const absl::StatusOr<JoinAnswer> answer = DecodeJoinAnswer(damaged);
+    const absl::StatusOr<JoinAnswer> answer = DecodeJoinAnswer(corrupt);
     if (answer.ok() && answer->kind() == JoinAnswer::GRANTED) {
       CHECK(raft::DecodeMembers(answer->members())->IsMember(answer->member_id()));
     }

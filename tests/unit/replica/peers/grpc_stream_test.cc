@@ -147,7 +147,7 @@ TEST_CASE("random and damaged bytes never end the process") {
     GrpcStream caller(kMethod, kMessageMax);
     for (int i = 0; i < 5; ++i) caller.Send(std::string(chance.Below(5000), 'x'));
     std::string bytes = caller.Output(100'000);
-    for (uint64_t damage = chance.Below(4); damage > 0; --damage) {
+    for (uint64_t corruption = chance.Below(4); corruption > 0; --corruption) {
       bytes[24 + chance.Below(bytes.size() - 24)] = static_cast<char>(chance.Below(256));
     }
     GrpcStream callee(GrpcStream::kCallee, kMessageMax);

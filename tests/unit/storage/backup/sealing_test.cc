@@ -51,7 +51,7 @@ TEST_CASE("sealed content of any size comes back, in pieces of any size") {
 
 TEST_CASE("any change of a sealed object is detected, also without a key") {
   for (const Keyring& keys : {Keyring(), Keyring::Parse(NewSecretKey()).value()}) {
-    const auto is_damaged = [&keys](const std::string& bytes, std::string_view name = "name") {
+    const auto is_corrupt = [&keys](const std::string& bytes, std::string_view name = "name") {
       const absl::Status status = Opened(keys, bytes, kBlock, name).status();
       return absl::IsDataLoss(status) && Message(status).starts_with("the object URL ");
     };
@@ -60,11 +60,11 @@ TEST_CASE("any change of a sealed object is detected, also without a key") {
       CAPTURE(at);
       std::string flipped = small;
       flipped[at] ^= 1;
-      CHECK(is_damaged(flipped));
-      CHECK(is_damaged(small.substr(0, at)));
+      CHECK(is_corrupt(flipped));
+      CHECK(is_corrupt(small.substr(0, at)));
     }
-    CHECK(is_damaged(small + "x"));
-    CHECK(is_damaged(small, "other name"));
+    CHECK(is_corrupt(small + "x"));
+    CHECK(is_corrupt(small, "other name"));
 
     const std::string large = Sealed(keys, std::string(2 * kBlock, 'x'));
     const size_t block = Keyring::SealedBytes(kBlock) - Keyring::SealedBytes(0);
@@ -75,7 +75,7 @@ TEST_CASE("any change of a sealed object is detected, also without a key") {
       for (const char c : order) {
         bytes += large.substr(header + static_cast<size_t>(c - '0') * block, block);
       }
-      CHECK(is_damaged(bytes) == (order != "012"));
+      CHECK(is_corrupt(bytes) == (order != "012"));
     }
   }
 }

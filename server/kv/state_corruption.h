@@ -1,4 +1,4 @@
-// StateDamage is what a member knows about damage in its current state. Any thread may report a
+// StateCorruption is what a member knows about damage in its current state. Any thread may report a
 // finding. Only the first finding of the worst kind is kept, but an I/O error yields to wrong
 // bytes. Thread-safe.
 #pragma once
@@ -19,7 +19,7 @@
 
 namespace kv {
 
-class StateDamage {
+class StateCorruption {
  public:
   enum class Kind : uint8_t {  // A later kind is worse.
     kNone,
@@ -35,7 +35,7 @@ class StateDamage {
   };
 
   // `changed` runs after each change with mutex_ held, so it should do no more than post a task.
-  explicit StateDamage(std::function<void()> changed) : changed_(std::move(changed)) {}
+  explicit StateCorruption(std::function<void()> changed) : changed_(std::move(changed)) {}
 
   Kind kind() const { return kind_; }
   Finding finding() const {
@@ -81,11 +81,11 @@ class StateDamage {
 
 // Reports `error` to `damage` and returns true if data is corrupt or missing, or if the state is
 // already known to be damaged. ResourceExhausted never counts as damage.
-inline bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Status& error) {
-  if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
+inline bool ReportCorruption(StateCorruption* corruption, StateCorruption::Kind kind, const absl::Status& error) {
+  if (corruption == nullptr || absl::IsResourceExhausted(error)) return false;
   const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
-  if (!is_gone && damage->kind() == StateDamage::Kind::kNone) return false;
-  damage->Report(kind, DiskErrorReport::Of(error));
+  if (!is_gone && corruption->kind() == StateCorruption::Kind::kNone) return false;
+  corruption->Report(kind, DiskErrorReport::Of(error));
   return true;
 }
 

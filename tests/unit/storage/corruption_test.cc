@@ -22,7 +22,7 @@
 #include "tests/support/temporary_directory.h"
 #include "tests/unit/storage/says.h"
 
-namespace kv::test::damage {
+namespace kv::test::corruption {
 namespace {
 
 namespace fs = std::filesystem;
@@ -91,7 +91,7 @@ struct Victim {
                           {.write_ahead_log = kind == Kind::kLog,
                            .memtable_bytes = size_t{256} << 10,
                            .on_background_error = [this](const absl::Status&) { ++failures; },
-                           .on_damage = [this](const absl::Status&) { ++reports; }}));
+                           .on_corruption = [this](const absl::Status&) { ++reports; }}));
     return absl::OkStatus();
   }
   void Put(const std::string& key, const std::string& value) const {
@@ -356,10 +356,10 @@ TEST_CASE("damage is found in a snapshot whose manifest was made after it") {
 TEST_CASE("an unreadable sector is damage, but a lack of resources is not") {
   using rocksdb::Status;
   CHECK(absl::IsDataLoss(FromRocks(Status::IOError("While pread", std::strerror(EIO)), "")));
-  CHECK(!ShowsDamage(Status::IOError("While appending to file", std::strerror(EIO))));
+  CHECK(!ShowsCorruption(Status::IOError("While appending to file", std::strerror(EIO))));
   for (const int error : {EMFILE, ENOMEM, EACCES, ENOSPC}) {
-    CHECK(!ShowsDamage(Status::IOError("While pread", std::strerror(error))));
-    CHECK(!ShowsDamage(Status::Corruption("Can't access 000009.sst", std::strerror(error))));
+    CHECK(!ShowsCorruption(Status::IOError("While pread", std::strerror(error))));
+    CHECK(!ShowsCorruption(Status::Corruption("Can't access 000009.sst", std::strerror(error))));
   }
 }
 
@@ -383,4 +383,4 @@ TEST_CASE("a disk error keeps its type when callers add context") {
 }
 
 }  // namespace
-}  // namespace kv::test::damage
+}  // namespace kv::test::corruption

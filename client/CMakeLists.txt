@@ -54,7 +54,7 @@ target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl kv_allocator)
 
 add_executable(greet EXCLUDE_FROM_ALL examples/greet.cc)
 kv_fast_build(greet ON)
-target_link_libraries(greet PRIVATE kv_flags kv_small_kv_grpc)
+target_link_libraries(greet PRIVATE kv_flags kv_native_kv_grpc)
 
 add_custom_target(recipes)
 foreach(recipe config counter discovery election lock)

@@ -54,6 +54,6 @@ kv_module(value_text COLD SRCS kubernetes/object_yaml.cc value_text.cc
   DEPS kv_base kv_proto nlohmann_json::nlohmann_json absl::time)
 
 # Only tests and examples use stubs.
-kv_protos(small_kv_grpc COLD GRPC PROTOS kvd/v1/kv DEPS kv_request_messages gRPC::grpc++)
+kv_protos(native_kv_grpc COLD GRPC PROTOS kvd/v1/kv DEPS kv_request_messages gRPC::grpc++)
 kv_protos(proto_grpc COLD GRPC
-  PROTOS etcd/election etcd/lock etcd/rpc kvd/v1/admin DEPS kv_small_kv_grpc kv_admin_messages)
+  PROTOS etcd/election etcd/lock etcd/rpc kvd/v1/admin DEPS kv_native_kv_grpc kv_admin_messages)

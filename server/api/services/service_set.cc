@@ -105,10 +105,10 @@ void ServiceSet::AddStoreServices() {
   kv.AddServerStream("KV/RangeStream", &kv_, &KvService::RangeStream);
 
   RpcService small = Add("kvd.v1.KV");
-  small.AddUnary("KV/Put", &small_kv_, &SmallKvService::Put);
-  small.AddUnary("KV/Get", &small_kv_, &SmallKvService::Get);
-  small.AddUnary("KV/Delete", &small_kv_, &SmallKvService::Delete);
-  small.AddServerStream("KV/Scan", &small_kv_, &SmallKvService::Scan);
+  small.AddUnary("KV/Put", &native_kv_, &NativeKvService::Put);
+  small.AddUnary("KV/Get", &native_kv_, &NativeKvService::Get);
+  small.AddUnary("KV/Delete", &native_kv_, &NativeKvService::Delete);
+  small.AddServerStream("KV/Scan", &native_kv_, &NativeKvService::Scan);
 
   RpcService lease = Add("etcdserverpb.Lease");
   lease.AddUnary("Lease/LeaseGrant", &lease_, &LeaseService::Grant);

@@ -14,8 +14,8 @@
 #include "server/api/services/grpc/health_service.h"
 #include "server/api/services/grpc/reflection_service.h"
 #include "server/api/services/kv/browse_service.h"
+#include "server/api/services/kv/native_kv_service.h"
 #include "server/api/services/kv/quota_service.h"
-#include "server/api/services/kv/small_kv_service.h"
 #include "server/api/services/lock/election_service.h"
 #include "server/api/services/lock/lock_service.h"
 #include "server/api/services/maintenance/eraser.h"
@@ -96,7 +96,7 @@ class ServiceSet {
                  *parts_.backend, *parts_.metrics, reads_, space_, quota_guard_, waiting_,
                  parts_.admin.monitor}};
   QuotaService quotas_{{options_, context_, *parts_.store, reads_, quota_guard_}};
-  SmallKvService small_kv_{&context_, &kv_};
+  NativeKvService native_kv_{&context_, &kv_};
   BrowseService browse_{{*parts_.runtime, *parts_.store, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};
   LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,

@@ -10,5 +10,5 @@ kv_test(service_parts_test LABEL unit
   SRCS auto_compactor_test.cc member_changes_test.cc snapshot_streams_test.cc
   DEPS kv_lone_member)
 kv_test(services_test LABEL unit
-  SRCS lock_test.cc services_test.cc small_kv_test.cc validate_test.cc watch_test.cc
+  SRCS lock_test.cc services_test.cc native_kv_test.cc validate_test.cc watch_test.cc
   DEPS kv_lone_member kv_contract_rows kv_http2_client kv_script)

@@ -9,9 +9,9 @@
 
 namespace kv::api {
 
-class SmallKvService {
+class NativeKvService {
  public:
-  SmallKvService(ServiceContext* context, KvService* kv) : context_(context), kv_(kv) {}
+  NativeKvService(ServiceContext* context, KvService* kv) : context_(context), kv_(kv) {}
 
   void Put(const Call& call, kvd::v1::PutRequest request, Done<kvd::v1::PutResponse> done);
   void Get(const Call& call, kvd::v1::GetRequest request, Done<kvd::v1::GetResponse> done);

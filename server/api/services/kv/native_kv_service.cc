@@ -1,4 +1,4 @@
-#include "server/api/services/kv/small_kv_service.h"
+#include "server/api/services/kv/native_kv_service.h"
 
 #include <string>
 #include <string_view>
@@ -91,8 +91,8 @@ ScanResponse ToScanned(RangeResponse page, Revision revision, bool) {
 
 }  // namespace
 
-void SmallKvService::Put(const Call& call, kvd::v1::PutRequest request,
-                         Done<kvd::v1::PutResponse> done) {
+void NativeKvService::Put(const Call& call, kvd::v1::PutRequest request,
+                          Done<kvd::v1::PutResponse> done) {
   etcdserverpb::PutRequest put;
   put.set_key(request.key());
   put.set_value(std::move(*request.mutable_value()));
@@ -115,7 +115,7 @@ void SmallKvService::Put(const Call& call, kvd::v1::PutRequest request,
   kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
 }
 
-void SmallKvService::Get(const Call& call, GetRequest request, Done<GetResponse> done) {
+void NativeKvService::Get(const Call& call, GetRequest request, Done<GetResponse> done) {
   if (request.revision() < 0) {
     return std::move(done)(InvalidArgument("revision must not be negative; 0 means the newest"));
   }
@@ -126,7 +126,7 @@ void SmallKvService::Get(const Call& call, GetRequest request, Done<GetResponse>
   kv_->Range(call, std::move(range), Converted<RangeResponse>(std::move(done), ToGetResponse));
 }
 
-void SmallKvService::Delete(const Call& call, DeleteRequest request, Done<DeleteResponse> done) {
+void NativeKvService::Delete(const Call& call, DeleteRequest request, Done<DeleteResponse> done) {
   DeleteRangeRequest one;
   one.set_key(request.key());
   const auto answer = [](bool deleted, int64_t revision) {
@@ -153,7 +153,7 @@ void SmallKvService::Delete(const Call& call, DeleteRequest request, Done<Delete
   kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
 }
 
-void SmallKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResponse>* writer) {
+void NativeKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResponse>* writer) {
   if (!request.allow_stale() && context_->learner()) {
     return writer->Finish(ToStatus(Error::kNotSupportedForLearner));
   }

@@ -1,9 +1,8 @@
-"""Checks which modules include which others.
+"""Checks the layering of the source tree, and a few rules for single lines.
 
-A file's module is the longest key of ALLOWED_DEPENDENCIES that its path begins with. Modules that must be
-deterministic may not use clocks, random numbers or threads.
-Only the code that classifies RocksDB's errors may search the text of an error.
-The library dependencies in CMake have the same directions, but they do not cover headers.
+The three tables below say which folder may include which. CMake's library dependencies have the same directions, but
+they don't cover headers. Code that must be deterministic may not use clocks, random numbers or threads, and only the
+code that classifies RocksDB's errors may search the text of an error.
 """
 
 import re
@@ -14,58 +13,74 @@ from kvdtest.environment import ROOT
 
 pytestmark = pytest.mark.core
 
+FOUNDATION = ["base", "proto", "storage"]
+CORE = ["server/raft", "server/replica", "server/kv"]
 
-# A module may use the modules that it lists, the modules that those may use, and `base`.
-ALLOWED_DEPENDENCIES = {
+# 1. The layers, from the lowest to the highest. A folder may include itself and the folders in its row. A row for a
+# subfolder adds to the row of its parent. Note that api and member don't know each other.
+MAY_INCLUDE = {
     "base": [],
-    "proto": [],
-    "storage": [],
-    "storage/etcd": ["proto", "storage"],
-    "storage/objects": ["storage"],
-    "storage/backup": ["storage/objects"],
-    "client": ["proto"],
-    "client/kvctl": ["client", "storage/etcd", "server/ops/backup"],  # A restore applies log entries.
-    "base/runtime": [],
-    "server/raft": [],
-    "server/replica": ["server/raft", "base/runtime", "storage", "proto"],
-    "server/kv": ["server/replica"],
-    "server/kv/watch": ["server/kv"],
-    "server/ops/backup": ["server/member", "storage/backup", "storage/etcd"],
-    "server/ops/migration": ["server/member", "storage/etcd"],
-    "server/member/cluster": ["server/kv"],
-    "server/member/repair": ["server/member/cluster"],
-    "server/member": ["server/member/repair"],
-    "server/member/kube": ["server/member/cluster"],
-    "server/net/tls": ["base/runtime", "storage"],
-    "server/net/http": ["server/net/tls", "proto"],  # It knows the metadata and the errors of etcd's client.
-    "server/replica/peers": ["server/net/http", "server/replica"],
-    "server/api/rpc": ["server/net/http", "server/replica"],
-    "server/api/auth": ["server/net/http", "server/kv"],
-    "server/api/limits": ["server/kv", "server/api/rpc"],
-    "server/ops/console": ["server/net/http"],
-    "server/api/admin": ["server/api/limits", "server/kv/watch"],
-    "server/ops/tracing": ["server/api/admin", "server/replica/peers"],
-    "server/ops/monitor": ["server/api/admin"],
-    "server/api/services": ["server/api/admin", "server/api/auth"],
-    "server/app/config": ["server/api/services", "server/ops/backup", "server/ops/migration", "server/ops/tracing"],
-    "server/app": ["server/app/config", "server/member/kube", "server/ops/console", "server/ops/monitor"],
-    "server": ["server/replica/peers", "server/app"],
-    "tests": ["client/kvctl", "server"],
+    "proto": ["base"],
+    "storage": ["base"],
+    "storage/etcd": ["proto"],
+    # The server has eight folders.
+    "server/raft": ["base"],
+    "server/net": [*FOUNDATION],
+    "server/replica": [*FOUNDATION, "server/raft"],
+    "server/replica/peers": ["server/net"],
+    "server/kv": [*FOUNDATION, "server/raft", "server/replica"],
+    "server/api": [*FOUNDATION, *CORE, "server/net"],
+    "server/member": [*FOUNDATION, *CORE],
+    "server/ops": [*FOUNDATION, *CORE, "server/net", "server/api", "server/member"],
+    "server/app": [*FOUNDATION, *CORE, "server/net", "server/api", "server/member", "server/ops"],
+    "server/main.cc": [*FOUNDATION, "server"],
+    # Of the client, only kvctl's offline commands include server code, because a restore applies log entries.
+    "client": ["base", "proto"],
+    "client/kvctl": ["storage"],
+    "client/kvctl/offline": [*CORE, "server/ops"],
+    "tests": [*FOUNDATION, "server", "client"],
 }
 
-# Modules that get time, random numbers and threads through constructors, so that tests control
-# them.
-PURE = (
-    "server/raft",
-    "server/replica",
-    "server/kv",
-    "server/kv/watch",
+# 2. The order within a layer. A subfolder may include the groups to its left, but not the others in its own group.
+# "." stands for the folder's own files, and for the subfolders that aren't named.
+SUBFOLDERS = {
+    "base": [["."], ["runtime"]],
+    "storage": [["."], ["etcd", "objects"], ["backup"]],
+    "server/net": [["tls"], ["http"]],
+    "server/replica": [["."], ["peers"]],
+    "server/kv": [["."], ["watch"]],
+    "server/api": [["auth", "rpc"], ["limits"], ["admin"], ["services"]],
+    "server/member": [["cluster"], ["repair"], [".", "kube"]],
+    "server/ops": [["backup", "console", "migration", "monitor", "tracing"]],
+    "server/app": [["config"], ["."]],
+    "client": [["."], ["kvctl"]],
+}
+
+# 3. Folders that only some may include, whatever the first table says. The main rule is that the database works
+# without its operational extras: they implement interfaces of api and member, and app connects them.
+USERS_OF_OPS = ["server/ops", "server/app", "server/main.cc", "client/kvctl/offline"]
+ONLY_FOR = {
+    "server/ops": USERS_OF_OPS,
+    "storage/backup": USERS_OF_OPS,
+    "storage/etcd": USERS_OF_OPS,
+    "storage/objects": [*USERS_OF_OPS, "storage/backup"],
+    "client/kvctl/offline/replay_job.h": ["client/kvctl/offline"],  # It includes server/ops.
+    # The others reach their peers through the interface Network, which the simulation replaces.
+    "server/replica/peers": ["server/ops/tracing", "server/app"],
+    # Raft, the storage and the client have no event loops.
+    "base/runtime": [folder for folder in MAY_INCLUDE if folder.startswith("server/") and folder != "server/raft"],
+}
+
+# Code that gets time, random numbers and threads through constructors, so that tests control them.
+PURE = [
+    *CORE,
     "server/member/cluster",
-    "server/ops/monitor",
-    "server/ops/backup",
     "server/member/repair",
+    "server/ops/backup",
+    "server/ops/monitor",
     "storage/backup",
-)
+]
+NOT_PURE = ["server/replica/peers/tcp_transport.cc"]  # The real sockets, which the simulation replaces.
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"
@@ -80,48 +95,127 @@ SEARCHES_ERROR = re.compile(
     r"(StrContains|StartsWith|EndsWith)\([^,]*[mM]essage\("
 )
 
+SOURCE_FOLDERS = [*FOUNDATION, "server", "client", "tests"]
 INCLUDE = re.compile(r'^\s*#\s*include\s*"([^"]+)"')
 
 
-def module_of(path):
-    return max((module for module in ALLOWED_DEPENDENCIES if path.startswith(module + "/")), key=len)
+def is_in(path, *folders):
+    return any(path == folder or path.startswith(folder + "/") for folder in folders)
 
 
-def usable_by(module):
-    return {"base", module}.union(*map(usable_by, ALLOWED_DEPENDENCIES[module]))
+def place_in(folder, path):
+    """Returns the name under which SUBFOLDERS[folder] lists `path`, and the number of its group, which may be None."""
+    groups = {name: number for number, group in enumerate(SUBFOLDERS[folder]) for name in group}
+    name = path.removeprefix(folder + "/").split("/")[0]
+    if name not in groups:
+        name = "."
+    return name, groups.get(name)
+
+
+def layering_fault(path, target):
+    """Returns why the file `path` may not include the project's header `target`, or None if it may."""
+    rows = [folder for folder in MAY_INCLUDE if is_in(path, folder)]
+    if not rows:
+        return "its folder has no row in MAY_INCLUDE"
+    if not any(is_in(target, folder, *MAY_INCLUDE[folder]) for folder in rows):
+        return f"it is not in the row of {rows[-1]} in MAY_INCLUDE"
+    for folder in SUBFOLDERS:
+        if not (is_in(path, folder) and is_in(target, folder)):
+            continue
+        own_name, own_group = place_in(folder, path)
+        target_name, target_group = place_in(folder, target)
+        if own_group is None or target_group is None:
+            return f"SUBFOLDERS lacks a subfolder of {folder}"
+        if own_name != target_name and own_group <= target_group:
+            return f"that contradicts the order of {folder} in SUBFOLDERS"
+    for folder, users in ONLY_FOR.items():
+        if is_in(target, folder) and not is_in(path, folder, "tests", *users):
+            return f"{folder} is only for {', '.join(users)}"
+    return None
 
 
 def check(files):
     faults = []
     for path, text in files:
-        module = module_of(path)
+        is_pure = is_in(path, *PURE) and not is_in(path, *NOT_PURE)
         for number, line in enumerate(text.splitlines(), 1):
             where = f"{path}:{number}"
             if match := INCLUDE.match(line):
                 target = match.group(1)
-                if not target.startswith(tuple(f"{module}/" for module in ALLOWED_DEPENDENCIES)):
-                    if "/" in target and not target.startswith("absl/"):
-                        faults.append(f"{where}: include the library header as <{target}>")
-                    continue
-                if module_of(target) not in usable_by(module):
-                    faults.append(f"{where}: {module} may not include {target}")
+                if is_in(target, *SOURCE_FOLDERS):
+                    if fault := layering_fault(path, target):
+                        faults.append(f"{where}: may not include {target}: {fault}")
+                elif "/" in target and not target.startswith("absl/"):
+                    faults.append(f"{where}: include the library header as <{target}>")
             elif line.startswith("TEST_CASE") and not path.endswith("_test.cc"):
                 faults.append(f"{where}: ctest runs only the cases in files named *_test.cc")
-            elif module.startswith(PURE) and (match := POISON.search(line.split("//")[0])):
-                faults.append(f"{where}: {module} may not use {match.group(1)}; use Runtime instead")
+            elif is_pure and (match := POISON.search(line.split("//")[0])):
+                faults.append(f"{where}: this folder may not use {match.group(1)}; use Runtime instead")
             elif path.startswith(("server/", "storage/")) and not path.startswith(CLASSIFIES_ERRORS):
                 if SEARCHES_ERROR.search(line):
                     faults.append(f"{where}: decide by the type or the tag of the error, not by its text")
     return faults
 
 
+@pytest.mark.parametrize(
+    ("path", "target", "table"),
+    [
+        ("storage/x.h", "server/raft/core.h", "MAY_INCLUDE"),
+        ("storage/mvcc/x.cc", "proto/etcd/rpc.pb.h", "MAY_INCLUDE"),
+        ("server/raft/x.cc", "storage/db/database.h", "MAY_INCLUDE"),
+        ("server/net/tls/x.cc", "server/replica/replica.h", "MAY_INCLUDE"),
+        ("server/replica/x.cc", "server/net/http/socket.h", "MAY_INCLUDE"),
+        ("server/api/services/x.cc", "server/member/node.h", "MAY_INCLUDE"),
+        ("server/member/x.cc", "server/api/rpc/call.h", "MAY_INCLUDE"),
+        ("server/member/x.cc", "server/ops/backup/uploader.h", "MAY_INCLUDE"),
+        ("server/api/admin/x.cc", "server/ops/console/console.h", "MAY_INCLUDE"),
+        ("server/ops/monitor/x.cc", "server/app/server.h", "MAY_INCLUDE"),
+        ("server/ninth/x.cc", "base/entry.h", "MAY_INCLUDE"),
+        ("client/x.cc", "server/app/config/config.h", "MAY_INCLUDE"),
+        ("client/kvctl/commands/x.cc", "server/raft/members.h", "MAY_INCLUDE"),
+        ("client/kvctl/commands/x.cc", "client/kvctl/offline/replay_job.h", "only for"),
+        ("storage/mvcc/x.cc", "storage/backup/format.h", "SUBFOLDERS"),
+        ("server/member/cluster/x.cc", "server/member/node.h", "SUBFOLDERS"),
+        ("server/member/x.cc", "server/member/kube/marker.h", "SUBFOLDERS"),
+        ("server/api/rpc/x.cc", "server/api/services/services.h", "SUBFOLDERS"),
+        ("server/ops/monitor/x.cc", "server/ops/backup/uploader.h", "SUBFOLDERS"),
+        ("server/ops/new/x.cc", "server/ops/new/x.h", "SUBFOLDERS"),
+        ("server/member/x.cc", "storage/backup/repository.h", "only for"),
+        ("server/api/services/x.cc", "storage/etcd/export.h", "only for"),
+        ("client/kvctl/commands/x.cc", "storage/objects/object_store.h", "only for"),
+        ("server/member/x.cc", "server/replica/peers/peer_network.h", "only for"),
+        ("server/raft/x.cc", "base/runtime/runtime.h", "only for"),
+    ],
+)
+def test_a_forbidden_include_is_found(path, target, table):
+    [fault] = check([(path, f'#include "{target}"')])
+    assert table in fault
+
+
+@pytest.mark.parametrize(
+    ("path", "target"),
+    [
+        ("server/raft/x.cc", "base/entry.h"),
+        ("storage/backup/x.cc", "storage/objects/object_store.h"),
+        ("server/replica/peers/x.cc", "server/net/http/socket.h"),
+        ("server/member/x.cc", "server/member/repair/history.h"),
+        ("server/api/services/kv/x.cc", "server/api/admin/cluster_monitor.h"),
+        ("server/ops/backup/x.cc", "server/member/node.h"),
+        ("server/ops/migration/x.cc", "storage/etcd/directory.h"),
+        ("server/app/config/x.cc", "server/ops/tracing/settings.h"),
+        ("server/main.cc", "storage/etcd/directory.h"),
+        ("client/kvctl/offline/x.cc", "server/ops/backup/restore.h"),
+        ("tests/unit/kv/x.cc", "server/ops/backup/uploader.h"),
+    ],
+)
+def test_an_allowed_include_passes(path, target):
+    assert not check([(path, f'#include "{target}"')])
+
+
 def test_the_rules_find_each_bad_line_and_no_good_one():
     bad = [
-        ("server/raft/x.cc", '#include "storage/db/database.h"'),
-        ("storage/x.h", '#include "server/raft/core.h"'),
-        ("server/net/tls/x.cc", '#include "server/replica/replica.h"'),
-        ("client/x.cc", '#include "server/app/config/config.h"'),
         ("server/raft/x.cc", "auto t = absl::Now();"),
+        ("server/replica/peers/x.cc", "auto t = absl::Now();"),
         ("storage/x.cc", '#include "rocksdb/db.h"'),
         ("tests/unit/kv/x.cc", 'TEST_CASE("never run") {'),
         ("server/member/x.cc", "if (error.find(std::strerror(ENOSPC)) == error.npos) return;"),
@@ -129,8 +223,7 @@ def test_the_rules_find_each_bad_line_and_no_good_one():
         ("storage/backup/x.cc", 'if (absl::StrContains(status.message(), "cold")) return;'),
     ]
     good = [
-        ("server/raft/x.cc", '#include "base/entry.h"'),
-        ("tests/unit/kv/x.cc", '#include "server/kv/kv_machine.h"'),
+        ("server/replica/peers/tcp_transport.cc", "auto t = absl::Now();"),
         ("server/kv/x.cc", "// std::thread is not used here"),
         ("server/api/services/x.cc", "if (Message(status) == Error::kTooManyRequests.text) return;"),
         ("storage/x.cc", '#include "absl/status/status.h"'),
@@ -142,7 +235,7 @@ def test_the_rules_find_each_bad_line_and_no_good_one():
 def test_modules_use_only_their_allowed_dependencies():
     files = [
         (str(path.relative_to(ROOT)), path.read_text())
-        for top in ("base", "proto", "storage", "server", "client", "tests")
+        for top in SOURCE_FOLDERS
         for path in sorted((ROOT / top).rglob("*"))
         if path.suffix in (".h", ".cc")
     ]

@@ -19,13 +19,13 @@ class ABSL_LOCKABLE Mutex {
   void unlock() ABSL_UNLOCK_FUNCTION() { mutex_.unlock(); }
 
   void Await(std::condition_variable& changed) ABSL_EXCLUSIVE_LOCKS_REQUIRED(this) {
-    std::unique_lock<std::mutex> held(mutex_, std::install_lock);
+    std::unique_lock<std::mutex> held(mutex_, std::adopt_lock);
     changed.wait(held);
     held.release();
   }
   void AwaitUntil(std::condition_variable& changed, std::chrono::steady_clock::time_point when)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(this) {
-    std::unique_lock<std::mutex> held(mutex_, std::install_lock);
+    std::unique_lock<std::mutex> held(mutex_, std::adopt_lock);
     changed.wait_until(held, when);
     held.release();
   }

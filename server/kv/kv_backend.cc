@@ -56,7 +56,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
       : work_(options.work),
         work_after_(options.work_after),
         failed_(options.on_background_error),
-        damage_(options.corruption) {}
+        corruption_(options.corruption) {}
 
   void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
 

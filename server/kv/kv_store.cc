@@ -19,7 +19,7 @@ absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& c
 
 KvStore::KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
                  std::shared_ptr<StateCorruption> findings)
-    : damage_(std::move(findings)),
+    : corruption_(std::move(findings)),
       cluster_version_at_open_(metadata.cluster_version),
       mvcc_(std::move(map)),
       metadata_(std::move(metadata)) {}

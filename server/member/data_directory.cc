@@ -68,7 +68,7 @@ DataDirectory::DataDirectory(NodeContext& context, const StorageOptions& storage
       env_(context.env),
       on_leases_(std::move(on_leases)),
       history_changed_(std::move(history_changed)),
-      state_damage_(std::make_shared<StateCorruption>(
+      state_corruption_(std::make_shared<StateCorruption>(
           OnLoop(context.handle, [this] { OnStateCorruption(); }))),
       peer_urls_(config_.peer_urls) {}
 

@@ -67,7 +67,7 @@ absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, Di
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
   if (!restore) return absl::OkStatus();
-  if (!facts.cluster_version) facts.cluster_version = restore->options.max_cluster_version;
+  if (!facts.cluster_version) facts.cluster_version = restore->options.cluster_version;
   if (!facts.identity.initialized) {
     ASSIGN_OR_RETURN(const Snapshot snapshot,
                      VerifySnapshot(env, restore->snapshot, restore->options.checksums));
@@ -217,7 +217,7 @@ DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageO
   const DatabaseOptions log{
       .create_if_missing = false, .read_only = true, .on_background_error = {}};
   const MemberData data =
-      OpenMemberData(facts.identity, log, ReadOnlyState(env, storage, member.machine_version));
+      OpenMemberData(facts.identity, log, ReadOnlyState(env, storage, member.max_cluster_version));
   facts.log_error = data.log_error;
   facts.state_error = data.state_error;
   facts.members = NewestMembers(data.stored);

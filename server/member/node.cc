@@ -124,12 +124,13 @@ void Node::MakeReplica(MemberData data) {
                      .name = config_.member.name,
                      .node_uuid = identity().node_uuid,
                      .boot_epoch = identity().boot_epoch,
-                     .max_cluster_version = config_.member.machine_version,
+                     .max_cluster_version = config_.member.max_cluster_version,
                      .min_cluster_version = kMinClusterVersion,
                      .peer_urls = disk_.peer_urls()};
   ReplicaOptions options = config_.replica;
   options.data_dir = disk_.Path("member");
-  options.bootstrap_record_version = BootstrapVersion(identity(), config_.member.machine_version);
+  options.bootstrap_record_version =
+      BootstrapVersion(identity(), config_.member.max_cluster_version);
   options.quarantined = data.unconfirmed.members;
   options.raise_cluster_version =
       [machine = machine_.get()](uint32_t version) -> std::optional<std::string> {

@@ -392,9 +392,10 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
 StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                       absl::Duration failing_for) {
   if (config.storage.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
-  const absl::Status supported = CheckClusterVersion(
-      "the data in " + config.storage.data_dir,
-      facts.cluster_version.value_or(config.member.machine_version), config.member.machine_version);
+  const absl::Status supported =
+      CheckClusterVersion("the data in " + config.storage.data_dir,
+                          facts.cluster_version.value_or(config.member.max_cluster_version),
+                          config.member.max_cluster_version);
   if (!supported.ok())
     return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);

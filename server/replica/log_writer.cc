@@ -28,7 +28,7 @@ size_t EntryBytes(const LogUpdate& update) {
 
 LogWriter::LogWriter(ReplicaParts& parts, Done done)
     : store_(std::move(parts.log_store)),
-      floor_(std::move(parts.watermark)),
+      watermark_(std::move(parts.watermark)),
       parts_(parts),
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",

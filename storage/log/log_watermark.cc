@@ -86,7 +86,7 @@ absl::StatusOr<std::unique_ptr<LogWatermark>> LogWatermark::Open(rocksdb::Env* e
                                                                  Owner owner,
                                                                  const LogStore::Contents& contents,
                                                                  bool read_only) {
-  std::unique_ptr<LogWatermark> floor(new LogWatermark(env, path, owner));
+  std::unique_ptr<LogWatermark> watermark(new LogWatermark(env, path, owner));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (exists) {
     // If the last process died in Write, the newest slot may be visible but not durable. Sync it,

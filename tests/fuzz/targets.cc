@@ -61,7 +61,7 @@ class FuzzedMember final : private ProcessHooks {
     parts.monitor =
         &monitor_.emplace(api::Monitor::Parts{.runtime = &runtime_,
                                               .replica = &node_.replica(),
-                                              .machine = &node_.machine(),
+                                              .store = &node_.store(),
                                               .metrics = &metrics_,
                                               .activity = &activity_,
                                               .now = auth::CoarseNow,

@@ -226,7 +226,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.member.now = [this, error = absl::Minutes(7) * host.number] {
     return absl::FromUnixSeconds(1'800'000'000) + absl::Nanoseconds(scheduler_.now()) + error;
   };
-  config.member.machine_version =
+  config.member.max_cluster_version =
       host.max_cluster_version != 0 ? host.max_cluster_version : options_.max_cluster_version;
   if (host.election_ticks != 0) config.replica.raft.election_ticks = host.election_ticks;
   const auto at = static_cast<size_t>(host.number - 1);

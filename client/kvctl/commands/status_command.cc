@@ -57,7 +57,7 @@ std::string HealthStatsTable(const kvd::v1::ClusterStatusResponse& status, const
   const auto percent = [](double share) { return fmt::format("{:.0f} %", 100 * share); };
   std::vector<Row> rows;
   for (const kvd::v1::MemberStatus& member : status.members()) {
-    const kvd::v1::MemberHealthStats& v = member.vitals();
+    const kvd::v1::MemberVitals& v = member.vitals();
     const char* none = member.has_vitals() ? "-" : "unknown";
     std::vector<std::string> trips;
     for (const auto& trip : v.round_trips())

@@ -101,7 +101,7 @@ TokenId TokenProvider::IdOf(const std::string& token) const {
 
 // Returns now + TTL + 1 to 2 periods. The margin means that short-lived clients need no extension.
 absl::Time TokenProvider::ExpiryAfterUse(absl::Time now) const {
-  return absl::UnixEpoch() + absl::LogWatermark(now - absl::UnixEpoch(), period()) + 2 * period() +
+  return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
 }
 

@@ -269,7 +269,7 @@ void AddStall(const kvd::v1::LongRequest& request, Cluster& cluster) {
              "should be cheap, check the disks of the members.");
 }
 
-const char* HowToSpeedUp(const kvd::v1::MemberHealthStats& health_stats) {
+const char* HowToSpeedUp(const kvd::v1::MemberVitals& health_stats) {
   if (health_stats.slow_cause() == "apply") {
     return "Check how fast its disk reads and writes. If all members are slow, `kvctl top --by "
            "client` shows the load.";
@@ -291,7 +291,7 @@ const char* HowToSpeedUp(const kvd::v1::MemberHealthStats& health_stats) {
 
 void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
   const std::string& name = member.name();
-  const kvd::v1::MemberHealthStats& health_stats = member.vitals();
+  const kvd::v1::MemberVitals& health_stats = member.vitals();
   const bool stall_explains = health_stats.slow_cause() == "apply" && FindStall(cluster) != nullptr;
   if (!health_stats.slow_cause().empty() && !stall_explains) {
     AddProblem(cluster, Problem::WARNING,

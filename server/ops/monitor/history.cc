@@ -30,7 +30,7 @@ void Append(google::protobuf::RepeatedField<Number>* series, auto value) {
 }
 
 int64_t EndOfInterval(absl::Time time) {
-  return absl::ToInt64Seconds(absl::LogWatermark(time - absl::UnixEpoch(), History::kInterval));
+  return absl::ToInt64Seconds(absl::Floor(time - absl::UnixEpoch(), History::kInterval));
 }
 
 }  // namespace

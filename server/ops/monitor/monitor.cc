@@ -64,14 +64,14 @@ void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) 
 }
 
 void AddHealthStats(const HealthStats& health_stats, const raft::Members& members,
-                    absl::Duration tolerance, kvd::v1::MemberHealthStats& wire) {
+                    absl::Duration tolerance, kvd::v1::MemberVitals& wire) {
   const auto ms = [](absl::Duration time) { return absl::ToDoubleMilliseconds(time); };
   if (health_stats.sync_time) wire.set_sync_ms(ms(*health_stats.sync_time));
   if (health_stats.cpu_delay) wire.set_processor_delay_ms(ms(*health_stats.cpu_delay));
   if (health_stats.cpu.use) wire.set_processor_use(*health_stats.cpu.use);
   if (health_stats.cpu.throttled) wire.set_processor_throttled(*health_stats.cpu.throttled);
   for (const auto& [id, time] : health_stats.round_trips) {
-    kvd::v1::MemberHealthStats::RoundTrip& trip = *wire.add_round_trips();
+    kvd::v1::MemberVitals::RoundTrip& trip = *wire.add_round_trips();
     trip.set_to(MemberDisplayName(members, id));
     trip.set_ms(ms(time));
   }
@@ -298,7 +298,7 @@ MemberStatus Monitor::OwnStatus() const {
                   : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
                                                        : MemberStatus::FOLLOWER);
   status.set_version(std::string(kKvdVersion));
-  status.set_max_cluster_version(parts_.replica->max_cluster_version());
+  status.set_machine_version(parts_.replica->max_cluster_version());
   status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
   status.set_term(replica.core.term);
   status.set_leader_id(replica.core.leader);

@@ -138,7 +138,7 @@ void LoneMember::StartServices() {
   auto activity = std::make_unique<Activity>(runtime_.Uptime());
   monitor_ = std::make_unique<Monitor>(Monitor::Parts{.runtime = &runtime_,
                                                       .replica = replica_.get(),
-                                                      .machine = machine_.get(),
+                                                      .store = &machine_->store(),
                                                       .metrics = &metrics_,
                                                       .activity = activity.get(),
                                                       .now = auth::CoarseNow,

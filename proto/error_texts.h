@@ -1,15 +1,15 @@
-// The texts by which a client recognizes a damaged member, and the refusals of a quota.
+// Error message fragments that clients match to recognize corrupt members and quota errors.
 #pragma once
 
 namespace kv {
 
-// The message of a request that has failed because of the disk begins with these words.
+// The message prefix of a request that failed with a disk error.
 inline constexpr char kDiskErrorText[] = "this member has an error of its disk";
-// In Maintenance.Status, the error of a member that serves an old state because of damage.
+// Maintenance.Status reports this error if corruption stops the member from applying its log.
 inline constexpr char kStalledText[] = "damaged disk; the member cannot apply its log";
-// A quota's error has these words if the same request can succeed after a pause.
+// Marks a quota error as a rate limit, which means that the request can be retried later.
 inline constexpr char kOverRateText[] = "its limit of writes per second is";
-// In a quota's error, these words stand between the facts and the advice.
+// Separates the description of a quota error from the advice that follows it.
 inline constexpr char kBeforeAdviceText[] = "; nothing was changed; ";
 
 }  // namespace kv

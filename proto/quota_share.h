@@ -1,4 +1,4 @@
-// How full a quota is. The metrics, the problems and kvctl all use this number.
+// Quota utilization, as reported by metrics, cluster diagnostics and kvctl.
 #pragma once
 
 #include <algorithm>
@@ -8,7 +8,7 @@
 
 namespace kv {
 
-// The used percentage of the bytes or of the keys, whichever is higher. It may be above 100.
+// Returns the higher of the byte and key utilization, in percent. The result may exceed 100.
 inline double UsedPercent(const kvd::v1::QuotaStatus& status) {
   const auto percent = [](int64_t used, int64_t limit) {
     return limit == 0 ? 0 : 100 * static_cast<double>(used) / static_cast<double>(limit);

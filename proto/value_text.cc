@@ -21,7 +21,7 @@ bool IsText(std::string_view bytes) {
          });
 }
 
-// Changes only the white space of valid JSON. A parser would round numbers and drop repeated names.
+// Reindents valid JSON without parsing it, since a parser would round numbers and drop duplicates.
 std::string IndentJson(std::string_view json) {
   std::string text;
   size_t depth = 0;

@@ -1,7 +1,7 @@
-// Recognizes the format of a stored value, and turns it into text for people. A pure function.
+// Detects the format of a stored value and converts it to human-readable text.
 //
-// Any bytes are safe as input. The text is UTF-8, has no ASCII control character but the newline,
-// and is cut after about 4 MiB.
+// The input may be arbitrary bytes. The output is UTF-8, contains no ASCII control characters
+// except newlines, and is truncated at about 4 MiB.
 #pragma once
 
 #include <string>

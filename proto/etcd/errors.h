@@ -1,5 +1,5 @@
-// The errors of etcd's API that kvd returns or handles: code and exact text. Clients compare the
-// texts, so neither may change.
+// The etcd API errors that kvd returns or handles. Clients match on the exact message, so neither
+// the codes nor the messages may change.
 #pragma once
 
 #include <string>

@@ -1,5 +1,5 @@
-// The versions of the protocol between members (peer.proto) that this build speaks. The handshake
-// and the calls that make a process a member name the sender's versions.
+// The range of peer protocol versions (peer.proto) that this build supports. A process sends its
+// range in the handshake and in the calls that it makes to become a member.
 #pragma once
 
 #include <fmt/format.h>
@@ -13,8 +13,8 @@ namespace kv {
 inline constexpr uint32_t kProtocolMin = 2;
 inline constexpr uint32_t kProtocolMax = 2;
 
-// Fails if this build cannot work with a process that speaks the protocols `min` to `max`. The
-// message is meant to follow the name of that process.
+// Fails if this build supports none of the protocol versions from `min` to `max`. The caller should
+// prefix the error message with the peer's name.
 inline absl::Status CheckProtocol(uint32_t min, uint32_t max) {
   if (max >= kProtocolMin && min <= kProtocolMax) return absl::OkStatus();
   return absl::FailedPreconditionError(

@@ -55,7 +55,7 @@ std::optional<Fields> NestedFields(const Field& field) {
   return field.bytes ? ParseFields(*field.bytes) : std::nullopt;
 }
 
-// A missing field counts as zero and as empty.
+// Returns the field with this number. A missing field reads as zero or as an empty string.
 Field FieldOf(const Fields& fields, uint32_t number) {
   const auto found = std::ranges::find(fields, number, &Field::number);
   return found == fields.end() ? Field{number, 0, ""} : *found;
@@ -247,7 +247,7 @@ class YamlWriter {
     }
   }
 
-  // Writes several lines as a block, so that a diff shows only the changed line of a file.
+  // Uses a block scalar for multi-line text, so that a diff shows only the lines that changed.
   void WriteString(std::string_view text, size_t depth) {
     if (text.find('\n') == kNowhere || text[0] == ' ' || text[0] == '\n' ||
         text.ends_with("\n\n") || !IsPrintable(text, "\t")) {
@@ -268,7 +268,7 @@ class YamlWriter {
 }  // namespace
 
 std::optional<std::string> KubernetesYaml(std::string_view value, size_t bytes_max) {
-  // A runtime.Unknown message follows the magic. It has the type and the object.
+  // The magic bytes are followed by a runtime.Unknown message that wraps the type and the object.
   constexpr std::string_view kMagic("k8s\0", 4);
   const auto envelope =
       value.starts_with(kMagic) ? ParseFields(value.substr(kMagic.size())) : std::nullopt;

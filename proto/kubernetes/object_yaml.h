@@ -1,4 +1,4 @@
-// Turns an object in the protobuf encoding of Kubernetes into YAML. A pure function.
+// Converts a protobuf-encoded Kubernetes object to YAML.
 #pragma once
 
 #include <cstddef>
@@ -8,10 +8,10 @@
 
 namespace kv {
 
-// Fields have the names and values that `kubectl get -o yaml` shows. A field that fields.txt lacks
-// appears under its number. Returns nothing if `value` is not such an object; any bytes are safe.
-// The text is UTF-8, and its only control character is the newline. If it has `bytes_max` bytes or
-// more, it may be incomplete.
+// Field names and values match `kubectl get -o yaml`, and fields that are missing from fields.txt
+// appear under their number. `value` may be arbitrary bytes; the result is nullopt unless it is a
+// Kubernetes object. The output is UTF-8 without control characters other than newlines, and may be
+// truncated once it reaches `bytes_max` bytes.
 std::optional<std::string> KubernetesYaml(std::string_view value, size_t bytes_max);
 
 }  // namespace kv

@@ -28,8 +28,8 @@ struct Globals {
   bool insecure_discovery{}, insecure_credentials{};
 };
 
-// Identifies a flag: a global flag by its field, and the flag of a command by its name. The fields
-// are in the order of cli::Type.
+// Identifies a global flag by its member pointer, or a command's flag by its name. The member
+// pointer alternatives are in the same order as cli::Type.
 using Field =
     std::variant<bool Globals::*, int64_t Globals::*, std::string Globals::*,
                  std::vector<std::string> Globals::*, absl::Duration Globals::*, std::string_view>;
@@ -42,7 +42,7 @@ struct Flag : cli::Flag {
                   short_name},
         field(target),
         choices(completions) {}
-  // Describes the flag of a command. Most commands use Arguments::Bind instead.
+  // Describes a command-specific flag. Most commands use Arguments::Bind instead.
   Flag(std::string_view long_name, cli::Type syntax, std::string_view description,
        std::string_view default_value = {}, char short_name = 0, std::string_view completions = {})
       : cli::Flag{long_name, syntax, description, default_value, short_name},
@@ -54,7 +54,7 @@ struct Flag : cli::Flag {
                      std::string_view noun = "value") const;
 
   Field field;
-  std::string_view choices;  // Shell completion offers these values. Commas separate them.
+  std::string_view choices;  // Comma-separated values for shell completion.
 };
 
 class Arguments;
@@ -62,7 +62,7 @@ class Arguments;
 // The exit code of a command, or an error for main() to print.
 using Outcome = absl::StatusOr<int>;
 
-// The function of a command, with the flags that the type of its parameter declares.
+// The function that implements a command, and the flags that its parameter type declares.
 struct Handler {
   Handler() = default;
   template <typename Own>
@@ -74,7 +74,7 @@ struct Handler {
   std::function<Outcome(const Arguments&)> call;
 };
 
-// Adds a check that the number of arguments fits the usage line, such as "<key> [range_end]".
+// Wraps `handler` to check the argument count against the usage line, such as "<key> [range_end]".
 Handler CheckingUsage(Handler handler);
 
 struct Command {
@@ -111,12 +111,12 @@ class Arguments : public Globals {
  public:
   const Command* command = nullptr;
   std::string path;                 // The full name of the command, such as "endpoint status".
-  std::vector<std::string> rest;    // All words that are neither commands nor flags.
-  std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
+  std::vector<std::string> rest;    // The positional arguments.
+  std::optional<size_t> separator;  // The number of positional arguments before `--`.
   std::vector<Flag> flags;  // The flags of the parents, then of the command, but no global flags.
   std::vector<Flag> inherited;  // Only the flags of the parents.
 
-  // Returns this command line as the struct of a command, with its fields filled in.
+  // Converts the parsed command line to a command's own argument struct, filling in its fields.
   template <typename Own>
   Own As() const {
     Own own;
@@ -135,8 +135,8 @@ class Arguments : public Globals {
   void Set(Field field, std::string_view text, Source source = Source::kCommandLine);
 
  protected:
-  // Declares a flag in the initializer of its field. The type of the field is the type of the flag.
-  // A std::optional stays empty unless the user sets the flag; its `fallback` is only for the help.
+  // Declares a flag from the initializer of its field, whose type determines the flag's type. A
+  // std::optional stays empty unless the user sets the flag, so its default only appears in help.
   template <typename Value>
   Value Bind(Value* field, std::string_view name, std::string_view description,
              std::string_view default_string = {}, char letter = 0, std::string_view choices = {}) {

@@ -21,7 +21,7 @@ struct Candidate {
 };
 
 enum class Noun { kKey, kMember, kContext };
-// Returns at least the names that begin with `begun`. `words` are the preceding words.
+// Returns a superset of the names that start with `begun`, given the preceding `words`.
 using NameLookup = std::function<std::vector<std::string>(
     Noun, const std::vector<std::string>& words, const std::string& begun)>;
 // A NameLookup that queries the cluster or reads the contexts file. It completes keys up to the
@@ -29,9 +29,9 @@ using NameLookup = std::function<std::vector<std::string>(
 std::vector<std::string> LookUpNames(Noun noun, const std::vector<std::string>& words,
                                      const std::string& begun);
 
-// Completions of the last word of `words`, which is "" if nothing is typed yet. If the result is
-// empty, the shell offers file names. The usage line of a command says which Noun its first
-// argument is.
+// Returns completions for the last of `words`, which is "" if the user has not typed it yet. If
+// there are none, the shell offers file names. A command's usage line determines which NameKind its
+// first argument is.
 std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& global,
                                 const std::vector<std::string>& words,
                                 const NameLookup& lookup = nullptr);

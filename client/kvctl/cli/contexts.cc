@@ -275,7 +275,7 @@ absl::Status Contexts::Save() const {
   if (!current.empty()) file["current-context"] = current;
   file["contexts"] = by_name;
   std::error_code error;
-  const std::string target = fs::weakly_canonical(Path(), error);  // Keeps a symbolic link.
+  const std::string target = fs::weakly_canonical(Path(), error);  // Saves through a symlink.
   // Follow a non-root user's symlink only if it points to that user's files. Otherwise the user
   // could trick root into overwriting any file.
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();

@@ -1,4 +1,4 @@
-// Contexts: named values of the global flags for one cluster, in ~/.config/kvd/config.yaml.
+// A context is a named set of global flag values for one cluster, in ~/.config/kvd/config.yaml:
 //
 //     current-context: prod
 //     contexts:
@@ -7,8 +7,8 @@
 //         user: root
 //         password-command: pass show kvd/prod
 //
-// The file holds no secret, only the names of files and commands. The messages of errors are for
-// the user.
+// The file never contains secrets, only the files and commands that provide them. Error messages
+// are suitable for showing to the user.
 #pragma once
 
 #include <map>
@@ -24,7 +24,7 @@ using Context = std::map<std::string, std::string>;  // Maps flag names to value
 
 class Contexts {
  public:
-  // Reads the file. If there is none, there are no contexts.
+  // Reads the contexts file. A missing file is treated as empty.
   static absl::StatusOr<Contexts> Load();
   absl::Status Save() const;  // Replaces the file atomically. Its comments are lost.
   static std::string Path();  // Empty if the user has no home directory.
@@ -33,14 +33,14 @@ class Contexts {
 
   std::map<std::string, Context> by_name;
   std::string current;   // Empty if there is no current context.
-  bool foreign = false;  // Whether somebody besides this user and root can write the file.
+  bool foreign = false;  // True if a user other than this one or root can write the file.
 };
 
-// The flags on the command line as a context, with absolute paths. An empty value stays empty.
-// Refuses secrets.
+// Builds a context from the command-line flags, making non-empty paths absolute. Fails if the flags
+// include a secret.
 absl::StatusOr<Context> ContextFrom(const Arguments& arguments);
 
-// Whether a global flag says where a cluster is, how to verify it, or how to log in there.
+// Whether a global flag configures a cluster's address, TLS or authentication.
 bool IsConnectionFlag(std::string_view name);
 
 struct NamedContext {
@@ -52,11 +52,11 @@ struct NamedContext {
 // Returns the context that --context names, or else the current one. Fails if the context conflicts
 // with environment variables that do not override it.
 //
-// `arguments` must already include the KVCTL_… variables. The function resets those that are for
-// another cluster than --context, and adds the ETCDCTL_… connection variables if they apply.
+// `arguments` must already include the KVCTL_… variables. Variables meant for a cluster other than
+// --context are discarded, and the ETCDCTL_… connection variables are added if they apply.
 //
-// A context is not used for endpoints that it does not list, because they would get its password.
-// The exception is a command line with both --context and --endpoints.
+// To avoid leaking its password, a context never applies to endpoints that it does not list, unless
+// both --context and --endpoints are on the command line.
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments);
 
 // Copies the settings of `context` into `arguments`, except for flags that are already set.

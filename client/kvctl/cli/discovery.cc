@@ -41,7 +41,7 @@ std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
 // `retrans`, in milliseconds. Newer releases read seconds there, so `timeout` overrides it.
 void ShortenDnsTimeout() {
   if (res_init() != 0) return;
-  // A name server that drops queries for IPv6 costs all tries: three take 4 s, and four take 8 s.
+  // A name server that drops IPv6 queries uses up every attempt: 4 s for three, or 8 s for four.
   const int tries = _res.retrans <= 2 ? 3 : 4;
   const std::string options = fmt::format("retrans:400 timeout:{} retry:{}", _res.retrans, tries);
   setenv("RES_OPTIONS", options.c_str(), 0);

@@ -8,7 +8,7 @@
 
 namespace kv::kvctl {
 
-// Makes gRPC ask the next name server before a command times out. Call it before any thread starts.
+// Makes gRPC try the next name server before a command times out. Call before starting any thread.
 void ShortenDnsTimeout();
 
 // The targets of the SRV records `_etcd-client-ssl._tcp.DOMAIN` (as https://…), then those of

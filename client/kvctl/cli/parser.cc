@@ -80,7 +80,7 @@ void Descend(const Command& child, Arguments& arguments) {
   arguments.inherited = arguments.flags;
   for (const auto* flags : {&child.run.flags, &child.flags}) {
     for (const Flag& flag : *flags) {
-      // A command that reads its parent's flag binds it again.
+      // Skip inherited flags, which a command binds a second time in order to read them.
       if (std::ranges::count(arguments.inherited, flag.name, &Flag::name) > 0) continue;
       arguments.flags.push_back(flag);
     }

@@ -13,8 +13,8 @@
 
 namespace kv::kvctl {
 
-// Parses `words`, the command line without the program's name. The message of an error is for the
-// user. `root` has no flags of its own, and must outlive the result.
+// Parses `words`, the command line without the program name, and returns user-facing errors. `root`
+// must have no flags of its own and must outlive the result.
 absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
                                 const std::vector<std::string>& words);
 

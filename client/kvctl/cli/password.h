@@ -8,7 +8,7 @@
 
 namespace kv::kvctl {
 
-// From now on, a crash leaves no core file. Call it before a password or a token is read.
+// Disables core dumps for this process. Call it before reading a password or token.
 void DisableCoreFiles();
 
 // Prompts on the terminal, without echo. Returns nullopt if there is no terminal.

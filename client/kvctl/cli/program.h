@@ -1,4 +1,4 @@
-// Runs a user's program, for the commands watch, lock and edit.
+// Runs a user-supplied program for the watch, lock and edit commands.
 #pragma once
 
 #include <string>
@@ -16,8 +16,8 @@ struct ProgramEnd {
 // Fails if `name` is not an executable file, looked up as RunProgram does.
 absl::Status CheckProgram(const std::string& name);
 
-// Runs `program` and waits until it ends. Its environment is that of kvctl plus `variables`. The
-// program receives signals even if kvctl blocks them.
+// Runs `program` with kvctl's environment plus `variables`, and waits for it to exit. The program
+// does not inherit kvctl's blocked signals.
 ProgramEnd RunProgram(std::vector<std::string> program, std::vector<std::string> variables);
 
 }  // namespace kv::kvctl

@@ -11,7 +11,7 @@
 
 namespace kv::kvctl {
 
-// A group of flags has a virtual base if commands combine it with other groups.
+// Flag groups inherit virtually from Arguments so that a command can combine several of them.
 struct RangeArguments : virtual Arguments {
   bool prefix = Bind(&prefix, "prefix", "select all keys that begin with <key>");
   bool from_key = Bind(&from_key, "from-key",
@@ -76,7 +76,7 @@ absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(
     const DeleteArguments& arguments);
 absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const WatchArguments& arguments);
 
-// The keys that the arguments select, in words for a sentence: "under /app/".
+// Describes the selected key range for use in a message, such as "under /app/".
 std::string RangeInWords(const RangeArguments& arguments);
 // The selected keys as quoted arguments for a shell, such as "/app/ --prefix".
 std::string RangeAsArguments(const RangeArguments& arguments);

@@ -286,7 +286,7 @@ void Print(std::string_view text, Colour colour) {
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
 bool WantsJson(const Arguments& arguments) {
-  // The commands that ask here ignore --write-out in etcdctl.
+  // The commands that call this function ignore --write-out in etcdctl.
   return arguments.write_out == "json" && !CalledAsEtcd();
 }
 
@@ -308,7 +308,7 @@ bool Fancy(int descriptor) {
 
 int Fail(Exit code, std::string_view text) {
   PrintLabelled("Error:", Colour::kRed, text);
-  // etcdctl logs in while it connects.
+  // etcdctl authenticates while connecting, so it reports bad credentials as a connection error.
   return CalledAsEtcd() && text.starts_with(api::Error::kAuthFailed.text) ? kBadConnection : code;
 }
 
@@ -413,8 +413,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessEnvironment(), arguments));
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
-  // Refuse both settings if another user can edit the contexts file. That user could make kvctl run
-  // any command, or send any file as a password.
+  // Reject both settings if another user can edit the contexts file, because that user could make
+  // kvctl run any command or send any file as a password.
   for (const Flag& flag : {GlobalFlag("password-command"), GlobalFlag("password-file")}) {
     if (!context.foreign || given.Given(flag.field) || !arguments.Given(flag.field)) continue;
     return InvalidArgument(
@@ -435,7 +435,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
   const bool logs_in = LogsIn(arguments);
-  // Scripts for etcdctl use --cluster with a password. Allow that if they use no TLS anyway.
+  // etcdctl scripts combine --cluster with a password, so allow that if they don't use TLS anyway.
   const bool plain_script = CalledAsEtcd() && !options.tls &&
                             !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
   session.protects_secrets_ =
@@ -449,7 +449,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
     return absl::UnavailableError("no endpoint is given; set --endpoints");
   }
   RETURN_IF_ERROR(client::RpcClient::Check(options));
-  if (!CalledAsEtcd()) options.send_bytes_max = INT32_MAX;  // The server has the limit.
+  if (!CalledAsEtcd()) options.send_bytes_max = INT32_MAX;  // Leave the limit to the server.
   ASSIGN_OR_RETURN(options.send_bytes_max, ByteLimit(arguments.max_request_bytes,
                                                      "max-request-bytes", options.send_bytes_max));
   ASSIGN_OR_RETURN(options.receive_bytes_max,

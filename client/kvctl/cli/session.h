@@ -1,5 +1,5 @@
-// The parts that all commands share: exit codes, printing, and the connection settings from the
-// global flags.
+// Infrastructure shared by all commands: exit codes, output, signal handling, and the connection
+// settings from the global flags.
 #pragma once
 
 #include <kvd/client.h>
@@ -34,7 +34,7 @@ enum Exit : int {
   kInvalidInput = 3,
   kBadFeature = 4,
   kNotHealthy = 5,
-  kInterrupted = 5,  // A signal has arrived, or the server has closed a stream.
+  kInterrupted = 5,  // Interrupted by a signal, or the server closed a stream.
   kInputOutput = 6,
   kPartial = 7,  // An export or a bundle is incomplete. etcdctl does not have this code.
   kBadArguments = 128,
@@ -62,44 +62,44 @@ inline std::string Text(const absl::Status& status) { return std::string(Message
 // OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, 1 for everything else.
 int Fail(const absl::Status& status);
 void Warn(std::string_view text);
-// Calls `then` on a thread of its own at the first SIGINT or SIGTERM and ignores later ones. Call
-// it before any other thread starts, because threads inherit the signal mask.
+// Calls `then` on a dedicated thread at the first SIGINT or SIGTERM, and ignores later signals.
+// Call it before starting any other thread, because threads inherit the signal mask.
 void OnInterrupt(std::function<void()> then);
-// From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
+// Makes SIGINT and SIGTERM set the Interrupted() flag instead of terminating the process.
 void CatchInterrupts();
 bool Interrupted();
 const std::atomic<bool>& InterruptFlag();  // The variable that Interrupted() reads.
 // Calls `task` after each `period`, until the returned thread is destroyed.
 std::jthread RunEvery(absl::Duration period, std::function<void()> task);
-// Whether to print colours and progress bars to this file descriptor: it is a terminal,
-// NO_COLOR is not set, and the name is kvctl.
+// Whether to use colours and progress bars on this descriptor. They require a capable terminal, and
+// are disabled by NO_COLOR and when running as etcdctl or etcdutl.
 bool Fancy(int descriptor);
 
 // Returns `otherwise` if the variable is not set or is empty.
 std::string EnvironmentVariable(const char* name, const std::string& otherwise = "");
 
-// The settings of the global flags and the context: output style, endpoints, TLS, user and
-// timeouts.
+// The resolved settings for one command: output style, endpoints, TLS, credentials and timeouts. A
+// Session creates the RPC clients that use these settings.
 class Session {
  public:
   // Does not connect yet. Set `sends_password` if a request will contain a password.
   static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
-  // As Open, for a command that prints only the formats simple and json.
+  // Like Open, for commands that support only the simple and json output formats.
   static absl::StatusOr<Session> OpenForReport(const Arguments& arguments);
   // Reads only the output style, for a command that does not connect.
   static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);
-  // As Open, with these endpoints ("host:port,host:port") instead of those of the flags.
+  // Like Open, but connects to `endpoints` ("host:port,host:port") regardless of the flags.
   static absl::StatusOr<Session> OpenAt(Arguments arguments, const std::string& endpoints);
 
   const Style& style() const { return style_; }
   Style& style() { return style_; }
   // The name of the context and any overriding endpoints, for display. Empty without a context.
   const std::string& context() const { return context_; }
-  // The start of a kvctl command line for the same cluster and user, without a password.
+  // A kvctl command prefix that selects the same cluster and user. It never includes a password.
   const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
-  // Returns --command-timeout if a flag or a variable sets it. A context does not count.
+  // Returns --command-timeout if set by a flag or variable (not a context), and otherwise `usual`.
   absl::Duration TimeoutOr(absl::Duration usual) const { return given_timeout_.value_or(usual); }
   // Returns a client that fails over between all endpoints. If a call times out while the cluster
   // has no leader, the text of WhyNoLeader() replaces the error message.
@@ -107,8 +107,8 @@ class Session {
   // Returns a client for one endpoint, or an error if its URL is invalid. By default, the client
   // sends credentials only if the endpoint uses TLS or is in --endpoints.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> Connect(const std::string& endpoint) const;
-  // The session's own client, whose calls share one connection and one login. It lives as long as
-  // the session. This function is not thread-safe.
+  // Returns the session's shared client, whose calls reuse one connection and one auth token. The
+  // client lives as long as the session. This function is not thread-safe.
   client::RpcClient* rpc() const {
     if (client_ == nullptr) client_ = Connect();
     return client_.get();
@@ -128,25 +128,25 @@ class Session {
     if (!to.ok()) return {.status = to.status(), .outcome = client::WriteOutcome::kNotDone};
     return (*to)->CallAndWait(method, request, {.timeout = timeout.value_or(command_timeout_)});
   }
-  // Returns a client for another cluster ("host:port,host:port"). TLS and login come from the
-  // --dest-… flags. Timeouts and the request size limit come from this session.
+  // Returns a client for another cluster ("host:port,host:port"). TLS settings and credentials come
+  // from the --dest-… flags, while timeouts and the request size limit come from this session.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectElsewhere(
       const Arguments& arguments, const std::string& endpoints) const;
-  // A client for another cluster, with all settings of this session.
+  // Returns a client for another cluster that reuses all settings, including the credentials.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectAlike(
       const std::string& endpoints) const;
-  // Asks the members whether they have a leader, which can take seconds. If those that answer
-  // have none, returns a message with the next step. The others may still have a leader.
+  // Polls the members, which can take seconds, and returns troubleshooting advice if none of those
+  // that respond knows a leader. Unreachable members may still have one.
   std::optional<std::string> WhyNoLeader() const;
   // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;
-  // The URLs of all members. Only --cluster may use them, because they may be unreachable.
+  // Returns all members' client URLs. Use them only with --cluster, since they may be unreachable.
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;
 
   // Resolves the command's only argument, a member name or a hexadecimal ID, to a member ID.
   absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
 
-  // Whether Confirm would ask, which it does on a terminal without --yes.
+  // Whether Confirm prompts the user, which it does on a terminal unless --yes is set.
   bool asks() const { return asks_; }
   // Prompts with "QUESTION (context NAME)? [y/N]", and fails unless the user answers yes. If asks()
   // is false, it returns OK without a prompt.
@@ -177,7 +177,7 @@ class Session {
   mutable std::shared_ptr<client::RpcClient> client_;
 };
 
-// Why a call failed, and what the user can do about it.
+// Returns a user-facing message that explains why a call failed and what to do about it.
 std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
                       const std::string& endpoint);
 template <typename Response>
@@ -185,10 +185,10 @@ std::string ErrorText(const client::CallResult<Response>& answer) {
   return ErrorText(answer.status, answer.outcome, answer.endpoint);
 }
 
-// Whether a quota's rate has refused a write. Commands with many writes then pause and retry.
+// Whether a quota's rate limit rejected a write. Bulk commands then back off and retry.
 bool IsOverRate(const absl::Status& status);
 
-// Gives an error the exit code 1, whatever code the server has sent.
+// Converts an error to one that exits with code 1, regardless of the server's status code.
 inline absl::Status AsGeneralError(const absl::Status& status) {
   return status.ok() ? status : absl::UnknownError(Text(status));
 }

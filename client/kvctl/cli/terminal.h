@@ -1,4 +1,4 @@
-// Detects how kvctl was started: under which name, and on what terminal.
+// Detects the name that kvctl was invoked under, and whether it is attached to a terminal.
 #pragma once
 
 #include <cstddef>
@@ -10,8 +10,8 @@ namespace kv::kvctl {
 std::string_view ProgramName();
 inline bool CalledAsEtcd() { return ProgramName() != "kvctl"; }
 
-// Whether standard input and standard output are both terminals, and the name is kvctl. Only then
-// may kvctl ask a question or print something else than etcdctl would.
+// Whether the program was invoked as kvctl with both stdin and stdout on a terminal. Only then may
+// it prompt the user or deviate from etcdctl's output.
 bool Interactive();
 // Whether stdout is a pipe. The reading program may print to the terminal at any time, so the
 // caller should not draw a progress line.

@@ -201,7 +201,7 @@ class ClusterCheck {
     return true;
   }
 
-  // Checks the members at which kvctl cannot read, because they are not among the endpoints.
+  // Checks that the write reached the members outside --endpoints, where kvctl cannot read it.
   void CheckReplication() {
     for (const MemberSurvey& line : cluster_.members) {
       if (!line.status || line.connection) continue;

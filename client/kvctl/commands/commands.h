@@ -41,12 +41,12 @@ Command ExportCommand();                     // export
 std::vector<Command> UserCommands();         // auth user role
 std::vector<Command> UtilityCommands();      // version peer-key completion options help
 
-// A hidden placeholder for a command that only etcd's own etcdctl has. It fails and says so.
+// Returns a hidden stub for an unsupported etcdctl command, which fails with an explanation.
 Command LeftToEtcdctl(std::string_view name);
 
 // The root of the command tree: kvctl itself.
 const Command& Root();
-// Returns the commands of etcdctl or etcdutl, as ProgramName() says. `root` has those of kvctl.
+// Derives the command tree of etcdctl or etcdutl, depending on ProgramName(), from kvctl's `root`.
 Command EtcdRoot(Command root);
 // Sets flags from the KVCTL_… and ETCDCTL_… variables of this process. See AddEnvironment.
 absl::Status AddKvctlVariables(Arguments& arguments,

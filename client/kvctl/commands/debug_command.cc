@@ -78,7 +78,7 @@ void AddToBundle(const Session& session, const MemberSurvey& line, size_t number
   };
   if (line.status && line.endpoint.empty()) return bundle.not_asked.push_back(name);
   if (!line.connection) return lacks("all files", line.error);
-  // A name comes from the server. It must not leave the folder, and it need not be unique.
+  // The name comes from the server, so make it unique and keep it from escaping the folder.
   std::string folder = fmt::format("{}-{}", number, name.substr(0, 48));
   for (char& c : folder) c = absl::ascii_isalnum(static_cast<uint8_t>(c)) ? c : '-';
   const client::CallOptions call{.timeout = session.call_options().timeout};
@@ -119,7 +119,7 @@ Outcome WriteBundle(const Arguments& arguments) {
     bundle.missing.emplace_back("members outside --endpoints: no endpoint sent the member list");
   for (size_t i = 0; i < cluster.members.size(); ++i)
     AddToBundle(session, cluster.members[i], i + 1, bundle);
-  const Exit code = bundle.missing.empty() ? kOk : kPartial;  // One endpoint is no failure.
+  const Exit code = bundle.missing.empty() ? kOk : kPartial;  // Ignores `not_asked`.
   if (!bundle.not_asked.empty()) {
     bundle.missing.push_back(fmt::format(
         "the settings and metrics of {}: a member outside --endpoints reports only its status",

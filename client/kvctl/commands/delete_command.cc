@@ -20,8 +20,8 @@ namespace {
 
 constexpr size_t kGroupsMax = 20;
 
-// Counts keys by their first path segment after the prefix. With more than kGroupsMax groups, it
-// lists the first ones and the last one, because a too wide range has its wrong keys at the ends.
+// Counts keys by their first path segment after the prefix. Beyond kGroupsMax groups, it lists only
+// the first ones and the last, because an overly wide range has its unwanted keys at the ends.
 class KeyGroups {
  public:
   explicit KeyGroups(size_t prefix_bytes) : prefix_bytes_(std::max<size_t>(prefix_bytes, 1)) {}
@@ -55,8 +55,8 @@ class KeyGroups {
   int64_t unlisted_ = 0;
 };
 
-// Returns the number of keys that the request would delete. If they are more than `unlisted_max`,
-// prints them by prefix.
+// Returns the number of keys that the request would delete, and prints a breakdown by prefix if
+// there are more than `unlisted_max`.
 absl::StatusOr<int64_t> PreviewDeletion(const RangeArguments& arguments, const Session& session,
                                         const pb::DeleteRangeRequest& request,
                                         int64_t unlisted_max) {

@@ -19,8 +19,8 @@ namespace {
 constexpr client::Method<kvd::v1::SalvageRequest, kvd::v1::SalvageResponse> kSalvage{
     "/kvd.v1.Browse/Salvage", client::Kind::kRead};
 
-// Warns and returns true if disk damage keeps the member from applying its log. The export then
-// lacks the acknowledged writes after `revision`.
+// Warns and returns true if disk corruption keeps the member from applying its log, in which case
+// the export lacks the acknowledged writes after `revision`.
 absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, int64_t revision) {
   const auto status = session.Call(client::kStatus, pb::StatusRequest());
   RETURN_IF_ERROR(status.status);

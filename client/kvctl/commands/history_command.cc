@@ -26,7 +26,7 @@ constexpr size_t kHistoryMargin = 10;
 constexpr size_t kHistoryDiffLinesMax = 30;
 // The interval of watch progress requests. It exceeds etcd's watcher sync period of 100 ms.
 constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
-// The wait for a watch response. It is long, because the server may scan many other keys' events.
+// The watch response timeout is long because the server may have to scan many unrelated events.
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
 struct HistoryArguments : Arguments {

@@ -200,7 +200,7 @@ class Import {
     if (answer.outcome == client::WriteOutcome::kUnknown) {
       unanswered_[std::hash<std::string>()(put->key)] = put->line;
     }
-    // A put with an unknown outcome can be repeated, because it writes the same value.
+    // A put with an unknown outcome is safe to retry, because the retry writes the same value.
     bool again = answer.outcome == client::WriteOutcome::kUnknown ||
                  absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status) ||
                  text == api::Error::kTooManyRequests.text || IsOverRate(answer.status);

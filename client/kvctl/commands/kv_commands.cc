@@ -28,7 +28,7 @@ Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request, int64_t t
   if (put.outcome == client::WriteOutcome::kNotDone) {
     pb::LeaseRevokeRequest revoke;
     revoke.set_id(request.lease());
-    session.Call(client::kLeaseRevoke, revoke);  // After an error, the lease expires by itself.
+    session.Call(client::kLeaseRevoke, revoke);  // If this fails, the lease expires anyway.
   }
   if (!put.ok()) return Fail(put);
   Print(*Show(put.response, session.style()));

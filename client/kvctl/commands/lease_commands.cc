@@ -32,7 +32,7 @@ void WarnOfLeasesWithoutOwner(const Session& session) {
 absl::StatusOr<pb::ResponseHeader> VisitOwners(
     const Session& session, const std::string& owner,
     const std::function<absl::Status(const OwnersPage&)>& visit) {
-  // Browse may be stale. After this linearizable read, the member has all earlier grants.
+  // Browse may be stale, so do a linearizable read to ensure the member has seen earlier grants.
   const auto fresh = session.Call(client::kLeaseTimeToLive, {});
   RETURN_IF_ERROR(StatusOf(fresh));
   if (!owner.empty()) WarnOfLeasesWithoutOwner(session);
@@ -51,7 +51,7 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
   }
 }
 
-// Revokes the leases of a page, and counts them in `revoked`. Skips leases that have ended.
+// Revokes a page of leases and counts them in `revoked`, skipping any that no longer exist.
 absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t& revoked) {
   using Answer = client::CallResult<pb::LeaseRevokeResponse>;
   std::deque<std::future<Answer>> asked;

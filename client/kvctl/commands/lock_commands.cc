@@ -77,7 +77,8 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
   return end.code;
 }
 
-// Holds the lock while `program` runs, or else until a signal. `expired` is the error for a loss.
+// Holds the lock until `program` exits or, without a program, until a signal arrives. `expired` is
+// the error message for a lost lock.
 Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options, const char* expired,
                        const std::vector<std::string>& program = {}) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
@@ -93,7 +94,7 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options, con
   if (!program.empty()) return RunWithLock(store, *lock, own->header().revision(), program);
   PrintNow(*own, session.style());
   if (!lock->AwaitLoss(absl::InfiniteDuration(), options.stop)) return ExitCodeOf(lock->Release());
-  // A script must learn of the loss at once, but the lock's destructor waits during an outage.
+  // Exit immediately to notify scripts, since the lock's destructor would block during an outage.
   std::_Exit(Fail(kError, expired));
 }
 

@@ -89,8 +89,8 @@ Outcome Defragment(const DefragArguments& arguments) {
   return code;
 }
 
-// Connects to every member, through --endpoints or at its own URL. The leader comes first, because
-// a snapshot from it could bring the values back to another member.
+// Connects to every member, through --endpoints or its advertised URL. The leader comes first,
+// because its snapshots could otherwise reintroduce erased values on another member.
 absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& session) {
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
   pb::MemberListRequest request;
@@ -200,8 +200,8 @@ Outcome MoveLeader(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
   std::string error;  // Why an endpoint did not answer. It may be the leader.
-  // Prefer the leader, because a follower of etcd refuses MoveLeader. Keep the
-  // connection, because a load balancer may pass a new one to another member.
+  // Prefer the leader, because etcd followers reject MoveLeader. Keep the connection, because a
+  // load balancer may route a new one to a different member.
   const client::CallOptions call{.timeout = session.call_options().timeout};
   std::unique_ptr<client::RpcClient> chosen;
   uint64_t leader = 0;
@@ -210,7 +210,7 @@ Outcome MoveLeader(const Arguments& arguments) {
     const auto status = member->CallAndWait(client::kStatus, {}, call);
     if (!status.ok()) error = ErrorTextWithEndpoint(status);
     if (status.response.leader() == 0) continue;
-    // A standby serves all requests. Another learner refuses both this one and MoveLeader.
+    // Skip ordinary learners, which reject both MemberList and MoveLeader. A standby serves both.
     if (status.response.islearner() && !member->CallAndWait(client::kMemberList, {}, call).ok())
       continue;
     leader = status.response.leader();
@@ -234,7 +234,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   }
   PrintResult(arguments, fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
               {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
-  // Without an answer, as from etcd, there is no warning.
+  // Skip the warning if this call fails, as it does with etcd.
   const auto cluster = chosen->CallAndWait(client::kClusterStatus, {}, call);
   for (const kvd::v1::MemberStatus& member : cluster.response.members()) {
     if (member.id() != target || member.yields_leadership().empty()) continue;

@@ -28,7 +28,7 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const PeerUrlArguments& argume
   return urls;
 }
 
-// The machine version rises as soon as the last member with the old release is gone.
+// Removing the last member on the old release raises the cluster version, which prevents rollback.
 void WarnIfRollbackEnds(const Session& session, uint64_t id) {
   const auto cluster = session.Call(client::kClusterStatus, {}).response;
   const auto& awaited = cluster.upgrade().waits_for();

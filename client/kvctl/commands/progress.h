@@ -1,4 +1,4 @@
-// The progress of an import, and the file that stores it so that an import can be resumed.
+// Tracks the progress of an import and checkpoints it to a file, so that it can be resumed.
 #pragma once
 
 #include <cstdint>
@@ -12,8 +12,8 @@
 
 namespace kv::kvctl {
 
-// The content of the progress file. `line` and all lines before it are imported into the cluster.
-// `sum` is a checksum of these lines; it detects that the input file has changed.
+// The checkpoint in the progress file: all lines up to and including `line` have been imported.
+// `sum` is a checksum of those lines, which detects changes to the input file.
 struct Progress {
   uint64_t line = 0;
   uint64_t cluster_id = 0;

@@ -72,9 +72,9 @@ struct EndpointFindings {
   RecoverPlanResponse old_plan = {};  // 0.3.0 reports no facts, but builds the plan itself.
 };
 
-// Tries the old method first, which a newer server refuses immediately. The other order would wait
-// for the timeout, because a 0.3.0 process that is not a member answers unknown methods with
-// UNAVAILABLE.
+// Tries the 0.3.0 method first, since newer servers reject it immediately. The opposite order would
+// wait for the timeout, because a 0.3.0 process that is not a member returns UNAVAILABLE for
+// unknown methods.
 EndpointFindings AskForFindings(const Session& session, const std::string& endpoint,
                                 absl::Duration timeout) {
   const auto old = session.CallAt(endpoint, client::kRecoverPlan, {}, timeout);
@@ -151,7 +151,7 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
     *row.mutable_node_status() = process.node_status();
     row.mutable_node_status()->clear_recovery();
   }
-  *output.mutable_processes(0)->mutable_node_status() = facts.self();  // It says what it waits for.
+  *output.mutable_processes(0)->mutable_node_status() = facts.self();  // Has the wait reasons.
   for (const recovery::Backup& backup : facts.backups()) {
     RecoverPlanResponse::Backup& row = *output.add_backups();
     row.set_url(backup.url());

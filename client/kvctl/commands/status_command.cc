@@ -279,7 +279,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   bool healthy = true;
   for (const MemberSurvey& line : cluster.members) {
     rows.push_back(ClusterRow(cluster, line));
-    // etcd cannot report on other members. That is no fault of the cluster.
+    // etcd cannot report on other members, which does not make the cluster unhealthy.
     if (!line.asked && absl::IsUnimplemented(cluster.diagnosis.status())) continue;
     if (!line.status || !Errors(line).empty()) healthy = false;
   }

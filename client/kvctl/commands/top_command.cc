@@ -173,7 +173,7 @@ class QuotaTop {
       const auto old = before.find(use.quota().prefix());
       const int64_t writes = old == before.end() ? -1 : use.writes() - old->second.writes();
       const int64_t refusals = old == before.end() ? -1 : use.refusals() - old->second.refusals();
-      const auto rate = [passed](int64_t count) {  // It is also negative after a restart.
+      const auto rate = [passed](int64_t count) {  // A restart can make it negative.
         return count < 0 ? "-" : fmt::format("{:.1f}", static_cast<double>(count) / passed.count());
       };
       const int64_t limit = use.quota().writes_per_second();

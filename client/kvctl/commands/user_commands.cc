@@ -214,7 +214,7 @@ Outcome CreateUser(const UserAddArguments& arguments) {
   } else if (!arguments.new_user_password.empty()) {
     request.set_password(arguments.new_user_password);
   } else if (word.starts_with("system:serviceaccount:")) {
-    // Read as name:password, this would create the user "system" with a password that is no secret.
+    // Parsing this as name:password would create the user "system" with a guessable password.
     return InvalidArgument("a ServiceAccount has no password; add --no-password");
   } else if (const size_t colon = word.find(':'); colon != std::string::npos) {
     if (colon == 0) return InvalidArgument("the user name is empty");

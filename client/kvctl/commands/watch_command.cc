@@ -112,7 +112,7 @@ struct RunningWatch {
 
   const WatchOptions options;
   client::Watcher watcher;
-  std::jthread thread;  // It comes last, so that it is joined first.
+  std::jthread thread;  // Declared last, so that it is joined first.
 };
 
 Outcome WatchLines(const Session& session) {

@@ -1,10 +1,10 @@
-// All changes of a store from a revision on, for a reader that may be busy for a long time.
+// Buffers every change to a store from a given revision onward, for a reader that may be slow.
 //
-// A thread drains a watch into an unlinked file, so that the watch does not fall behind a
-// compaction. The file is truncated whenever the reader has caught up.
+// A background thread drains a watch into an unlinked file, so that compaction cannot overtake the
+// watch. The file is truncated whenever the reader catches up.
 //
-// The watch does not reconnect, because the store may have been restored from a backup meanwhile.
-// That is undetectable: etcd keeps its cluster ID, and reuses revisions.
+// The watch never reconnects, because the store may have been restored from a backup in between. A
+// client cannot detect such a restore, since etcd keeps its cluster ID and reuses revisions.
 #pragma once
 
 #include <condition_variable>
@@ -46,7 +46,7 @@ class ChangeFeed {
   absl::Status end_;  // The error that ended Fill(), or OK while it runs.
   std::condition_variable changed_;
 
-  std::jthread thread_;  // The thread comes last, so that it is joined first.
+  std::jthread thread_;  // Declared last, so that it is joined first.
 };
 
 }  // namespace kv::kvctl

@@ -127,8 +127,8 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
                      UtcDay(ca_expires), kReplaceCa));
   }
   ASSIGN_OR_RETURN(const tls::PemPair pair, tls::IssueCertificate(request, &ca));
-  // The old certificate stays valid, so it must be on record to be revoked. It may be missing
-  // there, for example if the command that issued it was interrupted.
+  // Record the old certificate, which stays valid, so that it can be revoked later. It may not be
+  // recorded yet, for example if the command that issued it was interrupted.
   if (!holder.is_host) RETURN_IF_ERROR(RecordIssued(holder).status());
   RETURN_IF_ERROR(Write(holder.Directory() + "/ca.crt", trusted.content));
   RETURN_IF_ERROR(Write(holder.Stem() + ".key", pair.key));
@@ -148,7 +148,7 @@ absl::StatusOr<tls::File> ClusterFolder::RecordIssued(const CertificateHolder& c
 }
 
 absl::StatusOr<tls::File> ClusterFolder::ReadRevocations() const {
-  // If the list is missing, the copy of a host keeps the earlier revocations.
+  // If ca.crl is missing, fall back to a host's copy, so that earlier revocations are preserved.
   std::string file = "ca.crl";
   for (const CertificateHolder& holder : Holders()) {
     if (!Has(file)) file = holder.Directory() + "/ca.crl";

@@ -1,8 +1,8 @@
-// The folder in which `kvctl init` and `kvctl cert` keep the CA, and the files for each host and
-// client. docs/secure.md lists its files. The messages of errors are for the user.
+// The folder where `kvctl init` and `kvctl cert` keep the CA and the files for each host and
+// client. docs/secure.md describes the layout. Error messages are suitable for showing to the user.
 //
-// Directories have the mode 0700. The secrets of hosts have 0640, so that the service can read a
-// copy in /etc/kvd, which gives each new file the group kvd. Each file is replaced atomically.
+// Directories have mode 0700. Host secrets have mode 0640 so that the service can read them after
+// they are copied to /etc/kvd, where new files inherit the kvd group. All writes are atomic.
 #pragma once
 
 #include <string>
@@ -19,7 +19,7 @@ struct CertificateHolder {
   std::string name;  // Must be safe as the name of a file.
   bool is_host = true;
 
-  // The paths are relative to the folder of the cluster. Stem() lacks only .crt or .key.
+  // These paths are relative to the cluster folder. Append .crt or .key to Stem().
   std::string Directory() const { return (is_host ? "hosts/" : "clients/") + name; }
   std::string Stem() const { return Directory() + (is_host ? "/server" : "/client"); }
 };
@@ -36,18 +36,18 @@ class ClusterFolder {
   std::vector<CertificateHolder> Holders() const;  // Hosts come first.
 
   absl::Status CreateCa(int64_t days) const;  // Never replaces a CA.
-  // Writes a new key, its certificate and a copy of ca.crt. Returns the date of the expiry, which
-  // is never after that of the CA. It has the names of the old certificate, and `hosts`.
+  // Writes a new key, its certificate and a copy of ca.crt. The certificate covers `hosts` and all
+  // names in the previous one. Returns the expiry date, which is never later than the CA's.
   absl::StatusOr<std::string> Issue(const CertificateHolder& holder, std::vector<std::string> hosts,
                                     int64_t days) const;
-  // Adds all certificates that the client ever got to ca.crl, here and in the folder of each host.
-  // Then deletes the client's certificate, so that a renewal skips it. Returns their number.
+  // Adds every certificate ever issued to the client to ca.crl and to each host's copy, then
+  // deletes the current one so that renewal skips it. Returns the number of certificates.
   absl::StatusOr<size_t> Revoke(const CertificateHolder& client) const;
 
  private:
   // Adds the client's current certificate, if any, to its file in issued/. Returns that file.
   absl::StatusOr<tls::File> RecordIssued(const CertificateHolder& client) const;
-  absl::StatusOr<tls::File> ReadRevocations() const;  // The file has no path if there is none.
+  absl::StatusOr<tls::File> ReadRevocations() const;  // The path is empty if there is no CRL.
   absl::StatusOr<tls::Signer> LoadCa(const tls::File& certificate) const;
 
   std::string path_;

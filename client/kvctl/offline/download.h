@@ -1,4 +1,4 @@
-// Downloads a snapshot file from a store, etcd or kvd.
+// Downloads a snapshot file from an etcd or kvd server.
 #pragma once
 
 #include <string>

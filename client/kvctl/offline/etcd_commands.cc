@@ -19,7 +19,7 @@ struct MigrateArguments : DirectoryArguments {
   bool force = Bind(&force, "force", "has no effect");
 };
 
-// Runs `defrag --data-dir` and `migrate`. They succeed, because scripts run them before a start.
+// Runs `defrag --data-dir` and `migrate` as no-ops, because startup scripts often call them.
 Outcome LeaveDirectoryAlone(const DirectoryArguments& arguments) {
   if (arguments.data_dir.empty() || access((arguments.data_dir + "/member").c_str(), F_OK) != 0) {
     return Fail(
@@ -58,7 +58,7 @@ Outcome ShowFileHash(const FileHashArguments& arguments) {
   return kOk;
 }
 
-// Other commands must go, because they would make abbreviations ambiguous.
+// Removes all subcommands except `names`, because the others would make abbreviations ambiguous.
 void KeepCommands(Command& parent, std::string_view names) {
   std::erase_if(parent.children, [kept = Split(names, ' ')](const Command& child) {
     return std::ranges::count(kept, child.name) == 0;

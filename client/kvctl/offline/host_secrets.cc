@@ -24,10 +24,10 @@
 namespace kv::kvctl {
 namespace {
 
-// A setting may be a secret or name one if its name has one of these words.
+// A setting whose name contains one of these words is assumed to be or refer to a secret.
 constexpr auto kSecretWords = std::to_array<std::string_view>(
     {"file", "key", "secret", "password", "token", "credential", "auth"});
-// The exceptions. A new flag of kvd that is missing here only costs the operator a needless step.
+// Exceptions to kSecretWords. If a new kvd flag is missing here, the operator gets an extra step.
 constexpr auto kPublicSettings = std::to_array<std::string_view>(
     {"auth-kubernetes", "auth-token-ttl", "cert-file", "client-cert-auth", "client-cert-file",
      "client-crl-file", "desired-replicas-file", "initial-cluster-token", "max-key-bytes",
@@ -55,7 +55,7 @@ class HostSettings {
     return host;
   }
 
-  // If both files have a setting, it is here twice, because the host had both secrets.
+  // A setting that is in both files appears twice, because the host knew both secrets.
   const std::multimap<std::string, std::string>& all() const { return values_; }
 
   // Returns the value of a setting, or an empty string unless it has exactly one.
@@ -63,8 +63,8 @@ class HostSettings {
     return values_.count(setting) == 1 ? values_.find(setting)->second : "";
   }
 
-  // Returns the name under which the host's directory has a copy of the file at `path` on the
-  // host, or an empty string. The directory is copied to where the peer secret is.
+  // Maps `path` on the host to the name of its copy in the cluster folder, or to "" if there is
+  // none. The host's directory is assumed to be installed where the peer secret is.
   std::string FileAt(const std::filesystem::path& path) const {
     const std::filesystem::path peer_secret = Value("peer-secret-file");
     const auto parent = [](const std::filesystem::path& of) {

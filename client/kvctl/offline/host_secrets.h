@@ -1,4 +1,4 @@
-// Finds the secrets that a host of `kvctl init` had, and makes new ones for `kvctl retire`.
+// Finds the secrets that a decommissioned host knew, and generates new ones for `kvctl retire`.
 //
 // The list comes from the host's files in the cluster folder: kvd.yaml, the package's `environment`
 // file and the users file. A setting whose name suggests a secret counts as one unless it is known
@@ -20,13 +20,13 @@ struct HostSecret {
     kJwtKey,    // The key that signs JWTs.
   };
   Kind kind = Kind::kManual;
-  std::string name;    // What the steps call it. Never contains the secret.
+  std::string name;    // The name shown to the operator. Never contains the secret.
   std::string advice;  // How to replace it by hand.
 
-  // The rest describes a file that kvctl can replace.
+  // The remaining fields are set only if kvctl can replace the secret's file.
   std::string directory = {};  // The host's directory in the cluster folder.
   std::string file = {};       // The name in that directory.
-  std::string setting = {};    // The setting that leads to the file.
+  std::string setting = {};    // The setting that refers to the file.
   std::string user = {};       // For kPassword.
 };
 
@@ -41,7 +41,7 @@ absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<Ho
                                const std::vector<std::string>& others);
 bool IsReplaced(const ClusterFolder& folder, const HostSecret& secret);
 
-// Where the operator finds the new password of a replaced kPassword. The hosts get only its hash.
+// Returns the file with the new password of a rotated kPassword. Hosts receive only its hash.
 inline std::string NewPasswordFile(const HostSecret& secret) {
   return "new-passwords/" + secret.file;
 }

@@ -24,8 +24,8 @@ namespace {
 
 constexpr int64_t kCaDays = 3650;
 constexpr size_t kInitHostsMax = 7;  // The default of kvd's --max-voters.
-// The only setting that differs between hosts. With it, a member finds its entry in `join` whatever
-// the name of its machine is.
+// The only setting that differs between hosts. It lets a member find its own entry in `join`
+// regardless of the machine's hostname.
 constexpr std::string_view kOwnAddress = "initial-advertise-peer-urls";
 
 struct FolderArguments : Arguments {
@@ -144,7 +144,7 @@ std::string NewSettings(const InitArguments& arguments, std::vector<std::string>
   return text + file("backup-key-file", "backup.key");
 }
 
-// The steps that start new hosts. The commands fit only the paths of the package.
+// Returns instructions for starting new hosts, assuming the file paths of the kvd package.
 std::string StartAdvice(const ClusterFolder& folder, const std::vector<std::string>& hosts,
                         std::string_view settings) {
   if (settings.find(" /etc/kvd/server.crt") == settings.npos) {
@@ -255,8 +255,8 @@ Outcome CreateCaOnly(const CaArguments& arguments) {
   return kOk;
 }
 
-// Adds `host` to `join` in a kvd.yaml, or removes it. If the list lacks a member, an empty disk
-// could found a second cluster.
+// Adds `host` to `join` in a kvd.yaml, or removes it. The list must name every member, or a host
+// with an empty data directory could bootstrap a second cluster.
 absl::Status EditJoin(const ClusterFolder& folder, const std::string& file, const std::string& host,
                       bool adds) {
   if (!folder.Has(file)) return absl::OkStatus();
@@ -288,7 +288,7 @@ absl::Status CopyInFolder(const ClusterFolder& folder, const std::string& from,
   return folder.Write(to, content);
 }
 
-// Gives `host` the files of `model` that it lacks, and returns the advice for its start.
+// Copies the files that `host` lacks from `model`, and returns instructions for starting it.
 absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const CertificateHolder& model,
                                      const CertificateHolder& host) {
   const std::string from = model.Directory() + "/", to = host.Directory() + "/";
@@ -426,8 +426,8 @@ std::vector<std::string> StepsAfterCopy(const ClusterFolder& folder,
   return steps;
 }
 
-// The passwords come last. Until the old peer secret is gone, a retired host can join again, and
-// would get the new hashes and the key that signs tokens.
+// Passwords are rotated last, because until the old peer secret is removed, a retired host could
+// rejoin and obtain the new password hashes and token signing key.
 std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::string>& hosts,
                          const std::vector<HostSecret>& secrets,
                          const std::vector<std::string>& others, const std::string& kvctl) {

@@ -172,9 +172,8 @@ class LiveImport {
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
-  // If kvd exports etcd's format during a large revocation, the file ends with a revision of
-  // deletions that is not the source's own (storage/etcd/README.md), which the watch can't
-  // continue.
+  // If kvd exports an etcd snapshot during a large lease revocation, the file ends with a synthetic
+  // revision of deletions that the source does not have, and the watch cannot continue from it.
   absl::Status CheckLastRevision(const pb::WatchResponse& response) const {
     if (last_deletions_.empty()) return absl::OkStatus();
     std::vector<std::string> deleted;
@@ -250,8 +249,8 @@ class LiveImport {
     }
     ASSIGN_OR_RETURN(StoreQueries::Ttls granted_since, source_.Leases(unknown));
     ttls.merge(granted_since);
-    // A lease that is still missing has ended at the source, which is still deleting its keys. Give
-    // it a TTL of 1 s.
+    // A lease that is still missing has expired or been revoked, but the source is still deleting
+    // its keys. Give it a TTL of 1 s.
     for (const int64_t id : unknown) ttls.try_emplace(id, 1);
 
     // Each lease gets its full TTL, because its holder cannot renew it during the migration.
@@ -333,8 +332,8 @@ class LiveImport {
   std::set<int64_t> used_leases_;  // The leases that may have keys.
 };
 
-// A client for the first endpoint that serves. An attempt uses no other one, so that the snapshot,
-// the changes and the leases come from the same store.
+// Connects to the first endpoint that serves requests. Each attempt sticks to one endpoint, so that
+// the snapshot, the changes and the leases all come from the same store.
 absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToOne(const Session& session) {
   const auto answer = session.Call(client::kRange, client::RequestFor({std::string(1, '\0')}));
   RETURN_IF_ERROR(answer.status);
@@ -355,7 +354,7 @@ absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std
       if (snapshot.ok()) return snapshot;
       why = snapshot.status();
     } else if (attempt == 1) {
-      return NothingRestored(why);  // The address or the login is probably wrong.
+      return NothingRestored(why);  // The address or credentials are probably wrong.
     }
     const bool may_succeed = absl::IsAborted(why) || IsTransient(why);
     if (!may_succeed || attempt == kAttemptsMax || Interrupted()) return NothingRestored(why);

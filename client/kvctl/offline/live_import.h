@@ -1,10 +1,10 @@
-// `kvctl snapshot restore ENDPOINTS --follow`: restores from a store that is in use.
+// Implements `kvctl snapshot restore ENDPOINTS --follow`, which migrates a live etcd or kvd store.
 //
-// It opens a watch of all keys, downloads a snapshot, and imports it. Then it appends the changes
-// from the watch, each with its revision, and repeats the store's compactions. After an interrupt
-// it reads the leases once more and catches up with the store's revision. So that last step does
-// not depend on the size of the store. Users and roles come from the snapshot, because the API does
-// not give the hashes of passwords. The source may be etcd or kvd.
+// The import starts a watch on all keys, then downloads and imports a snapshot. From there it
+// applies the watched changes with their original revisions and mirrors the source's compactions.
+// On Ctrl-C, it rereads the leases and catches up with the source, so the cutover time does not
+// depend on the store size. Users and roles come from the snapshot, because the API does not expose
+// password hashes.
 #pragma once
 
 #include <string>

@@ -12,8 +12,8 @@ class Env;
 
 namespace kv::kvctl {
 
-// Like rocksdb::Env::Default(), but root acts as the owner of each directory (base/owned_path.h).
-// New files are created with CreateExclusively.
+// Like rocksdb::Env::Default(), except that root accesses each directory as its owner (see
+// base/owned_path.h). New files are created with CreateExclusively.
 rocksdb::Env* OwnerEnv();
 // Replaces a small file atomically through OwnerEnv.
 absl::Status WriteAsOwner(const std::string& path, std::string_view bytes, bool create_parents);

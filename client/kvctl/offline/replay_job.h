@@ -1,5 +1,5 @@
-// What the commands that read the data of a continuous backup have in common: their flags, their
-// progress line, and a scratch directory that is removed also after an interrupt.
+// Shared code for the commands that replay a continuous backup: their flags, progress reporting,
+// and a scratch directory that is cleaned up even after an interrupt.
 #pragma once
 
 #include <cstdint>
@@ -32,7 +32,7 @@ struct ScratchArguments : ReplayArguments {
                                  "directory with room for all data (default: $TMPDIR, or /tmp)");
 };
 
-// Opens the URL that is the only argument, or else $KVD_BACKUP_URL.
+// Opens the object store at the URL in the command's only argument, or else at $KVD_BACKUP_URL.
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
 absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments);
 // Parses --SIDE-time and --SIDE-revision, where `side` is "from" or "to".

@@ -1,4 +1,4 @@
-// What `snapshot restore` and `backup restore` have in common: flags, checks and the report.
+// The flags, checks and output that `snapshot restore` and `backup restore` share.
 #pragma once
 
 #include <functional>
@@ -9,7 +9,7 @@
 
 namespace kv::kvctl {
 
-// Makes new files readable only for this user, because they contain all data of the store.
+// Makes new files readable only by the current user, because they contain the entire store.
 void CreatePrivateFiles();
 
 struct RestoreArguments : virtual Arguments {

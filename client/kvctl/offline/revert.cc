@@ -1,8 +1,8 @@
 // The command `kvctl revert`.
 //
-// It reads the changes since the old revision twice: first to make the plan, and then to write. So
-// its memory does not depend on the number of keys. With --from-backup, the old keys come from a
-// state that it restores into a scratch directory.
+// The changes since the target revision are read twice, once to plan and once to write, so memory
+// use does not depend on the number of keys. With --from-backup, the old values come from a backup
+// that is restored into a scratch directory.
 #include "client/kvctl/offline/revert.h"
 
 #include <fmt/format.h>
@@ -66,8 +66,8 @@ struct GuardedWrite {
   const std::string& key() const { return txn.compare(0).key(); }
 };
 
-// What the plan adds to the use of one quota. Only a put can be refused, so the peaks at puts
-// count.
+// The additional usage that the plan needs from one quota. Only puts can be rejected, so the peak
+// usage is measured at each put.
 struct QuotaNeed {
   kvd::v1::QuotaStatus use;
   int64_t bytes = 0;
@@ -75,7 +75,7 @@ struct QuotaNeed {
   int64_t peak_bytes = 0;
   int64_t peak_keys = 0;
 
-  // Call it in the order of the writes.
+  // Must be called in write order.
   void Add(Action action, const KeyChange& change) {
     if (!change.key().starts_with(use.quota().prefix()) || action == kLeaseGone) return;
     bytes += VersionBytes(change.key(), action == kDelete ? 0 : change.before->value().size());
@@ -85,7 +85,7 @@ struct QuotaNeed {
   // The server counts the keys after a whole transaction, so a deletion can make up for a put.
   void EndTransaction() { peak_keys = std::max(peak_keys, keys); }
 
-  // The flags for the limits that are too low.
+  // Returns the flags that would raise the limits that are too low.
   std::string HigherLimits() const {
     const auto flag = [](std::string_view name, int64_t used, int64_t more, int64_t limit) {
       const bool passes = limit > 0 && more > 0 && used + more > limit;
@@ -121,7 +121,7 @@ class Revert {
   }
 
   Outcome RunFromBackup() {
-    // Get the cluster ID. This also detects a wrong address or login before the long download.
+    // Get the cluster ID. This also catches a wrong address or password before the long download.
     pb::RangeRequest probe = client::RequestFor({range_.key()});
     probe.set_count_only(true);
     const auto answer = session_.Call(client::kRange, probe);
@@ -396,8 +396,8 @@ class Revert {
     return Message(status) == api::Error::kRequestTooLarge.text;
   }
 
-  // A value of the largest size leaves no room for a comparison. So this compares before the put,
-  // and afterwards looks for a change in between. It answers as the transaction would.
+  // A maximum-size value leaves no room for a compare in the request, so this checks the key before
+  // the put and looks for a concurrent change afterwards. The result mimics the transaction's.
   client::CallResult<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
     pb::TxnRequest check;
     *check.add_success()->mutable_request_txn()->mutable_compare() = write.txn.compare();

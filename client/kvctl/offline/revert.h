@@ -1,4 +1,4 @@
-// What the commands that change many keys share with `kvctl revert`, which undoes them.
+// Confirmation and undo hints for bulk changes, which `kvctl revert` can roll back.
 #pragma once
 
 #include <cstdint>
@@ -8,7 +8,7 @@
 
 namespace kv::kvctl {
 
-// On a terminal, the user must confirm a change of more keys than this.
+// On a terminal, changes to more than this many keys require confirmation.
 inline constexpr int64_t kKeysWithoutQuestion = 100;
 
 // If Interactive(), prints the command that reverts the keys of `arguments` to `revision`.

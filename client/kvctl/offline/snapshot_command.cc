@@ -173,7 +173,7 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const SnapshotRestoreArguments& argumen
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 
-  // A snapshot is read several times and in any order, so a stream goes to the disk first.
+  // Restoring needs random access to the snapshot, so spool the stream to disk first.
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   const std::string spooled = fmt::format("{}/{}", data_dir, kRestoreDownloadFile);
@@ -200,7 +200,7 @@ Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
     return InvalidArgument("snapshot restore requires exactly one argument");
   if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
   if (CalledAsEtcd() && !arguments.follow && arguments.initial_cluster.empty()) {
-    arguments.initial_cluster = "default=http://localhost:2380";  // The member is alone.
+    arguments.initial_cluster = "default=http://localhost:2380";  // A single-member cluster.
   }
   const std::string& source = arguments.rest.front();
   if (!arguments.follow && (source.starts_with("http://") || source.starts_with("https://"))) {

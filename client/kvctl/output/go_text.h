@@ -1,4 +1,4 @@
-// Text as Go programs print it. kvctl must print the same bytes as etcdctl, which is written in Go.
+// Go-compatible text formatting, which lets kvctl match etcdctl's output byte for byte.
 #pragma once
 
 #include <google/protobuf/message.h>
@@ -13,8 +13,8 @@
 
 namespace kv::kvctl {
 
-// The message as Go's encoding/json prints its generated struct. With `hex_ids`, IDs of clusters
-// and members are strings in hexadecimal.
+// Formats a message the way Go's encoding/json formats its generated struct. With `hex_ids`,
+// cluster and member IDs become hexadecimal strings.
 std::string GoJson(const google::protobuf::Message& message, bool hex_ids = false);
 // etcdctl's output format "fields": one line `"Name" : value` for each field, including the fields
 // of nested messages. With `hex`, IDs are in hexadecimal. `prefix` is put before every name.
@@ -22,7 +22,7 @@ std::string FieldLines(const google::protobuf::Message& message, bool hex,
                        std::string_view prefix = "");
 // A string as Go's encoding/json prints it, quotes included.
 std::string GoJsonString(std::string_view text);
-// The value on one line, with Go's escapes and a newline. Invalid UTF-8 is replaced.
+// Formats `value` as one newline-terminated line with Go's escapes, replacing invalid UTF-8.
 std::string GoJsonLine(const nlohmann::ordered_json& value);
 // A string as Go's %q prints it.
 std::string GoQuoted(std::string_view text);

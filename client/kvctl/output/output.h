@@ -1,4 +1,4 @@
-// The output formats of kvctl: the same bytes as etcdctl prints.
+// kvctl's output formats, which match etcdctl's byte for byte:
 //
 //   simple    text for people and scripts
 //   table     rows and columns
@@ -72,7 +72,7 @@ struct LeaseTimeLeft {
   pb::LeaseTimeToLiveResponse response;
 };
 
-// The response to a command about members, versions or users.
+// The result of a command that manages members, versions or users.
 struct Change {
   const google::protobuf::Message& response;  // Must outlive this struct.
   std::string text;                           // The output for -w simple.

@@ -1,5 +1,5 @@
-// A line on standard error that shows how far a long command is. It is drawn only on a terminal,
-// and is gone when the object is destroyed. The class is not thread-safe.
+// A progress indicator on stderr for long-running commands. It is drawn only on a terminal, and is
+// erased when the object is destroyed. The class is not thread-safe.
 #pragma once
 
 #include <chrono>

@@ -41,8 +41,8 @@ struct DiffLine {
 };
 using TextLines = std::span<const std::string>;
 
-// Appends a diff of `a` and `b` to `lines`, based on their longest common subsequence. If a.size()
-// * b.size() > kComparisonsMax, it marks all lines as changed.
+// Appends a diff of `a` and `b` to `lines`, based on their longest common subsequence. Marks all
+// lines as changed if that would take more than kComparisonsMax comparisons.
 void AlignMiddle(TextLines a, TextLines b, std::vector<DiffLine>& lines) {
   size_t i = 0;
   size_t j = 0;
@@ -97,7 +97,7 @@ std::vector<DiffLine> AlignLines(TextLines a, TextLines b) {
   return lines;
 }
 
-// The dash of a YAML list counts, because it has the same indentation as the key of the list.
+// A YAML list's dash counts as indentation, because it is in the same column as the list's key.
 size_t IndentOf(std::string_view line) {
   const size_t spaces = std::min(line.find_first_not_of(' '), line.size());
   return spaces + (line.substr(spaces).starts_with("- ") ? 1 : 0);

@@ -1,5 +1,5 @@
-// Pure functions that format stored values and their diffs for people. Any bytes are safe as input.
-// Control characters are escaped in the results.
+// Formats stored values and their diffs for display. The input may be arbitrary bytes, and control
+// characters are escaped in the output.
 #pragma once
 
 #include <string>
@@ -12,15 +12,14 @@ namespace kv::kvctl {
 // as it is, and anything else as a hex dump.
 std::string ReadableValue(std::string_view value);
 
-// Whether the value is short enough to stand in quotes within a line.
+// Whether the value is short enough to print inline, in quotes.
 bool FitsInLine(std::string_view value);
 // Whether both values fit in a line, and neither is JSON, whose quotes would need escapes.
 bool ChangeFitsInLine(std::string_view before, std::string_view after);
 
-// The lines in which the ReadableValue of two values differs. A line begins with "- " if it was
-// removed, with "+ " if it was added, and otherwise with two spaces. Unchanged lines are shown if
-// they are next to a change, or enclose it by their indentation. A long line is cut to its changed
-// part.
+// Returns a line diff of two values as formatted by ReadableValue. Removed lines start with "- ",
+// added lines with "+ ", and context lines with two spaces. The context consists of the lines next
+// to a change and its parents by indentation. Long lines are shortened to the changed part.
 std::vector<std::string> DiffLines(std::string_view before, std::string_view after);
 
 }  // namespace kv::kvctl

@@ -1,4 +1,4 @@
-// Tables of text.
+// Formats text tables.
 #pragma once
 
 #include <string>
@@ -9,9 +9,9 @@ namespace kv::kvctl {
 
 using Row = std::vector<std::string>;
 
-// Makes a table narrower by leaving columns out. A last line then says so. Columns are named by
-// their titles. The cells of the column "errors" become lines below the table, because they are
-// long and important.
+// Describes how to fit a table to the terminal by dropping columns, which a footnote then mentions.
+// Columns are identified by their titles. The "errors" column is moved below the table instead,
+// because errors are long but too important to drop.
 struct Fit {
   size_t width = 0;      // The width of the terminal, or 0 for no limit.
   Row dispensable = {};  // The columns that may be dropped, the most important one first.
@@ -22,7 +22,7 @@ std::string Table(Row head, std::vector<Row> rows, const Fit& fit = {});
 // A table without borders. The first `left` columns and the last one are aligned left, the others
 // right.
 std::string Columns(Row head, std::vector<Row> rows, size_t left, const Fit& fit = {});
-// How many columns the text takes on a terminal.
+// Returns the display width of `text`, in terminal columns.
 size_t Width(std::string_view text);
 
 }  // namespace kv::kvctl

@@ -8,8 +8,8 @@
 
 namespace kv::kvctl {
 
-// The number of nodes is bounded. When there are too many, the deepest level is dropped and its
-// keys are only counted. If only one level is left, further nodes are only counted.
+// To bound memory, the tree drops its deepest level whenever it has too many nodes, although the
+// dropped keys still count toward their ancestors. Once only one level is left, it adds no nodes.
 class Tree {
  public:
   struct Node {

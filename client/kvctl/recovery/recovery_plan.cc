@@ -193,8 +193,7 @@ class RecoveryPlanner {
                        newest->log().revision());
   }
 
-  // The leader that the members know, unless it reports that it cannot commit or apply. Otherwise
-  // 0.
+  // Returns the known leader, or 0 if there is none or it cannot commit or apply entries.
   MemberId WorkingLeader() const {
     MemberId leader = 0;
     for (const Disk* disk : disks_) {
@@ -286,7 +285,7 @@ class RecoveryPlanner {
         Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
       AddRejoin();
     } else {
-      // No member of the successor answers. Find one first, or emptied disks would found a cluster.
+      // Find a member of the successor first, or the wiped disks would bootstrap a new cluster.
       AddFindSuccessor(successor, BackupOfSuccessor(facts_, old));
     }
     Choice(fmt::format("or keep cluster {:x}:", old));
@@ -308,7 +307,7 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // Plans for disks whose cluster has a successor that only the backup knows.
+  // Plans for disks whose cluster was replaced by a successor that appears only in the backup.
   void PlanOldDisks(const Disk& best, const Backup& successor) {
     plan_.verdict = fmt::format(
         "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
@@ -512,8 +511,8 @@ class RecoveryPlanner {
     if (!indent_.empty()) Choice("otherwise:");
   }
 
-  // Returns the stale disk of a single voter and the newest other disk, or two nulls. That voter
-  // may have served from an old copy, so the positions of the logs don't show which has more.
+  // Returns the stale disk of a sole voter and the newest other disk, or two nulls. The voter may
+  // have run from an old copy of its data, so log positions don't show which disk has more.
   std::pair<const Disk*, const Disk*> FindOldCopy(const Disk& best) const {
     const Disk* copy = nullptr;
     const Disk* other = nullptr;
@@ -550,7 +549,7 @@ class RecoveryPlanner {
     keep(copy);
   }
 
-  // Plans a recovery from other sources, because `best` has the newest log but a damaged state.
+  // Plans a recovery from other sources, because `best` has the newest log but a corrupt state.
   void PlanAroundCorruption(const Disk& best) {
     std::vector<const Disk*> corrupt = disks_;
     std::erase_if(corrupt, [](const Disk* disk) { return !disk->recovery().state_corrupt(); });
@@ -671,7 +670,7 @@ class RecoveryPlanner {
     }
   }
 
-  // Adds the steps that restore `backup`. `current` is the cluster id in the Kubernetes marker.
+  // Adds the steps that restore `backup`. `current` is the cluster ID in the bootstrap marker.
   void AddRestore(const Backup& backup, uint64_t current) {
     if (on_kubernetes()) return AddRestoreOfPods(backup, current);
     Step("stop all members, and move their data directories away. Then run this on {}:",
@@ -702,7 +701,7 @@ class RecoveryPlanner {
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
         ShellQuoted("restore.source.url=" + url), backup.cluster_id(),
         backup.complete() ? 0 : backup.log().revision()));
-    // This comes first, or a pod with a new volume could take the node of another's local volume.
+    // Do this first, or a pod with a new volume could take the node that holds another's volume.
     Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
          space, deployment_.kubernetes_statefulset());
     std::string emptied;

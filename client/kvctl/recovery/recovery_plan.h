@@ -1,7 +1,7 @@
-// Advice for a person whose cluster has lost its quorum or has forked ("kvctl recover plan").
+// Builds the disaster recovery plan (`kvctl recover plan`) after quorum loss or a fork.
 //
-// The steps lead to the newest state that could be reached, on a disk or in the continuous backup.
-// The plan names each source that could not be asked. Pure.
+// The plan restores the newest reachable state, whether it is on a disk or in the continuous
+// backup, and lists every source that could not be queried. These functions do no I/O.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +17,8 @@ struct RecoveryPlan {
   std::string loss{};                    // The data that the steps lose at worst, if any.
   std::vector<std::string> not_asked{};  // Each source that may have newer data, with the reason.
   std::vector<std::string> steps{};      // Instructions and commands, in order.
-  // The member whose disk to continue from, and the cluster that it replaces. Empty and 0 if the
-  // backup is newer, if a person must choose, or if there is nothing to recover.
+  // The member to recover from, and the ID of the cluster being replaced. Both are unset if the
+  // backup is newer, if the operator must choose, or if there is nothing to recover.
   std::string survivor{};
   uint64_t cluster_id = 0;
 };

@@ -1,5 +1,4 @@
-// The keys of a range that differ between two revisions, for diff and revert, or between two
-// stores, for compare.
+// Compares a key range across two revisions (diff and revert) or across two stores (compare).
 #pragma once
 
 #include <cstdint>

@@ -1,4 +1,4 @@
-// Reads and deletes ranges of any size with several requests.
+// Reads and deletes arbitrarily large ranges by splitting them into several requests.
 #pragma once
 
 #include <cstdint>
@@ -11,13 +11,13 @@
 
 namespace kv::kvctl {
 
-// A RangeReader with a progress bar. The messages of its errors are for the user.
+// A RangeReader with a progress bar and user-facing error messages.
 class Pages : private client::RangeReader {
  public:
   using RangeReader::RangeReader, RangeReader::ends_page, RangeReader::revision, RangeReader::total;
 
   absl::StatusOr<const mvccpb::KeyValue*> Next();
-  // From now on, shows on a terminal how many keys are read.
+  // Enables the progress bar, which appears only on a terminal.
   void ShowProgress() { progress_.emplace(); }
 
  private:
@@ -25,9 +25,9 @@ class Pages : private client::RangeReader {
   std::optional<ProgressLine> progress_;
 };
 
-// Deletes a range with several requests, each at a revision of its own, because a server refuses to
-// delete too many keys at once. The response counts all deleted keys. On failure the answer is that
-// of the request that failed; the parts before it stay deleted.
+// Deletes a range in batches, because the server limits the keys that one request may delete. Each
+// batch has its own revision, and the response counts the keys of all batches. If a batch fails,
+// its result is returned and earlier batches stay deleted.
 client::CallResult<etcdserverpb::DeleteRangeResponse> DeleteInParts(
     client::RpcClient* client, const etcdserverpb::DeleteRangeRequest& request,
     const client::CallOptions& call);

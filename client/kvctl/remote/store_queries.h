@@ -1,5 +1,5 @@
-// Questions to a store, etcd or kvd, that take more than one plain request. The functions block.
-// The message of an error is for the user, and its code is that of the server.
+// Blocking queries to an etcd or kvd store that need more than one simple request. Errors keep the
+// server's status code, but have a user-facing message.
 #pragma once
 
 #include <cstdint>
@@ -21,12 +21,12 @@ class StoreQueries {
 
   // The revision that a linearizable read sees. The user must be allowed to read `key`.
   absl::StatusOr<int64_t> LatestRevision(const std::string& key = {'\0'}) const;
-  // Whether a read at `revision` is refused as compacted.
+  // Whether `revision` has been compacted.
   absl::StatusOr<bool> IsCompacted(int64_t revision, const std::string& key = {'\0'}) const;
   // Gets the compacted revision from a watch at revision 1. Requires that IsCompacted(1) is true.
   absl::StatusOr<int64_t> CompactedRevision(const std::string& key = {'\0'}) const;
 
-  using Ttls = std::map<int64_t, int64_t>;  // The granted TTL in seconds, by the id of the lease.
+  using Ttls = std::map<int64_t, int64_t>;  // Maps lease IDs to granted TTLs in seconds.
   absl::StatusOr<Ttls> Leases() const;
   absl::StatusOr<Ttls> Leases(const std::vector<int64_t>& ids) const;  // Skips expired leases.
 

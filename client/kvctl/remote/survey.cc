@@ -64,7 +64,7 @@ void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
   }
 }
 
-// Prefers the leader, and avoids processes that are not members, which report no events.
+// Fetches the cluster status, preferably from the leader. Non-members report no events.
 void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
   // The server waits up to 3 s for members that hang.
   const absl::Duration timeout = std::max(session.call_options().timeout, absl::Seconds(4));
@@ -126,7 +126,7 @@ pb::StatusResponse AsStatusResponse(const kvd::v1::MemberStatus& member) {
   return status;
 }
 
-// Removes the line of `member` from `lines` and returns it. Returns an empty line if there is none.
+// Removes the entry for `member` from `lines` and returns it, or an empty entry if there is none.
 MemberSurvey TakeLineOf(const kvd::v1::MemberStatus& member, std::vector<MemberSurvey>& lines) {
   auto found = std::ranges::find(lines, member.id(), &MemberSurvey::id);
   if (found == lines.end()) {
@@ -148,7 +148,7 @@ MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) 
   line.standby = member.standby();
   const bool reported = member.role() != kvd::v1::MemberStatus::ROLE_UNSPECIFIED;
   if (reported && member.role() != kvd::v1::MemberStatus::DOWN && !line.node_status) {
-    // Replace an endpoint's own numbers too. They are older, which would look like lag.
+    // Overwrite the endpoint's own numbers too, because they are older and would look like lag.
     pb::StatusResponse status = AsStatusResponse(member);
     if (line.status) *status.mutable_errors() = line.status->errors();
     line.status = std::move(status);

@@ -1,7 +1,7 @@
 // Collects the status of all members of a cluster; used by status, top, check and debug.
 //
-// It connects only to --endpoints, because the members' own URLs may be unreachable from here, as
-// behind a port-forward. One member of kvd reports on the others.
+// kvctl connects only to --endpoints, because the advertised URLs may be unreachable, for example
+// behind a port-forward. One kvd member reports the status of the others.
 #pragma once
 
 #include <climits>
@@ -41,16 +41,16 @@ struct ClusterSurvey {
   bool any_status = false;    // False if no member sent its status. The leader is then unknown.
   uint64_t leader = 0;        // The ID of the leader, or 0 if no member named one.
   uint64_t commit_index = 0;  // The highest commit index among the members.
-  // What the console shows. Unimplemented if the servers are not kvd, or none serves.
+  // The cluster status shown in the console, or Unimplemented if no endpoint is a serving kvd.
   absl::StatusOr<kvd::v1::ClusterStatusResponse> diagnosis = absl::UnimplementedError(
       "no endpoint is a member of kvd that serves clients; see `kvctl status`");
 };
 
-// Asks each endpoint about itself. The result has no diagnosis and no number of voters.
+// Queries each endpoint for its own status, leaving `diagnosis` and `voters` unset.
 ClusterSurvey SurveyEndpoints(const Session& session);
-// Adds these two, and the members that are not among the endpoints. Unavailable if nothing answers.
+// Adds `diagnosis`, `voters` and the remaining members. Returns Unavailable if nothing responds.
 absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurvey cluster);
-// Takes both steps.
+// Runs SurveyEndpoints followed by CompleteSurvey.
 absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session);
 
 // Formats the newest `count` events, one on each line, oldest first.
@@ -63,7 +63,7 @@ std::string StateOf(const kvd::v1::NodeStatusResponse& node_status);
 std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status);
 // How many committed log entries the member has not applied yet.
 uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status);
-// Why the member has no status, and the errors that it reports.
+// Returns the errors that the member reports, including the reason for a missing status.
 std::string Errors(const MemberSurvey& line);
 // The endpoint without its scheme.
 std::string Address(std::string endpoint);

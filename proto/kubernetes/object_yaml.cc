@@ -145,8 +145,8 @@ Mapping MessageMapping(const Fields& fields, std::string_view type, Mapping mapp
   for (const Field& field : fields) {
     const FieldSchema schema = SchemaOf(type, field.number);
     if (schema.suffix == '?' && field.value == 0) continue;
-    const bool inlines =
-        schema.name.empty() && !schema.type.empty() && !std::exchange(inlined, true);
+    const bool inlines = schema.name.empty() && !schema.type.empty() && !inlined;
+    if (inlines) inlined = true;
     if (const auto inner = inlines ? NestedFields(field) : std::nullopt) {
       mapping = MessageMapping(*inner, schema.type, std::move(mapping));
       continue;
@@ -181,7 +181,12 @@ class YamlWriter {
     bool begins_item = text_.ends_with('-');
     for (const auto& [key, value] : mapping) {
       if (Full()) return;
-      std::exchange(begins_item, false) ? text_.push_back(' ') : NewLine(depth);
+      if (begins_item) {
+        text_.push_back(' ');
+      } else {
+        NewLine(depth);
+      }
+      begins_item = false;
       text_ += (key.first == 0 ? YamlScalar(key.second) : fmt::to_string(key.first)) + ':';
       if (value.schema.suffix == '%') {
         WriteMapping(MapMapping(value), depth + 1);
@@ -219,7 +224,8 @@ class YamlWriter {
     const bool is_string = type == "str" || depth > kNestingMax ||
                            (type.empty() && std::ranges::none_of(bytes, absl::ascii_iscntrl));
     const std::optional<Fields> fields = is_string ? std::nullopt : ParseFields(bytes);
-    fields ? WriteMessage(*fields, type, depth) : WriteString(bytes, depth);
+    if (!fields) return WriteString(bytes, depth);
+    WriteMessage(*fields, type, depth);
   }
 
   void WriteMessage(const Fields& fields, std::string_view type, size_t depth) {

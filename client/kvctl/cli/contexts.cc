@@ -186,7 +186,7 @@ void DropVariablesOfOtherCluster(const Variables& environment, const NamedContex
   }
 }
 
-absl::Status Contradiction(const NamedContext& context, std::string_view variables,
+absl::Status ConflictError(const NamedContext& context, std::string_view variables,
                            std::string_view theirs, std::string_view ours) {
   return InvalidArgument(
       "{} names {}, but the context {} has {}; add --context={} to use the context, or "
@@ -203,14 +203,14 @@ absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
     if (!NamesServers(etcdctl)) {
       source = EnvVariableName("ETCDCTL", etcdctl.begin()->first) + " without ETCDCTL_ENDPOINTS";
     }
-    return Contradiction(context, source, ServersOf(etcdctl), ServersOf(context.settings));
+    return ConflictError(context, source, ServersOf(etcdctl), ServersOf(context.settings));
   }
   for (const std::string flag : {"discovery-srv-name", "cacert", "cert", "key", "user"}) {
     if (arguments.Given(GlobalFlag(flag).field)) continue;
     if (!etcdctl.contains(flag) || !context.settings.contains(flag)) continue;
     const std::string value = flag == "user" ? Split(etcdctl.at(flag), ':')[0] : etcdctl.at(flag);
     if (value == context.settings.at(flag)) continue;
-    return Contradiction(context, EnvVariableName("ETCDCTL", flag), value,
+    return ConflictError(context, EnvVariableName("ETCDCTL", flag), value,
                          context.settings.at(flag));
   }
   return absl::OkStatus();
@@ -324,7 +324,7 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
   const Context servers = ServersIn(arguments);
   if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
     if (arguments.Given(&Globals::context) && !ServersOnCommandLine(arguments)) {
-      return Contradiction(context, EnvVariableName("KVCTL", servers.begin()->first),
+      return ConflictError(context, EnvVariableName("KVCTL", servers.begin()->first),
                            ServersOf(servers), ServersOf(context.settings));
     }
     context = {};

@@ -114,10 +114,14 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
     if (std::ranges::count(command.suggested_for, word) > 0) meant = {command.name};
   }
   if (meant.empty()) meant = SimilarNames(all, word);
-  const std::string help =
-      !meant.empty()           ? fmt::format("did you mean {}?", fmt::join(meant, " or "))
-      : arguments.path.empty() ? fmt::format("see `{} --help`", ProgramName())
-                               : fmt::format("available commands: {}", fmt::join(all, ", "));
+  std::string help;
+  if (!meant.empty()) {
+    help = fmt::format("did you mean {}?", fmt::join(meant, " or "));
+  } else if (arguments.path.empty()) {
+    help = fmt::format("see `{} --help`", ProgramName());
+  } else {
+    help = fmt::format("available commands: {}", fmt::join(all, ", "));
+  }
   return InvalidArgument("unknown command \"{}\" for \"{}\"; {}", word, FullName(arguments), help);
 }
 
@@ -309,7 +313,10 @@ void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
   auto front = words.begin();
   bool is_value = false;
   for (auto word = front; word != words.end() && *word != "--"; ++word) {
-    if (std::exchange(is_value, false)) continue;
+    if (is_value) {
+      is_value = false;
+      continue;
+    }
     if (word->starts_with('-')) {
       const std::optional<Flag> flag = FindFlag(AcceptedFlags(global, found), *word);
       is_value = (word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2) &&

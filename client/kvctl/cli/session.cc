@@ -39,7 +39,7 @@ absl::StatusOr<std::string> ReadFlagFile(const std::string& path, std::string_vi
   return content;
 }
 
-bool LogsIn(const Arguments& arguments) {
+bool HasCredentials(const Arguments& arguments) {
   return !arguments.user.empty() || !arguments.auth_jwt_token.empty() ||
          !arguments.token_file.empty();
 }
@@ -49,7 +49,7 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.auth_jwt_token;
   const std::string& user = arguments.user;
-  if (LogsIn(arguments) || arguments.Given(&Globals::password)) DisableCoreFiles();
+  if (HasCredentials(arguments) || arguments.Given(&Globals::password)) DisableCoreFiles();
   if (options.token.empty() && !arguments.token_file.empty()) {
     ASSIGN_OR_RETURN(const std::string token, ReadFlagFile(arguments.token_file, "token-file"));
     options.token = WithoutLineEnd(token);
@@ -187,7 +187,7 @@ bool MayLackLeader(const absl::Status& error) {
           (says("timed out") || says("timeout") || says("no leader")));
 }
 
-std::string Painted(std::string_view text, Colour colour) {
+std::string Coloured(std::string_view text, Colour colour) {
   const size_t end = text.find_last_not_of('\n') + 1;
   return fmt::format("\033[{}m{}\033[0m{}", static_cast<int>(colour), text.substr(0, end),
                      text.substr(end));
@@ -196,7 +196,7 @@ std::string Painted(std::string_view text, Colour colour) {
 void PrintLabelled(std::string_view label, Colour colour, std::string_view text) {
   FlushOutput().IgnoreError();
   ProgressLine::Clear();
-  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? Painted(label, colour) : label,
+  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? Coloured(label, colour) : label,
              isatty(STDERR_FILENO) != 0 ? EscapeForTerminal(text) : text);
 }
 
@@ -280,7 +280,7 @@ const std::vector<Flag>& DestinationFlags() {
 void Print(std::string_view text, Colour colour) {
   if (!Interactive()) return WriteOutput(text);
   const bool painted = colour != Colour::kNone && Fancy(STDOUT_FILENO);
-  WriteOutput(painted ? Painted(EscapeForTerminal(text), colour) : EscapeForTerminal(text));
+  WriteOutput(painted ? Coloured(EscapeForTerminal(text), colour) : EscapeForTerminal(text));
 }
 
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
@@ -434,12 +434,12 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
-  const bool logs_in = LogsIn(arguments);
+  const bool has_credentials = HasCredentials(arguments);
   // etcdctl scripts combine --cluster with a password, so allow that if they don't use TLS anyway.
   const bool plain_script = CalledAsEtcd() && !options.tls &&
                             !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
   session.protects_secrets_ =
-      (logs_in || sends_password) && !arguments.insecure_credentials && !plain_script;
+      (has_credentials || sends_password) && !arguments.insecure_credentials && !plain_script;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
   // Verify certificates against the --discovery-srv domain, because SRV targets can be forged.
   if (!arguments.insecure_discovery) {
@@ -460,7 +460,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   options.keepalive_timeout = arguments.keepalive_timeout;
   RETURN_IF_ERROR(AddUser(arguments, "", options));
   // The message begins with etcd's text, because scripts search for that text.
-  if (!logs_in) {
+  if (!has_credentials) {
     options.missing_credentials_message =
         fmt::format("{}; log in with --user", api::Error::kUserEmpty.text);
   }

@@ -30,7 +30,10 @@ std::string_view TakeWord(std::string_view& text) {
 bool TakeEscape(std::string_view& text, std::string& out) {
   if (text.empty()) return false;
   const char c = text[0];
-  const size_t length = (c >= '0' && c <= '7') || c == 'x' ? 3 : c == 'u' ? 5 : c == 'U' ? 9 : 1;
+  size_t length = 1;
+  if ((c >= '0' && c <= '7') || c == 'x') length = 3;
+  if (c == 'u') length = 5;
+  if (c == 'U') length = 9;
   if (text.size() < length || c == '?' || c == '\'') return false;
   const std::string sequence(text.substr(0, length));
   if (length > 1 && !ParseNumber<uint32_t>(sequence.substr(1), c <= '7' ? 8 : 16)) return false;

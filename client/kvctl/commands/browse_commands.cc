@@ -56,7 +56,9 @@ Outcome ShowTree(const TreeArguments& arguments) {
 std::string ChangeJson(const KeyChange& change, bool keys_only) {
   const bool added = change.before == nullptr;
   const bool removed = change.after == nullptr;
-  const char* const kind = added ? "added" : removed ? "removed" : "changed";
+  const char* kind = "changed";
+  if (added) kind = "added";
+  if (removed) kind = "removed";
   JsonFields fields = {{"change", kind}, {"key", Base64(change.key())}};
   if (!added && !keys_only) fields.emplace_back("before", Base64(change.before->value()));
   if (!removed && !keys_only) fields.emplace_back("after", Base64(change.after->value()));
@@ -70,9 +72,10 @@ std::string ValueOrSize(const std::string& value) {
 
 void PrintChange(const KeyChange& change, bool keys_only) {
   const auto& [before, after] = change;
-  const auto [sign, colour] = before == nullptr  ? std::pair{'+', Colour::kGreen}
-                              : after == nullptr ? std::pair{'-', Colour::kRed}
-                                                 : std::pair{'~', Colour::kYellow};
+  std::pair marker{'~', Colour::kYellow};
+  if (before == nullptr) marker = {'+', Colour::kGreen};
+  if (after == nullptr) marker = {'-', Colour::kRed};
+  const auto [sign, colour] = marker;
   const std::string line = fmt::format("{} {}", sign, GoQuoted(change.key()));
   if (keys_only) return Print(line + "\n", colour);
   if (before == nullptr || after == nullptr) {

@@ -104,7 +104,11 @@ class ClusterCheck {
       if (!line.status) {
         who = "members that answered";
         const std::string text = fmt::format("no status from {}: {}", Label(line), Errors(line));
-        line.asked ? Report(false, text) : Note(text);
+        if (line.asked) {
+          Report(false, text);
+        } else {
+          Note(text);
+        }
         continue;
       }
       leaders.insert(line.status->leader());
@@ -155,9 +159,13 @@ class ClusterCheck {
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;
-      Report(found, found       ? fmt::format("read it at {}", endpoint)
-                    : read.ok() ? fmt::format("the read at {} does not return the write", endpoint)
-                                : fmt::format("the read failed: {}", ErrorText(read)));
+      if (found) {
+        Report(true, fmt::format("read it at {}", endpoint));
+      } else if (read.ok()) {
+        Report(false, fmt::format("the read at {} does not return the write", endpoint));
+      } else {
+        Report(false, fmt::format("the read failed: {}", ErrorText(read)));
+      }
     }
   }
 

@@ -80,8 +80,8 @@ class Comparison {
       }
       return absl::OkStatus();
     };
-    RETURN_IF_ERROR(VisitBothSides([&] { return Of(0, first.Next()); },
-                                   [&] { return Of(1, second.Next()); }, compare));
+    RETURN_IF_ERROR(VisitBothSides([&] { return WithStoreName(0, first.Next()); },
+                                   [&] { return WithStoreName(1, second.Next()); }, compare));
     compared_.push_back(
         at[0] == at[1] ? fmt::format("{} keys at revision {}", keys, at[0])
                        : fmt::format("{} keys at the revisions {} and {}", keys, at[0], at[1]));
@@ -89,9 +89,9 @@ class Comparison {
   }
 
   absl::Status CompareLeases() {
-    return CompareEach("leases", [](const StoreQueries& store) -> absl::StatusOr<Described> {
+    return CompareEach("leases", [](const StoreQueries& store) -> absl::StatusOr<Descriptions> {
       ASSIGN_OR_RETURN(const StoreQueries::Ttls ttls, store.Leases());
-      Described leases;
+      Descriptions leases;
       for (const auto& [id, ttl] : ttls) {
         leases[fmt::format("lease {:016x}", id)] = fmt::format("TTL {} s", ttl);
       }
@@ -128,23 +128,25 @@ class Comparison {
   }
 
  private:
-  using Described = std::map<std::string, std::string>;  // The description of each object, by name.
+  using Descriptions =
+      std::map<std::string, std::string>;  // The description of each object, by name.
 
   // Adds "the first store" or "the second store" to an error.
   template <typename Value>
-  static absl::StatusOr<Value> Of(size_t store, absl::StatusOr<Value> value) {
+  static absl::StatusOr<Value> WithStoreName(size_t store, absl::StatusOr<Value> value) {
     if (value.ok()) return value;
     return UnknownError("the {} store: {}", store == 0 ? "first" : "second",
                         Message(value.status()));
   }
 
   absl::StatusOr<std::array<int64_t, 2>> ChooseRevisions(const std::string& key) {
-    ASSIGN_OR_RETURN(const int64_t first, Of(0, stores_[0].LatestRevision(key)));
-    ASSIGN_OR_RETURN(const int64_t second, Of(1, stores_[1].LatestRevision(key)));
+    ASSIGN_OR_RETURN(const int64_t first, WithStoreName(0, stores_[0].LatestRevision(key)));
+    ASSIGN_OR_RETURN(const int64_t second, WithStoreName(1, stores_[1].LatestRevision(key)));
     const int64_t common = std::min(first, second);
     if (first == second) return std::array{common, common};
     const size_t ahead = first > second ? 0 : 1;
-    ASSIGN_OR_RETURN(const bool compacted, Of(ahead, stores_[ahead].IsCompacted(common, key)));
+    ASSIGN_OR_RETURN(const bool compacted,
+                     WithStoreName(ahead, stores_[ahead].IsCompacted(common, key)));
     if (compacted) {
       Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
                        second));
@@ -163,14 +165,14 @@ class Comparison {
   // Compares objects without a revision, such as leases. Skips them if permission is denied.
   template <typename Read>
   absl::Status CompareEach(std::string_view what, Read read) {
-    std::array<Described, 2> found;
+    std::array<Descriptions, 2> found;
     for (const size_t store : {0U, 1U}) {
-      absl::StatusOr<Described> described = std::invoke(read, stores_[store]);
+      absl::StatusOr<Descriptions> described = std::invoke(read, stores_[store]);
       if (absl::IsPermissionDenied(described.status())) {
         Warn(fmt::format("{} are not compared, because this user may not read them", what));
         return absl::OkStatus();
       }
-      ASSIGN_OR_RETURN(found[store], Of(store, std::move(described)));
+      ASSIGN_OR_RETURN(found[store], WithStoreName(store, std::move(described)));
     }
     size_t count = found[0].size();
     for (const auto& [name, first] : found[0]) {
@@ -188,7 +190,8 @@ class Comparison {
   }
 
   void Report(std::string_view thing, std::string_view difference) {
-    if (++differences_ > arguments_.limit && arguments_.limit != 0) return;
+    ++differences_;
+    if (differences_ > arguments_.limit && arguments_.limit != 0) return;
     PrintResult(arguments_, fmt::format("{}: {}\n", thing, difference),
                 {{"subject", std::string(thing)}, {"difference", std::string(difference)}});
   }

@@ -29,7 +29,7 @@ absl::StatusOr<std::string> WriteTemporaryFile(const std::string& content) {
   return InvalidArgument("cannot write the value to " + path + "; is the disk full?");
 }
 
-pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* before,
+pb::TxnRequest PutIfUnchanged(const std::string& key, const mvccpb::KeyValue* before,
                               const std::string& value) {
   const int64_t revision = before == nullptr ? 0 : before->mod_revision();
   const bool has_lease = before != nullptr && before->lease() != 0;
@@ -42,7 +42,7 @@ pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* be
 }
 
 // Explains a failed compare-and-swap: another client has changed or deleted the key.
-std::string Meanwhile(const pb::TxnResponse& response) {
+std::string DescribeConflict(const pb::TxnResponse& response) {
   if (response.responses_size() > 0 && response.responses(0).response_range().kvs_size() > 0) {
     return fmt::format("the key was changed meanwhile, at revision {}",
                        response.responses(0).response_range().kvs(0).mod_revision());
@@ -90,11 +90,12 @@ Outcome Edit(const Arguments& arguments) {
                 {{"changed", false}});
     return kOk;
   }
-  auto answer = session.Call(client::kTxn, PutIfUntouched(key, before, *value));
+  auto answer = session.Call(client::kTxn, PutIfUnchanged(key, before, *value));
   if (!answer.ok()) return KeepFile(ErrorText(answer), key, *path);
   if (!answer.response.succeeded()) {
-    return KeepFile(fmt::format("{} is not written: {}", GoQuoted(key), Meanwhile(answer.response)),
-                    key, *path);
+    return KeepFile(
+        fmt::format("{} is not written: {}", GoQuoted(key), DescribeConflict(answer.response)), key,
+        *path);
   }
   std::remove(path->c_str());
   PrintResult(arguments, "OK\n",

@@ -28,9 +28,13 @@ absl::StatusOr<std::vector<std::string>> EndpointsOf(const EndpointArguments& ar
 std::string AlarmNames(const pb::AlarmResponse& response) {
   std::string names = "Active Alarm(s): ";
   for (const pb::AlarmMember& alarm : response.alarms()) {
-    names += alarm.alarm() == pb::NOSPACE   ? "NOSPACE "
-             : alarm.alarm() == pb::CORRUPT ? "CORRUPT "
-                                            : "UNKNOWN ";
+    if (alarm.alarm() == pb::NOSPACE) {
+      names += "NOSPACE ";
+    } else if (alarm.alarm() == pb::CORRUPT) {
+      names += "CORRUPT ";
+    } else {
+      names += "UNKNOWN ";
+    }
   }
   return names;
 }

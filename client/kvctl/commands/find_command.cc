@@ -151,7 +151,8 @@ Outcome FindKeys(const FindArguments& arguments) {
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) break;
     if (!filter.Passes(**pair)) continue;
-    if (found++ == 0 && arguments.long_format && !json) {
+    ++found;
+    if (found == 1 && arguments.long_format && !json) {
       Print(fmt::format("{:>10}  {:>7}  {:16}  KEY\n", "REVISION", "SIZE", "LEASE"));
     }
     Print(FoundLine(**pair, arguments));

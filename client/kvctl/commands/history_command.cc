@@ -49,7 +49,11 @@ class HistoryPrinter {
 
   void Flush() {
     for (; !waiting_.empty(); waiting_.pop_front()) {
-      json_ ? PrintJson(waiting_.front()) : PrintText(waiting_.front());
+      if (json_) {
+        PrintJson(waiting_.front());
+      } else {
+        PrintText(waiting_.front());
+      }
       previous_ = std::move(waiting_.front());
       printed_ = true;
     }
@@ -59,11 +63,12 @@ class HistoryPrinter {
 
  private:
   void PrintJson(const mvccpb::KeyValue& now) const {
+    const char* change = "changed";
+    if (now.version() == 0) change = "deleted";
+    if (now.version() == 1) change = "created";
     Print(JsonLine({{"revision", now.mod_revision()},
                     {"version", now.version()},
-                    {"change", now.version() == 0   ? "deleted"
-                               : now.version() == 1 ? "created"
-                                                    : "changed"},
+                    {"change", change},
                     {"size", now.value().size()},
                     {"value", Base64(now.value())},
                     {"lease", now.lease() == 0 ? "" : fmt::format("{:016x}", now.lease())}}));
@@ -79,10 +84,8 @@ class HistoryPrinter {
     const bool differs = follows && previous_->value() != now.value();
     const bool fits =
         follows ? ChangeFitsInLine(previous_->value(), now.value()) : FitsInLine(now.value());
-    std::string change = now.version() == 1 ? "created"
-                         : !follows         ? "oldest version left"
-                         : differs          ? "changed"
-                                            : "same value";
+    std::string change = differs ? "changed" : "same value";
+    if (!follows) change = now.version() == 1 ? "created" : "oldest version left";
     if (fits && differs)
       change = fmt::format("{} -> {}", GoQuoted(previous_->value()), GoQuoted(now.value()));
     if (fits && !follows) change += ": " + GoQuoted(now.value());

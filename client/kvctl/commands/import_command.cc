@@ -99,7 +99,7 @@ class Import {
       again.Read(*line);
       again.Acknowledge(reader_.lines());
     }
-    moved_ = Clock::now();
+    last_progress_ = Clock::now();
     if (again.progress() == start_) return kOk;
     return Fail(kInvalidInput,
                 fmt::format("{} records an import of {} lines, but {} has other lines; remove the "
@@ -157,7 +157,8 @@ class Import {
                       "still arrive; check that key when all members answer again",
                       put->line, GoQuoted(put->key), earlier.mapped()));
     }
-    if (puts_.empty()) moved_ = Clock::now();  // The timeout starts with the first put in flight.
+    if (puts_.empty())
+      last_progress_ = Clock::now();  // The timeout starts with the first put in flight.
     puts_.insert(put->key);
     bytes_ += put->key.size() + put->value.size();
     Send(lock, std::move(put));
@@ -215,7 +216,7 @@ class Import {
 
   void Acknowledge(uint64_t line) {
     lines_.Acknowledge(line);
-    moved_ = Clock::now();
+    last_progress_ = Clock::now();
   }
 
   void Stop(Exit code, std::string text) {
@@ -235,7 +236,7 @@ class Import {
 
   void DoPeriodicWork(std::unique_lock<std::mutex>& lock) {
     auto now = Clock::now();
-    if (!Stopped() && !puts_.empty() && now - moved_ >= options_.timeout) GiveUp(lock);
+    if (!Stopped() && !puts_.empty() && now - last_progress_ >= options_.timeout) GiveUp(lock);
     if (now - saved_ >= kSavePause) {
       saved_ = now;
       Save(lock);
@@ -254,7 +255,8 @@ class Import {
     lock.lock();
     if (status.ok()) {
       saved_line_ = now.line;
-    } else if (!std::exchange(unsaved_, true)) {
+    } else if (!save_warned_) {
+      save_warned_ = true;
       Warn(Text(status) + "; the import continues, but it cannot be resumed from here if it stops");
     }
   }
@@ -330,7 +332,7 @@ class Import {
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;
   uint64_t leases_ = 0;
-  bool unsaved_ = false;  // Whether the warning about a failed SaveProgress was printed.
+  bool save_warned_ = false;  // Whether the warning about a failed SaveProgress was printed.
   // The lines whose put had an unknown outcome, by the hash of their key.
   std::map<size_t, uint64_t> unanswered_;
   std::string last_error_;
@@ -338,7 +340,7 @@ class Import {
   Exit code_ = kOk;
   ProgressLine progress_line_;
   const Clock::time_point began_ = Clock::now();
-  Clock::time_point moved_ = began_;
+  Clock::time_point last_progress_ = began_;
   Clock::time_point saved_ = began_;
   uint64_t saved_line_;
   Clock::time_point drawn_{};

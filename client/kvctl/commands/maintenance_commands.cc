@@ -176,9 +176,9 @@ Outcome EraseValues(const Arguments& arguments) {
 
 Outcome ChangeVersion(const Arguments& arguments) {
   const std::string_view verb = arguments.command->name;
-  const auto action = verb == "cancel"   ? pb::DowngradeRequest::CANCEL
-                      : verb == "enable" ? pb::DowngradeRequest::ENABLE
-                                         : pb::DowngradeRequest::VALIDATE;
+  auto action = pb::DowngradeRequest::VALIDATE;
+  if (verb == "cancel") action = pb::DowngradeRequest::CANCEL;
+  if (verb == "enable") action = pb::DowngradeRequest::ENABLE;
   pb::DowngradeRequest request;
   request.set_action(action);
   if (action != pb::DowngradeRequest::CANCEL) {

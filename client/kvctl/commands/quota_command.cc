@@ -97,9 +97,12 @@ Outcome ListQuotas(const Arguments& arguments) {
   for (const kvd::v1::QuotaStatus& quota : answer.response.quotas())
     rows.push_back(QuotaRow(quota));
   const Fit fit{session.style().width, {"history", "set by"}};
-  Print(WantsJson(arguments)                       ? JsonLineOf(answer.response)
-        : session.style().format == Format::kTable ? Table(head, rows, fit)
+  if (WantsJson(arguments)) {
+    Print(JsonLineOf(answer.response));
+  } else {
+    Print(session.style().format == Format::kTable ? Table(head, rows, fit)
                                                    : Columns(head, rows, 1, fit));
+  }
   return kOk;
 }
 

@@ -45,9 +45,10 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
       Split(Columns(kClusterHead, rows, kClusterLeft, fit), '\n');
   for (size_t i = 0; i + 1 < lines.size(); ++i) {
     const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
-    Print(lines[i] + "\n", role == "down"     ? Colour::kRed
-                           : role == "leader" ? Colour::kGreen
-                                              : Colour::kNone);
+    Colour colour = Colour::kNone;
+    if (role == "down") colour = Colour::kRed;
+    if (role == "leader") colour = Colour::kGreen;
+    Print(lines[i] + "\n", colour);
   }
 }
 

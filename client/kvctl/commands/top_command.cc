@@ -213,9 +213,14 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_vi
   }
   if (!activity.ok()) return absl::Status(activity.status.code(), ErrorText(activity));
   if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
-  std::string text = by == "quota"    ? quotas.Refresh(activity.response)
-                     : by == "prefix" ? PrefixTable(activity.response)
-                                      : ClientTable(activity.response);
+  std::string text;
+  if (by == "quota") {
+    text = quotas.Refresh(activity.response);
+  } else if (by == "prefix") {
+    text = PrefixTable(activity.response);
+  } else {
+    text = ClientTable(activity.response);
+  }
   for (const std::string& member : activity.response.missing_members()) {
     text += fmt::format("The load of member {} is missing, because it is down.\n", member);
   }

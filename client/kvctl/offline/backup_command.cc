@@ -174,9 +174,11 @@ Outcome ListBackups(const BackupArguments& arguments) {
   const Row head = {"cluster id",  "from",  "to",       "from revision",
                     "to revision", "bases", "verified", "checked"};
   const Format format = session.style().format;
-  Print(format == Format::kJson    ? fmt::format("[{}]\n", fmt::join(objects, ","))
-        : format == Format::kTable ? Table(head, rows)
-                                   : Columns(head, rows, /*left=*/3));
+  if (format == Format::kJson) {
+    Print(fmt::format("[{}]\n", fmt::join(objects, ",")));
+  } else {
+    Print(format == Format::kTable ? Table(head, rows) : Columns(head, rows, /*left=*/3));
+  }
   return kOk;
 }
 

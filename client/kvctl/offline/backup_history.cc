@@ -104,7 +104,8 @@ class BackupHistory {
 
   void PrintChange(const KeyEvent& event, const std::string& time) {
     const KeyRecord& now = *event.record;
-    const std::string change = now.tombstone ? "deleted" : now.version == 1 ? "created" : "changed";
+    std::string change = now.version == 1 ? "created" : "changed";
+    if (now.tombstone) change = "deleted";
     const std::string lease = now.lease == 0 ? "" : fmt::format("{:016x}", now.lease);
     ++changes_;
     if (WantsJson(arguments_)) {

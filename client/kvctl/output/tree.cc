@@ -29,9 +29,9 @@ size_t Prune(Node& node, size_t depth) {
 
 // Counts the keys below `node` that belong to omitted children. Returns 0 for a leaf.
 int64_t KeysNotShown(const Node& node) {
-  int64_t told = node.itself ? 1 : 0;
-  for (const auto& [name, child] : node.children) told += child.keys;
-  return node.children.empty() ? 0 : node.keys - told;
+  int64_t shown_keys = node.itself ? 1 : 0;
+  for (const auto& [name, child] : node.children) shown_keys += child.keys;
+  return node.children.empty() ? 0 : node.keys - shown_keys;
 }
 
 std::string TreeLine(std::string_view name, const Node& node, bool sizes) {

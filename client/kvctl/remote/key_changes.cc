@@ -38,8 +38,11 @@ absl::Status VisitChanges(client::RpcClient* client, const client::CallOptions& 
   bool first = true;
   const auto if_changed = [&](const KeyChange& key) {
     // Show progress for the larger side. Both totals are known once the first key is visited.
-    if (std::exchange(first, false) && !OutputIsPiped())
-      (old_side.total() > new_side.total() ? old_side : new_side).ShowProgress();
+    if (first && !OutputIsPiped()) {
+      auto& larger = old_side.total() > new_side.total() ? old_side : new_side;
+      larger.ShowProgress();
+    }
+    first = false;
     const auto& [a, b] = key;
     const bool same = a != nullptr && b != nullptr && a->mod_revision() == b->mod_revision();
     return same ? absl::OkStatus() : visit(key);
@@ -58,9 +61,10 @@ void PrintDiff(const std::string& before, const std::string& after, size_t margi
           fmt::format("{}  ({} more lines; `kvctl diff` shows all)\n", indent, lines.size() - i));
     }
     const char sign = lines[i][0];
-    Print(indent + lines[i] + "\n", sign == '-'   ? Colour::kRed
-                                    : sign == '+' ? Colour::kGreen
-                                                  : Colour::kNone);
+    Colour colour = Colour::kNone;
+    if (sign == '-') colour = Colour::kRed;
+    if (sign == '+') colour = Colour::kGreen;
+    Print(indent + lines[i] + "\n", colour);
   }
 }
 

@@ -128,8 +128,7 @@ class Comparison {
   }
 
  private:
-  using Descriptions =
-      std::map<std::string, std::string>;  // The description of each object, by name.
+  using Descriptions = std::map<std::string, std::string>;  // Keyed by object name.
 
   // Adds "the first store" or "the second store" to an error.
   template <typename Value>

@@ -40,8 +40,8 @@ class ClusterFolder {
   // names in the previous one. Returns the expiry date, which is never later than the CA's.
   absl::StatusOr<std::string> Issue(const CertificateHolder& holder, std::vector<std::string> hosts,
                                     int64_t days) const;
-  // Adds every certificate ever issued to the client to ca.crl and to each host's copy, then
-  // deletes the current one so that renewal skips it. Returns the number of certificates.
+  // Adds this client's certificates from the current CA to ca.crl and to each host's copy, then
+  // deletes its active certificate so that renewal skips it. Returns the number revoked.
   absl::StatusOr<size_t> Revoke(const CertificateHolder& client) const;
 
  private:

@@ -34,7 +34,7 @@ absl::Status Failed(std::string_view what, const absl::Status& status) {
   return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
 }
 
-// Returns the name of the damaged object. If `error` names none, RocksDB has rejected `base`.
+// Returns the name of the corrupt object. If `error` names none, RocksDB has rejected `base`.
 std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
   const std::string folder = repository.UrlOf("");
   const std::string url = kCorruptObjectTag.SubjectOf(error).value_or("");
@@ -134,8 +134,8 @@ void Bases::Finish(const absl::Status& status) {
 
 absl::Status Bases::TryWork() {
   const Options& options = parts_.options;
-  // Do not upload a corrupt state, because it would eventually replace the good bases.
-  // The alarm may name the only member that is right.
+  // Don't upload a corrupt state, because it would eventually replace the good bases. The member
+  // that an alarm names may be the only one with correct data.
   if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
     return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());

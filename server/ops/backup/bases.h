@@ -1,8 +1,8 @@
-// Slow backup maintenance on the uploading member: makes bases (full snapshots), deletes expired
-// objects, records hashes of the state, and verifies the backup.
+// Runs the slow backup tasks on the uploading member: creating bases (full snapshots), deleting
+// expired objects, recording state hashes, and verifying the backup.
 //
-// It has its own loop, so it does not delay the upload of log entries. It lists the store to find
-// gaps, and so repairs a backup that has lost objects. Thread-safe.
+// These tasks have their own loop so that they don't delay log uploads. They also list the store to
+// find gaps, so a backup that has lost objects is repaired automatically. Thread-safe.
 #pragma once
 
 #include <functional>
@@ -21,7 +21,7 @@ namespace kv::backup {
 
 class Bases {
  public:
-  // Calls `changed` on the loop of Bases when findings() has new values for BackupHead.
+  // Calls `changed` on this object's loop when findings() has new values for BackupHead.
   Bases(const Parts& parts, std::function<void()> changed);
   void Close();  // Waits until the running task has finished.
 
@@ -32,7 +32,7 @@ class Bases {
   struct Findings {
     std::optional<Point> chain_end;  // The end of the newest chain. Not set before the first check.
     bool complete = false;           // Whether the newest chain reaches BackupHead::last.
-    EntryClaim suspect;  // A stored entry that conflicts with the local history, else the newest.
+    EntryClaim suspect;  // An uploaded entry that conflicts with the local log, or else the newest.
     // The Uploader copies the next five fields into BackupHead.
     Point first;
     Index promised = 0;

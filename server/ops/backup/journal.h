@@ -1,9 +1,9 @@
 // Buffers applied log entries, with their revisions and digests, until they are uploaded.
 //
-// The Raft log cannot keep them, because it must not wait for an unreachable store. The newest
-// entries are in memory, and older ones in files that are never synced. If the files reach their
-// limit or the disk is too slow, the journal drops entries. So it never delays the apply loop.
-// Thread-safe.
+// The Raft log cannot serve this purpose, because log compaction must not wait for an unreachable
+// object store. The newest entries stay in memory, and older ones spill to unsynced files. To never
+// delay the apply loop, the journal drops entries if the files reach their size limit or the disk
+// is too slow. Thread-safe.
 #pragma once
 
 #include <deque>
@@ -34,8 +34,8 @@ class Journal {
   // Blocks. Only one thread may call this function and DropThrough.
   std::optional<Entries> ReadAfter(Index index);
   void DropThrough(Index index);
-  // Whether the journal has an entry up to `index`. Later entries then go into a new segment, so
-  // that they do not keep it.
+  // Whether the journal still holds an entry at or below `index`. If so, later entries go into a
+  // new segment, so that they don't keep the old entries alive.
   bool Keeps(Index index);
 
  private:

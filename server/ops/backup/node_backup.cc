@@ -73,7 +73,7 @@ class UploadTask final : public BackgroundTask {
 }  // namespace
 
 void AddToNode(Options options, NodeConfig& config) {
-  // The node keeps its config until the end, and with it the options of the surveys and the task.
+  // The node's config lives as long as the node, and keeps `options` alive for its users.
   const auto shared = std::make_shared<const Options>(std::move(options));
   config.restore.source = std::make_shared<FileOrStoreSource>(shared);
   config.restore.backup_url = shared->url;

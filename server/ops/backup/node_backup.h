@@ -1,5 +1,4 @@
-// Connects a node to its backups: as the source of a restore, and as a background task that
-// uploads.
+// Connects a node to its backups, both as a restore source and as a background upload task.
 #pragma once
 
 #include "server/member/node.h"
@@ -7,8 +6,8 @@
 
 namespace kv::backup {
 
-// Lets the node of `config` restore snapshot files and backups. With Options::now, its commands get
-// timestamps, and with Options::store it also uploads the continuous backup. Call it once.
+// Enables restores from snapshot files and backups. If Options::now is set, commands get
+// timestamps, and if Options::store is set, the node uploads a continuous backup. Call once.
 void AddToNode(Options options, NodeConfig& config);
 
 }  // namespace kv::backup

@@ -21,19 +21,19 @@ struct Options {
   // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
   std::string url;
   std::string key_file;
-  // A hash of --restore-from and the flags that select its state. 0 without a file or URL there.
+  // A hash of --restore-from and the flags that select the state, or 0 unless it is a file or URL.
   uint64_t restore_setting = 0;
   bool restores_automatically = false;                 // --bootstrap-on-total-loss=restore
   std::function<absl::StatusOr<Keyring>()> read_keys;  // Called in each upload round.
   std::function<absl::Time()> now;                     // The wall clock, which may jump.
-  // Returns how many bytes the data directory may grow before writes are refused. May block.
+  // Returns how many bytes the data directory may grow before writes are rejected. May block.
   std::function<uint64_t()> spare_bytes;
-  // Restores the backup's newest state in `directory`, verifies it, and records that in the backup.
-  // Blocks, but gives up soon after `wanted` returns false. DataLoss means a damaged backup.
+  // Restores the newest state into `directory`, verifies it, and records the result in the backup.
+  // Blocks, but gives up soon after `wanted` returns false. DataLoss means a corrupt backup.
   std::function<absl::Status(uint64_t cluster_id, const std::string& directory,
                              const std::function<bool()>& wanted)>
       verify;
-  // Does what AddRestore does, for a continuous backup: that of --restore-from, or else that of
+  // Like AddRestore, but restores the continuous backup at --restore-from, or else the backup of
   // RestoreOptions::cluster_id under --backup-url. Empty if --restore-from names a snapshot file.
   std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore;
 

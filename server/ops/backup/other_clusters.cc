@@ -19,8 +19,8 @@ constexpr int kReadHeadsIntervals = 6;
 void OtherClusters::Refresh(const Keyring& keys) {
   const absl::Duration now = parts_.runtime.Uptime();
   const bool is_due = now >= next_read_;
-  // The leader lists in every round, because until it has recorded a drill, a loss of this cluster
-  // would make the drill look like its successor.
+  // The leader lists the store every round. Until it has recorded a cluster from a restore drill,
+  // that cluster would look like the successor if this one were lost.
   if (!is_due && !parts_.replica.leading()) return;
   const absl::StatusOr<std::vector<uint64_t>> found = ListClusters(*parts_.options.store);
   if (!found.ok() && !absl::IsNotFound(found.status())) return;
@@ -61,8 +61,8 @@ Relations OtherClusters::Update(Relations relations) const {
   const uint64_t own = parts_.replica.cluster_id();
   const auto restore = RestoreRecord::Read(parts_.kv_store.Latest(), own);
   if (restore) relations.sources = restore->sources;
-  // In a cluster that was never restored, the flag can only prepare a restore. One that 0.3.0
-  // restored has no record, but shows the bump.
+  // In a cluster that was never restored, the flag can only be meant for a future restore. A
+  // cluster restored by 0.3.0 has no restore record, but is recognizable by its revision bump.
   const bool was_restored =
       restore || parts_.kv_store.Latest().revision() > static_cast<Revision>(kRevisionBump);
   if (was_restored && parts_.options.restore_setting != 0)

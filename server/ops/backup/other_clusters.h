@@ -17,8 +17,8 @@ class OtherClusters {
  public:
   explicit OtherClusters(const Parts& parts) : parts_(parts) {}
 
-  // Reads the store if that is due. Blocks. After an error it keeps what it knew, because another
-  // cluster's folder must not stop this cluster's uploads.
+  // Rereads the store if a refresh is due. Blocks. Keeps the previous results after an error,
+  // because a problem in another cluster's folder must not stop this cluster's uploads.
   void Refresh(const Keyring& keys);
 
   // Returns `relations`, updated for a `head` object that the leader is about to write.
@@ -26,7 +26,7 @@ class OtherClusters {
 
   // The clusters that have uploaded during this cluster's lifetime.
   std::vector<uint64_t> Concurrent() const { return {concurrent_.begin(), concurrent_.end()}; }
-  // The remaining backups that would keep kvd from restoring `own` automatically.
+  // The other backups that would prevent an automatic restore of `own`.
   std::vector<uint64_t> Competing(const ClusterBackup& own) const;
 
  private:

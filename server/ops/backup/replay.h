@@ -1,8 +1,8 @@
-// Rebuilds a state of a cluster from its backup: downloads a base, and applies log entries to it.
+// Rebuilds a cluster's state from its backup by downloading a base and applying log entries to it.
 //
-// The result is the state that the cluster had, or an error. Each object is authenticated, and the
-// digest is compared after each batch of entries. Memory does not grow with the state. Not
-// thread-safe. A disk error while applying entries ends the process (RequireDisk).
+// Replay either reproduces the exact state or fails, because it authenticates every object and
+// checks the digest after each batch of entries. Memory use is independent of the state's size. Not
+// thread-safe. A disk error while applying entries terminates the process (RequireDisk).
 #pragma once
 
 #include <deque>
@@ -21,8 +21,8 @@ struct ReplayOptions {
   rocksdb::Env* env = nullptr;
   std::string directory = {};  // A scratch directory. Replay empties it first and removes it last.
   Target target = {};
-  // If true, also compares the recorded hashes, and reads all values. Any damaged object is then an
-  // error. Otherwise the replay tries other objects, such as an older base.
+  // If true, also checks the recorded hashes, reads all values, and fails on any corrupt object.
+  // Otherwise the replay falls back to other objects, such as an older base.
   bool verify = false;
   std::function<void(const Plan&)> on_plan = [](const Plan&) {};
   OnProgress progress = IgnoreProgress;

@@ -1,4 +1,4 @@
-// Makes a backup the source of a restore (storage/snapshot/restore.h).
+// Adapts a continuous backup for use as a restore source (storage/snapshot/restore.h).
 #pragma once
 
 #include <string>
@@ -13,11 +13,11 @@ namespace kv::backup {
 // the state, so members that have restored the same state can create a cluster together.
 SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options);
 
-// Raises RestoreOptions::above to the highest revision of all clusters in the store. It needs no
-// key. If it cannot read a cluster, it goes on with the rest, and names that cluster in its error.
+// Raises RestoreOptions::above to the highest revision of any cluster in the store. Needs no key.
+// If a cluster is unreadable, processes the others and then returns an error that names it.
 absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& options);
 
-// Like `read`, but refuses a source whose machine version this release does not support.
+// Wraps `read` to reject a source whose cluster version this release doesn't support.
 SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest = kMaxClusterVersion);
 
 // Describes the plan for operators: "cluster 1f2e up to revision 9 (…), from the base at …".

@@ -27,7 +27,7 @@ cluster::BackupEnd ToBackupEnd(const Options& options, uint64_t cluster_id,
   return end;
 }
 
-// Whether the backup diverges from `own`, this member's history. Checks the backup's `head` object,
+// Whether the backup diverges from `own`, this member's lineage. Checks the backup's `head` object,
 // its newest base snapshot, and the last log segment that `own` can be compared with.
 bool IsForeign(const Repository& repository, const RestorableEnd& end, const Lineage& own) {
   const auto differs = [&own](const EntryClaim& claim) {

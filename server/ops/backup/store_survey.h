@@ -1,6 +1,6 @@
-// The BackupSurvey of a real object store.
+// Implements BackupSurvey for a real object store.
 //
-// The store may hang, so it is read on a sequence of its own, and each caller has a timeout.
+// Because the store may hang, reads run on a dedicated sequence and each caller has a timeout.
 #pragma once
 
 #include <cstdint>

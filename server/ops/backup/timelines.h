@@ -1,5 +1,5 @@
-// Finds the timeline of the backup that has this member's history (README.md, "Timelines").
-// The functions block.
+// Finds the backup timeline that matches this member's log (README.md, "Timelines"). All functions
+// block.
 #pragma once
 
 #include <cstdint>
@@ -23,7 +23,7 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
 // The timelines of this cluster, by their numbers.
 struct Timelines {
   std::vector<uint64_t> all;  // The timelines with an authentic object. All three lists are sorted.
-  std::vector<uint64_t> own;  // The timelines that end in this member's history.
+  std::vector<uint64_t> own;  // The timelines whose last entry matches this member's log.
   std::vector<uint64_t> locked;  // The timelines whose objects all need an unknown key.
   uint64_t unused = 0;  // A free number above the current timeline and every number in `all`.
 };

@@ -72,7 +72,7 @@ void Uploader::Round() {
   const absl::Duration began = parts_.runtime.Uptime();
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
-  // A slow round does not count, because it may have overwritten another member's `head` unseen.
+  // A slow round doesn't count, because it may have unknowingly overwritten another member's head.
   if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2)
     alone_since_ = now;
   if (!status.ok()) {
@@ -110,8 +110,8 @@ void Uploader::ProposeTimestamp() {
                          });
 }
 
-// Returns true if this member must not upload: its state is untrusted, or a leader can repair it.
-// Other damaged members keep uploading, because the backup may soon be the only copy.
+// Returns true if this member must not upload, because its state is untrusted or a leader can
+// repair it. Other corrupt members keep uploading, since the backup may soon be the only copy.
 bool Uploader::StepsAside() const {
   const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
   return !parts_.kv_store.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
@@ -139,12 +139,12 @@ absl::Status Uploader::TryRound() {
         "use a new --backup-url",
         repository.UrlOf(""));
   }
-  // Accept an end that equals head_. Lineage may lack it, because the journal gets entries first.
+  // Trust an end that equals head_. The lineage may lack it, since the journal gets entries first.
   const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
   if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
     end.match = Lineage::Match::kSame;
-  // If the history may have forked, join this timeline only if Lineage proves a match. Objects with
-  // an unknown key may hide a fork. Otherwise require no proof: a `head` may be older than every
+  // If the log may have forked, join this timeline only if the lineage proves a match. Objects with
+  // an unknown key may hide a fork. Otherwise no proof is needed: a head may predate every
   // landmark, and a cluster that has just enabled encryption cannot authenticate its older objects.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
@@ -210,9 +210,9 @@ absl::StatusOr<bool> Uploader::IsOwnHistory(const Repository& repository, const 
   return match != Lineage::Match::kNotAppliedYet;
 }
 
-// Stops uploading and returns an error. The leader also commits a LandmarkCommand, and then forks a
-// new timeline. The commit proves that the leader has all entries that its cluster has uploaded,
-// and keeps the new timeline from being a prefix of the other history.
+// Stops uploading and returns an error. The leader also commits a LandmarkCommand and then starts a
+// new timeline. The commit proves that the leader has every entry that its cluster has uploaded,
+// and ensures that the new timeline is not a prefix of the other log.
 absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
@@ -346,8 +346,8 @@ absl::Status Uploader::Upload(const Repository& repository) {
   return absl::OkStatus();
 }
 
-// Advances head_.last to `to`, and records the skipped entries as a gap. If head_ is already at
-// `to` but has a different digest, the history has forked, so calls LeaveTimeline.
+// Advances head_.last to `to`, recording any skipped entries as a gap. If head_ is already at `to`
+// with a different digest, the log has forked, so this calls LeaveTimeline.
 absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, uint64_t digest) {
   if (to.index == head_.last.index) {
     return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);

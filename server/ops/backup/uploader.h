@@ -1,8 +1,8 @@
 // Uploads the continuous backup. It runs on every member, but normally only the leader uploads.
 //
-// In each round it reads the backup's `head` object. If it is this member's turn, it uploads the
-// newer entries of its journal, and then a new head. Members coordinate only through the head, and
-// may overlap without harm (README.md). No request of a client waits for it. Thread-safe.
+// Each round reads the backup's `head` object. If it is this member's turn, the round uploads the
+// new journal entries and then a new head. Members coordinate only through the head, and concurrent
+// uploads are harmless (README.md). Client requests never wait for an upload. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -47,8 +47,8 @@ class Uploader {
   absl::Status TryRound();
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
   absl::Status ChooseTimeline();
-  // Returns true if `claim` fits this member's history, and false if its entry is not applied yet.
-  // If the histories have diverged, returns the error of LeaveTimeline.
+  // Returns true if `claim` matches this member's log, and false if its entry is not applied yet.
+  // If the logs have diverged, returns the error from LeaveTimeline.
   absl::StatusOr<bool> IsOwnHistory(const Repository& repository, const EntryClaim& claim,
                                     Lineage::Match match);
   absl::Status LeaveTimeline(const Repository& repository, std::optional<EntryClaim> claim);
@@ -77,7 +77,7 @@ class Uploader {
   absl::Status authentic_;  // An error if the stored `head` object could not be authenticated.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
-  absl::Duration alone_since_;    // Since then, this member has uploaded and seen no other upload.
+  absl::Duration alone_since_;    // Since when this member has been the only uploader.
   Index filled_through_ = 0;      // This member has tried to fill the gaps up to this index.
   LogLimit error_limit_{.interval = absl::Minutes(1)};
 

@@ -1,5 +1,6 @@
-// The HTTP routes of the web console: its files, and the status of the cluster as cluster.json.
-// They need no login. The page gets everything else from the JSON API, with the login of its user.
+// The HTTP routes of the web console: its static files, and the cluster status as cluster.json.
+// They need no authentication. Everything else comes from the JSON API, with the user's
+// credentials.
 #pragma once
 
 #include <functional>

@@ -1,4 +1,5 @@
-// Gives a node the conversion of etcd's data directory (storage/etcd/directory.h).
+// Implements EtcdLayout, through which a node converts an etcd data directory
+// (storage/etcd/directory.h).
 #pragma once
 
 #include <string>

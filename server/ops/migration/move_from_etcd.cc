@@ -15,7 +15,7 @@ void AddToList(std::vector<std::string>& list, const std::string& name,
   for (const std::string& url : urls) list.push_back(fmt::format("{}={}", name, url));
 }
 
-// The files of etcd's members differ, so only this member restores. The other members join it.
+// etcd members' files differ, so only this member restores, and the others join it.
 std::string StepsWithList(const StartOptions& config, const std::string& new_dir) {
   std::vector<std::string> list;
   AddToList(list, config.member.name, config.member.peer_urls);

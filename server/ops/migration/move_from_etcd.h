@@ -1,4 +1,4 @@
-// The error for an operator who starts kvd on a directory of etcd that kvd cannot convert.
+// Explains how to migrate an etcd data directory that kvd cannot convert automatically.
 #pragma once
 
 #include <string>
@@ -7,8 +7,8 @@
 
 namespace kv {
 
-// The `reason` from ReadPendingMembers, and the commands that move the data of --data-dir.
-// Several lines; each command stands alone on an indented line, and can be pasted into a shell.
+// Returns a multi-line message with `reason` (from ReadPendingMembers) and the commands that
+// migrate --data-dir. Each command is on its own indented line, ready to paste into a shell.
 std::string HowToMoveFromEtcd(const StartOptions& config, const absl::Status& reason);
 
 }  // namespace kv

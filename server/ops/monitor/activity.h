@@ -1,5 +1,5 @@
-// A sample of the requests and watch events of the last ten seconds on this member, and its newest
-// slow requests. Thread-safe. It takes at most 3 MiB, whatever the load.
+// Samples this member's requests and watch events over the last ten seconds, and keeps its most
+// recent slow requests. Thread-safe. Uses at most 3 MiB regardless of the load.
 //
 // It uses priority sampling (Duffield, Lund and Thorup, "Priority sampling for estimation of
 // arbitrary subset sums", 2007). Each item gets the priority weight / u, with u random in (0, 1],
@@ -41,7 +41,7 @@ class Activity final : public ActivityRecorder {
   // All times are values of Runtime::Uptime.
   explicit Activity(absl::Duration now) { windows_.push_back({now}); }
 
-  // Each kind has a sample of its own, so that many reads do not hide few writes.
+  // Each kind is sampled separately, so that heavy reads don't hide occasional writes.
   void Count(Kind kind, const ClientName& client, std::string_view key, size_t count,
              size_t bytes) override;
   void AddSlowRequest(kvd::v1::SlowRequest request) override;

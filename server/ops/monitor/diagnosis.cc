@@ -66,7 +66,7 @@ void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summar
 uint64_t PercentOfOwnLimit(const MemberStatus& member) {
   return member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
 }
-// The limit of a standby stops no other member, so it is no reason to delete data.
+// A standby's limit doesn't block other members, so it is no reason to delete data.
 uint64_t PercentOfLimit(const MemberStatus& member) {
   return member.standby() ? 0 : PercentOfOwnLimit(member);
 }
@@ -200,8 +200,8 @@ bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
          (disk.total() > 0 && disk.IsTooSmallFor(NewestMember(cluster).data_bytes()));
 }
 
-// Whether a short disk may be needed only because a voter is down. Then the operator must not
-// delete keys: the disk has no reserve for that, and if it fills up, the quorum is lost.
+// Whether a member that is low on space may be needed for quorum only because a voter is down. The
+// operator must not delete keys then, because filling that disk would lose the quorum.
 bool ShortDiskReplacesVoter(const Cluster& cluster) {
   const auto is_short = [&](const MemberStatus& each) {
     return !each.standby() && Answers(each) && LacksRoom(each, cluster);
@@ -247,7 +247,7 @@ void AddCorruption(const MemberStatus& member, Cluster& cluster) {
              disk.next_step());
 }
 
-// Returns the request that holds the apply loops of all members that answer, or null.
+// Returns the request that is stalling the apply loop on every reachable member, or null.
 const kvd::v1::LongRequest* FindStall(const Cluster& cluster) {
   const kvd::v1::LongRequest* request = nullptr;
   for (const MemberStatus& member : cluster.members()) {
@@ -337,7 +337,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   }
   for (const std::string& warning : member.warnings()) {
     if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk"))
-      continue;  // Said above.
+      continue;  // Already reported above.
     AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
   }
 }
@@ -416,7 +416,7 @@ void CheckBackup(Cluster& cluster) {
   }
 }
 
-// Comparing URLs would not do: equal paths can be separate disks, and different ones the same.
+// URLs can't be compared: equal paths may be separate disks, and different paths the same one.
 void CheckBackupIsShared(Cluster& cluster) {
   std::map<uint64_t, std::vector<std::string>> timelines;  // Each one has its own uploader.
   for (const MemberStatus& member : cluster.members()) {
@@ -440,8 +440,8 @@ size_t CountListed(std::string_view list) {
   return names.size();
 }
 
-// Empty disks ask only the listed machines before they create a cluster. Counting them is enough,
-// because a listed machine that is gone does not answer, and that prevents a new cluster.
+// New members ask only the listed hosts before bootstrapping a cluster. Counting the hosts is
+// enough, because one that is gone doesn't answer, which prevents the bootstrap.
 void CheckLists(Cluster& cluster) {
   std::set<std::string> all;  // A member and its replacement have the same name.
   std::map<std::string, std::vector<std::string>> lists, initial_members;
@@ -460,7 +460,7 @@ void CheckLists(Cluster& cluster) {
                            step));
   };
   for (const auto& [list, names] : initial_members) {
-    if (names.size() != CountListed(list)) continue;  // All founders must have the same list.
+    if (names.size() != CountListed(list)) continue;  // Initial members need identical lists.
     check("--initial-cluster", names.size(), names, "Give them `--initial-cluster-state=existing`");
   }
   for (const auto& [list, names] : lists)
@@ -588,7 +588,7 @@ kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_versio
   for (const MemberStatus& member : cluster.members()) {
     if (is_newer(member)) continue;
     upgrade.add_waits_for(member.name());
-    // Only a responding old member proves that rollback is possible. A down one may be upgraded.
+    // Only a reachable old member proves that rollback is possible; others may have been upgraded.
     if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
   }
   return upgrade;

@@ -1,5 +1,6 @@
-// Finds the problems of a cluster, and the next step for each. The console and `kvctl status` print
-// them as they are. Pure functions.
+// Pure functions that find a cluster's problems and suggest a fix for each. The console and `kvctl
+// status` print them verbatim, so a new check needs only its inputs in MemberStatus and its logic
+// in diagnosis.cc.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +12,7 @@
 
 namespace kv::api {
 
-// What a compaction would free.
+// The share of the data that is MVCC history, which a compaction would free.
 struct HistoryShare {
   int64_t revision = 0;  // The revision of the measurement, or 0 before the first one.
   uint64_t percent = 0;
@@ -25,8 +26,8 @@ bool IsShortOfSpace(const kvd::v1::ClusterStatusResponse& cluster);
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster,
               const HistoryShare& history = {});
 
-// Adds the problems that name a client: a request that stalls all members, and each limit that has
-// refused clients. Without `names_clients`, it also removes the clients from `cluster`.
+// Adds the problems caused by clients: a request that stalls all members, and each limit that has
+// rejected requests. Unless `names_clients` is set, also removes client identities from `cluster`.
 void DiagnoseClients(kvd::v1::ClusterStatusResponse& cluster, bool names_clients);
 
 // Adds one problem for all quotas that are nearly full. It may name the prefix of the fullest one.
@@ -38,7 +39,7 @@ void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public
 kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
                                  uint32_t cluster_version, bool confirmed);
 
-// The status at a process that does not serve clients. `reason` may be empty.
+// Returns the status of a process that isn't serving clients. `reason` may be empty.
 kvd::v1::ClusterStatusResponse DiagnoseWaiting(std::string_view reason);
 
 }  // namespace kv::api

@@ -19,7 +19,7 @@ namespace {
 constexpr size_t kEventTextBytesMax = 400;
 constexpr size_t kEventBytesMax = 1024;
 
-// Cuts the text to a valid value of a protobuf string.
+// Truncates the text so that it is a valid protobuf string.
 std::string EventText(std::string_view text) {
   return std::string(text.substr(0, Utf8Bytes(text.substr(0, kEventTextBytesMax))));
 }
@@ -34,7 +34,7 @@ bool EventLog::Observe(Facts facts) {
   }
   const Facts before = std::exchange(*facts_, std::move(facts));
   ObserveLeader(before);
-  // A member that has joined first replays configurations from before it was added.
+  // A newly joined member first replays configurations from before it was added.
   if (facts_->members != before.members && before.members.IsMember(self_))
     ObserveMembers(before.members);
   for (const RaisedAlarm& alarm : facts_->maintenance.alarms()) {
@@ -47,8 +47,8 @@ bool EventLog::Observe(Facts facts) {
   return std::exchange(has_news_, false);
 }
 
-// Only the new leader and a leader that handed over record the change. Other members may learn of
-// it much later.
+// Only the new leader and a leader that transferred leadership record the change, because other
+// members may learn of it much later.
 void EventLog::ObserveLeader(const Facts& before) {
   const MemberId leader = facts_->leader;
   const Term term = facts_->term;
@@ -113,7 +113,7 @@ void EventLog::ObserveMembers(const raft::Members& before) {
   }
 }
 
-// Only the leader records alarms, because nothing tells two occurrences of one alarm apart.
+// Only the leader records alarms, because two occurrences of an alarm are indistinguishable.
 void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
   const bool space = alarm.type() == etcdserverpb::NOSPACE;
   if (facts_->leader != self_ || (!space && alarm.type() != etcdserverpb::CORRUPT)) return;
@@ -133,7 +133,7 @@ void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
   const kvd::v1::DiskHealth& disk = facts_->disk;
   const std::string name = MemberDisplayName(facts_->members, self_);
   if (const int64_t second = disk.last_repair_time(); second != before.last_repair_time()) {
-    // The repair's time is stored in whole seconds. Round it up, so that it sorts after the damage.
+    // The repair time is stored in whole seconds. Round up so that it sorts after the corruption.
     Record(Event::REPAIR, self_, fmt::format("repair-{}", second), name + " replaced damaged files",
            before.damage().empty() ? "its log names the damage" : before.damage(),
            std::min(facts_->now, absl::FromUnixSeconds(second + 1)));
@@ -195,8 +195,8 @@ void EventLog::Record(Event::Kind kind, MemberId member, const std::string& occa
 }
 
 bool EventLog::Insert(const Event& event) {
-  // Of two records of one event, all members keep the same one. Only the previous leader knows of a
-  // transfer, and a member that lags sees a change late.
+  // All members must pick the same record among duplicates. Records can differ because only the
+  // previous leader knows about a transfer, and a lagging member sees changes late.
   const auto rank = [](const Event& e) {
     return std::tuple(e.kind() != Event::TRANSFER, e.time_ms(), -std::ssize(e.reason()));
   };
@@ -219,7 +219,7 @@ void EventLog::Merge(const Events& events) {
   }
 }
 
-// The reason of a start is filled in here, because a process learns of its earlier runs only later.
+// Fill in the reason for a start here, because a process learns about earlier runs only later.
 EventLog::Events EventLog::List() const {
   Events list(events_.begin(), events_.end());
   std::map<MemberId, Event::Kind> previous;

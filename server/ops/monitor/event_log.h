@@ -1,6 +1,6 @@
-// The recent events of the cluster, as one member knows them. It finds events by comparing the
-// member's successive states, and merges them with the events of other members. It is pure logic,
-// keeps everything in memory, and is not thread-safe.
+// Recent cluster events, as known to one member. Events are derived by comparing the member's
+// successive states, and merged with those of other members. They are kept only in memory, because
+// they matter most when the quorum is lost or a disk hangs. Does no I/O. Not thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -51,7 +51,7 @@ class EventLog {
   void ObserveDisk(const kvd::v1::DiskHealth& before);
   std::string WhyElected() const;
   const Event* Newest(Event::Kind kind, MemberId member) const;
-  // `occasion` tells the events about one member apart. If it is empty, their time does.
+  // `occasion` distinguishes events about the same member. If it is empty, the time is used.
   void Record(Event::Kind kind, MemberId member, const std::string& occasion,
               const std::string& summary, const std::string& reason,
               std::optional<absl::Time> time = {});

@@ -146,7 +146,7 @@ void MergeRows(const std::string& member, const Rows& rows, auto order, int most
   if (all.size() > most) all.DeleteSubrange(most, all.size() - most);
 }
 
-// Takes the use from the member that has applied most, and the refusals from all members.
+// Takes the usage from the most up-to-date member, and the rejections from all members.
 void MergeQuotas(const std::vector<kvd::internal::Report>& reports,
                  kvd::v1::ActivityResponse& response) {
   if (reports.empty()) return;

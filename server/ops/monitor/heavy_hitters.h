@@ -1,9 +1,9 @@
 // Finds the busiest prefixes and clients in the samples of all members. A pure function.
 //
-// The prefixes are hierarchical heavy hitters (Cormode, Korn, Muthukrishnan and Srivastava, 2003):
-// a directory is listed if its keys have over 5 % of any total rate, without the keys of the
-// listed directories below it. Otherwise its keys count for its parent. So the list has
-// /registry/pods/ for a load on a thousand namespaces, and /registry/pods/shop/ for a load on one.
+// The prefixes are hierarchical heavy hitters (Cormode, Korn, Muthukrishnan and Srivastava, 2003).
+// A directory is listed if its keys, excluding listed subdirectories, exceed 5% of any total rate;
+// otherwise they count toward its parent. So load spread over a thousand namespaces shows up as
+// /registry/pods/, and load on a single namespace as /registry/pods/shop/.
 #pragma once
 
 #include <vector>

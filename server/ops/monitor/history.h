@@ -1,5 +1,5 @@
-// The load of this member in the last 15 minutes, for the charts of the console. It is computed
-// from the counters of the metrics, so it costs a request nothing. Not thread-safe.
+// Records this member's load over the last 15 minutes for the console's charts. It is computed from
+// the metrics counters, so it adds no cost to requests. Not thread-safe.
 #pragma once
 
 #include <cstdint>

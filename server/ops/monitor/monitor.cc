@@ -41,7 +41,7 @@ LocalIdentity IdsOf(const Replica& replica) {
   return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
 }
 
-// Returns the member's report, or else one that says that the member is down, and why.
+// Returns the member's report, or a placeholder that says why the member is down.
 kvd::internal::Report ReportOf(const PeerAnswers& answers, MemberId id) {
   kvd::internal::Report down;
   down.mutable_status()->set_role(MemberStatus::DOWN);
@@ -106,7 +106,7 @@ void Monitor::Start(MonitoredServices services) {
     parts_.network->Handle(kReportCall,
                            ServeOnLoop(handle_, std::bind_front(&Monitor::Serve, this)));
   }
-  // This comes last, so that of two members that start together, one reaches the other.
+  // Do this last, so that if two members start together, at least one reaches the other.
   loop_->Post([this] { PollEvents(); });
 }
 
@@ -228,7 +228,8 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
   if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }
-  // Do a linearizable read first, because this member may not have applied the new version yet.
+  // Do a linearizable read first. Otherwise a lagging member could promise a rollback after the
+  // cluster version has been raised.
   auto answer = [this, cluster = std::move(cluster)](const ReadResult& read) mutable {
     AnswerStatus(std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
   };
@@ -364,7 +365,7 @@ bool Monitor::FindEvents() {
        .disk = parts_.disk_health ? parts_.disk_health() : kvd::v1::DiskHealth()});
 }
 
-// A failed call is not repeated, because the next exchange or survey carries all events again.
+// Failed calls aren't retried, because the next exchange or survey carries all events again.
 void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
   if (parts_.network == nullptr) return;
   const raft::Members members = parts_.replica->Status().core.members;

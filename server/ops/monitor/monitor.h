@@ -1,10 +1,11 @@
-// Answers questions about the whole cluster: it collects a report from each member, and sends this
-// member's report to the others. It needs no leader and no quorum, and its loop never reads the
-// disk.
+// Serves cluster-wide status and activity queries by collecting a report from each member, and
+// provides this member's report to the others. It needs neither a leader nor a quorum, and its loop
+// never reads the disk. Members also exchange their event logs after each new event, which is how a
+// restarted member gets its events back.
 //
-// Callers share one survey of the members, and there are at most four a second. So the work does
-// not grow with the number of callers. Thread-safe. Each `done` is called exactly once, on any
-// thread.
+// Concurrent callers share one survey of the members, and at most four surveys run per second, so
+// the cost doesn't grow with the number of callers. Thread-safe. Each `done` is called exactly
+// once, on any thread.
 #pragma once
 
 #include <functional>

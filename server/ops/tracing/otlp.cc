@@ -47,7 +47,7 @@ otlp::KeyValue::Value& AddAttribute(auto& owner, const char* name) {
 
 void AddText(auto& owner, const char* name, const std::string& text) {
   if (text.empty()) return;
-  // A collector may refuse the whole batch if one string is not UTF-8.
+  // A collector may reject the whole batch if one string is not valid UTF-8.
   if (Utf8Bytes(text) < text.size()) return AddAttribute(owner, name).set_bytes_value(text);
   AddAttribute(owner, name).set_string_value(text);
 }
@@ -63,7 +63,7 @@ void Describe(const api::SampledRequest& request, otlp::Span& span) {
       .set_int_value(static_cast<int64_t>(request.request_bytes));
   AddAttribute(span, "kvd.response_bytes")
       .set_int_value(static_cast<int64_t>(request.response_bytes));
-  // By OpenTelemetry's conventions, a client's mistake is no error of the server's span.
+  // By OpenTelemetry convention, client errors don't mark the server span as failed.
   using enum absl::StatusCode;
   constexpr std::array kFaults = {kUnknown,  kDeadlineExceeded, kUnimplemented,
                                   kInternal, kUnavailable,      kDataLoss};

@@ -12,7 +12,7 @@
 namespace kv::tracing {
 
 int64_t CountSpans(std::span<const api::SampledRequest> requests);
-// Returns an ExportTraceServiceRequest. The new IDs follow from `seed`, which must be random.
+// Returns a serialized ExportTraceServiceRequest. IDs derive from `seed`, which must be random.
 std::string EncodeSpans(std::span<const api::SampledRequest> requests, const Settings& settings,
                         uint64_t seed);
 

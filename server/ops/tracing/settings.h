@@ -16,7 +16,7 @@ struct Settings {
   std::optional<Url> collector = Url{"localhost", 4317};  // Unset if the address is unusable.
   std::string service_name;                               // LoadConfig fills in both defaults.
   std::string instance_id;
-  uint32_t sampling_rate = 0;  // Of kSampleAll requests without a parent, this many get spans.
+  uint32_t sampling_rate = 0;  // Sampled requests per million, among those without a parent.
 };
 
 }  // namespace kv::tracing

@@ -16,7 +16,7 @@ namespace {
 constexpr std::string_view kExport = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 // The spans of a request take less than 2 KiB, so a batch fits gRPC's usual limit of 4 MiB.
 constexpr size_t kQueueMax = 2048;
-constexpr size_t kEarlyBatch = 512;  // This many requests do not wait for the next tick.
+constexpr size_t kEarlyBatch = 512;  // A batch of this size is exported before the next tick.
 constexpr absl::Duration kInterval = absl::Seconds(1);
 constexpr absl::Duration kTimeout = absl::Seconds(5);
 

@@ -1,8 +1,8 @@
 // Sends the spans of sampled requests to an OpenTelemetry collector, with OTLP over gRPC.
 //
-// Requests wait in a bounded queue. A loop of its own exports them, one batch at a time. Each batch
-// is one call on a new Connection, and is never repeated. So a collector that is slow or gone costs
-// only spans, which the metrics count. Thread-safe.
+// Requests wait in a bounded queue, from which a dedicated loop exports one batch at a time. Each
+// batch is a single call on a new Connection and is never retried, so a slow or unreachable
+// collector only causes dropped spans, which the metrics count. Thread-safe.
 #pragma once
 
 #include <atomic>

@@ -55,9 +55,9 @@
 #include "storage/disk/disk_watch.h"
 #include "storage/etcd/directory.h"
 
-// Options of jemalloc. Its background thread returns unused memory also while kvd is idle.
-// It has one arena, because work moves between the threads of a pool, and memory that is free in
-// one arena cannot serve another.
+// jemalloc options. The background thread returns unused memory even while kvd is idle. There is
+// only one arena, because work moves between pool threads, and memory that is free in one arena is
+// unavailable to the others.
 extern "C" const char* malloc_conf;
 const char* malloc_conf = "background_thread:true,narenas:1";
 
@@ -72,9 +72,9 @@ absl::Status LastError(absl::StatusCode code) {
   return kv::DiskError({code, std::strerror(error)}, kv::TypeOfErrno(error));
 }
 
-// Reads the files of the settings. Unlike ReadWholeFile, it does not hang on a named pipe without a
-// writer. It also remembers what it has read, because a reload needs the content of a pipe
-// (`<(command)`) again, and a periodic reload reads only one of the files.
+// Reads configuration files. Unlike ReadWholeFile, it doesn't hang on a named pipe that has no
+// writer. It also caches what it reads, because a pipe such as `<(command)` cannot be read again on
+// reload, and because a periodic reload rereads only one of the files.
 class SettingsFiles {
  public:
   absl::StatusOr<std::string> Read(const std::string& path) {
@@ -104,9 +104,9 @@ class SettingsFiles {
     answers_.try_emplace(path, exists);
     return exists;
   }
-  // Fails if an answer of Exists may be wrong. kvd could then choose an empty directory.
+  // An error if Exists may have been wrong, which could make kvd choose an empty directory.
   const absl::Status& error() const { return error_; }
-  // Whether Exists would still give the answers that it gave first.
+  // Whether Exists would still return its first result for every path.
   bool AnswersHold() const {
     return std::ranges::all_of(answers_, [](const auto& answer) {
       return (access(answer.first.c_str(), F_OK) == 0) == answer.second;
@@ -134,7 +134,7 @@ class SettingsFiles {
 
   std::map<std::string, std::string> contents_;  // By path.
   std::set<std::string> pipes_;
-  std::map<std::string, bool> answers_;  // Of Exists, by path.
+  std::map<std::string, bool> answers_;  // The first result of Exists for each path.
   absl::Status error_;
   int wait_ = kPipeTimeoutMs;
 };
@@ -200,8 +200,8 @@ int OpenSignals() {
   return signalfd(-1, &set, SFD_CLOEXEC);
 }
 
-// Reads a pending signal. Rules out restarts before it consumes a stop signal, because a restart
-// would forget that signal.
+// Reads a pending signal. Disables restarts before consuming a stop signal, because a restart would
+// lose that signal.
 uint32_t TakeSignal(int signals, int exit_status) {
   sigset_t pending;
   sigpending(&pending);
@@ -216,7 +216,7 @@ uint32_t TakeSignal(int signals, int exit_status) {
 constexpr uint64_t kFailed = 1;   // The server cannot start.
 constexpr uint64_t kStopped = 2;  // Server::Stop has finished.
 constexpr uint64_t kRemoved = 4;  // The member was removed from its cluster.
-constexpr uint64_t kRefused = 8;  // The server refuses to start (node/refusal.h).
+constexpr uint64_t kRefused = 8;  // The server refuses to start (server/member/refusal.h).
 
 constexpr int kReloadIntervalMs = 10'000;
 
@@ -251,10 +251,11 @@ int ReportConfigError(const absl::Status& status) {
   return kv::IsTransientDiskError(status) ? 1 : 2;  // An init system should retry after EIO.
 }
 
-// Prints the plan of a start. Returns the exit status of a refusal, 1 for a wait, and otherwise 0.
+// Prints the startup plan. Returns 0 if kvd would start, 1 if it would wait, and otherwise the exit
+// status with which it would fail.
 int DryRun(kv::Config config) {
   for (const std::string& warning : config.warnings) fmt::print(stderr, "warning: {}\n", warning);
-  // The files of a running member change while they are read, and would look damaged.
+  // A running member's files change while they are read, so they would look corrupt.
   const kv::Descriptor lock(open(config.node.storage.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
   if (lock.get() >= 0 && lockf(lock.get(), F_TEST, 0) != 0 && errno == EACCES) {
     fmt::print("wait: another process uses {}\n", config.data_dir);

@@ -38,7 +38,7 @@ kvd::v1::RecoveryFactsResponse::Deployment DeploymentOf(const Config& config) {
   return deployment;
 }
 
-// Whether a port has TLS, and all ports without TLS are closed to other machines.
+// Whether at least one port uses TLS and no plaintext port is reachable from other hosts.
 bool NeedsTls(const std::vector<Url>& ports) {
   return std::ranges::any_of(ports, &Url::has_tls) &&
          std::ranges::all_of(ports, [](const Url& url) { return url.has_tls() || url.IsLocal(); });
@@ -49,8 +49,8 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
   if (config.node.member.discovery) {
     settings.set_join(cluster::ListText(config.node.member.discovery->slots));
   } else if (!config.node.bootstrap.cluster_exists && !config.as_etcd) {
-    // As etcd, a tool owns the flags. For example, kubeadm's first machine always lists only
-    // itself.
+    // When kvd runs as etcd, a deployment tool owns the flags. For example, kubeadm's first node
+    // always lists only itself.
     settings.set_initial_cluster(cluster::ListText(config.node.member.initial_cluster));
   }
   const api::AutoCompaction& compaction = config.services.auto_compaction;

@@ -8,7 +8,7 @@
 namespace kv {
 
 kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Thread-safe.
-// Lists what the node waits for. If it waits and is damaged, the damage comes last. Thread-safe.
+// Lists what the node is waiting for, followed by any corruption if it is waiting. Thread-safe.
 std::vector<std::string> WaitsOf(const Node& node);
 
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered

@@ -69,7 +69,7 @@ absl::Status VerifyNewest(char** argv) {
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
   // Ignore the problems that Inspect lists: the member reports them, and they may be forgeries.
   RETURN_IF_ERROR(planner.Inspect().status());
-  // From now on the store itself notices another directory, because it has read objects.
+  // Now that the store has read objects, it detects a replaced directory on its own.
   if (IdentifyFolder(argv[1]) != argv[5])
     return Unavailable("{} now names another directory", argv[1]);
   const backup::ReplayOptions options{
@@ -78,7 +78,7 @@ absl::Status VerifyNewest(char** argv) {
   return replay->RecordVerification(absl::Now());
 }
 
-// For damage, the first line is the URL of the object, or empty.
+// After corruption, the first line is the URL of the corrupt object, or empty if unknown.
 int ReportVerification(const absl::Status& status) {
   if (absl::IsDataLoss(status)) {
     fmt::print(stderr, "{}\n", backup::kCorruptObjectTag.SubjectOf(status).value_or(""));
@@ -217,7 +217,7 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
 std::optional<int> RunIfVerification(int argc, char** argv) {
   if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-  // No signal comes if the member has died already. Then the pipe for errors has no reader.
+  // No signal arrives if the member has already died, but then the error pipe has no reader.
   if (pollfd errors{STDERR_FILENO, 0, 0}; poll(&errors, 1, 0) > 0) return 1;
   prctl(PR_SET_NAME, kVerifierName);
   // Protect the member: lower the verifier's priority, and make it the OOM killer's first victim.

@@ -1,7 +1,7 @@
-// Gives a node the object stores of --backup-url and --restore-from, and runs its verifications.
+// Connects a node to the object stores of --backup-url and --restore-from, and verifies backups.
 //
-// A verification is a child process of the same program. So it can have a low priority, and
-// a disk error or a bug in its replay does not end the member.
+// Verification runs in a child process of the same binary, so that it can have a low priority and a
+// disk error or a bug during replay cannot crash the member.
 #pragma once
 
 #include <atomic>

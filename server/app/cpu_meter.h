@@ -1,4 +1,4 @@
-// Measures how much processor time this process uses, and how long a CPU limit stops it.
+// Measures the CPU usage of this process, and how long its CPU limit throttles it.
 #pragma once
 
 #include <algorithm>
@@ -14,8 +14,8 @@ namespace kv {
 
 class CpuMeter {
  public:
-  // Call it once a second, on a sequence, because it reads files. It looks the control group up
-  // again, because a process can be moved; without a CPU limit, only at every fifth call.
+  // Call once a second from a sequence, because it reads files. Since a process can be moved, the
+  // cgroup is looked up again on every call, or on every fifth call if there is no CPU limit.
   void Measure(absl::Duration now) {
     Sample next{now, std::clock(), {}};
     if (calls_++ % 5 == 0 || last_->group.throttled_us)
@@ -26,7 +26,7 @@ class CpuMeter {
     MutexLock lock(mutex_);
     load_ = {.use = static_cast<double>(next.used_us - last->used_us) / us};
     if (!last->group.throttled_us || next.group.throttled_us < last->group.throttled_us) return;
-    // The kernel does not report the true time. Each of its two counters is an upper bound.
+    // The kernel doesn't report the exact throttled time, but both counters are upper bounds.
     const uint64_t stopped =
         std::min(*next.group.throttled_us - *last->group.throttled_us,
                  next.group.throttled_periods_us - last->group.throttled_periods_us);

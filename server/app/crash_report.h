@@ -1,11 +1,11 @@
-// The report of a crash: two log lines with the signal, the version, the thread and its stack.
+// Logs a crash as two lines with the signal, the version, the thread and its stack trace.
 //
-// The report has only addresses of code. It has no registers and no address of the fault, because
-// those can contain keys or secrets. Afterwards the same signal ends the process, even if an output
-// blocks. docs/repair.md says how to resolve the addresses.
+// The report contains only code addresses, because registers and the fault address could reveal
+// keys or secrets. The original signal then terminates the process, even if a log output blocks.
+// docs/repair.md explains how to symbolize the addresses.
 //
-// Abseil's handler does not fit: it needs frame pointers, and its absolute addresses cannot be
-// resolved for a program without symbols that was loaded at a random address.
+// Abseil's handler is unsuitable because it needs frame pointers and prints absolute addresses,
+// which cannot be symbolized for a stripped binary that was loaded at a random address.
 #pragma once
 
 #include <string>

@@ -74,8 +74,8 @@ void DirectoryWatch::Check(bool serving) {
   PinnedDirectory& directory = *ThePinnedDirectory();
   if (!serving || directory.FindChange()) RestartIfDirectoryIsLost();
   if (!MustAwaitData() || was_left_ || !directory.HasData()) return;
-  // Let a copy finish, because half of it would look like a corrupt disk. Then restart, because the
-  // configuration depends on the files.
+  // Wait until the size stops changing, because a partial copy would look corrupt. Then restart,
+  // because the configuration depends on the files.
   const uint64_t bytes = MeasureDiskSpace(root_, std::nullopt).value_or(DiskSpace()).used;
   if (std::exchange(awaited_bytes_, bytes) != bytes) return;
   RestartProcess(fmt::format("{} has data; kvd restarts to use it", root_), /*disk_full=*/false);

@@ -1,5 +1,5 @@
-// Restarts kvd when --data-dir stops naming the directory that it has opened
-// (storage/disk/pinned_directory.h), and keeps the new process from bootstrapping in its place.
+// Restarts kvd when --data-dir no longer refers to the directory that kvd opened (see
+// storage/disk/pinned_directory.h), and keeps the new process from bootstrapping a cluster there.
 #pragma once
 
 #include <cstdint>
@@ -18,8 +18,8 @@ void PinDataDirectory(Config& config);
 // with an error, because the init system's restart would bootstrap in an empty directory.
 void RestartIfDirectoryIsLost();
 
-// Remembers the directory across restarts, so that kvd doesn't return to it by itself once the
-// member has run on another one. Call it once the directory is locked.
+// Remembers the directory across restarts, so that kvd doesn't automatically return to it after the
+// member has run on another one. Call once the directory is locked.
 void RememberDataDirectory(const Config& config);
 
 class DirectoryWatch {

@@ -43,7 +43,7 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
   }
   secret->data = ca_;  // If the Secret was emptied, a new CA would lock the clients out.
   if (ca_.empty()) {
-    // The name is unique, because OpenSSL tries only one of the trusted CAs with the same name.
+    // Use a unique name, because OpenSSL tries only one of several trusted CAs with the same name.
     const absl::StatusOr<tls::PemPair> made =
         tls::IssueCertificate({.kind = tls::CertificateRequest::Kind::kCa,
                                .common_name = "kvd CA " + HexOf(auth::RandomSecret()).substr(0, 8),
@@ -56,7 +56,7 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
 }
 
 // Called when a process without the CA finds the Secret empty. If a cluster or a certificate
-// exists, other members may have the CA, and get the time to write it back.
+// exists, other members may still have the CA, so give them time to write it back.
 void GeneratedCa::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return Finish(marker.status());
   if (marker->phase != cluster::Marker::Phase::kFormed && parts_.port.context() == nullptr) {

@@ -1,11 +1,11 @@
 // The certificate authority (CA) that the members on Kubernetes share (--auto-tls-secret-name).
 //
-// The first member that finds the Secret empty creates the CA there. Each member copies the CA's
-// certificate into the ConfigMap of the same name, for clients. It also signs the certificate of
-// its own client port: at its start, after a change of the CA, and at half of the lifetime.
+// The first member to find the Secret empty creates the CA in it. Every member publishes the CA
+// certificate for clients in the ConfigMap of the same name, and signs its own client port
+// certificate at startup, when the CA changes, and halfway through the certificate's lifetime.
 //
-// That certificate is on the volume, so a member can restart while the API server is down. The CA's
-// key never reaches the volume. Call all functions on the loop.
+// The port certificate is stored on the volume so that a member can restart while the API server is
+// down, but the CA's private key never is. All methods must be called on the loop.
 #pragma once
 
 #include <map>
@@ -42,10 +42,10 @@ class GeneratedCa {
   void Finish(const absl::Status& result);
 
   const Parts parts_;
-  Entries ca_;  // The CA that has signed the port's certificate in this process.
+  Entries ca_;  // The CA with which this process last signed the port certificate.
   absl::Time renew_at_ = absl::InfinitePast();
-  int ticks_to_poll_ = 1;                    // It is 0 during a poll.
-  int ticks_to_create_ = 3 * kTicksPerPoll;  // How long the Secret must still stay empty.
+  int ticks_to_poll_ = 1;                    // 0 while a poll is running.
+  int ticks_to_create_ = 3 * kTicksPerPoll;  // Counts down while the Secret is empty.
   std::string warning_;
 };
 

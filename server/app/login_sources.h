@@ -1,12 +1,12 @@
-// Logins need data from outside the cluster: the keys for JWTs, and on Kubernetes the password of
-// root and the keys of service accounts. This class keeps them current on the platform's worker.
+// Loads the external data that authentication needs: JWT keys and, on Kubernetes, the root password
+// and the ServiceAccount signing keys. The platform's worker thread keeps them up to date.
 //
 //   <data>/service-account-keys    the API server's last key set
 //
-// That file lets a member restart while the API server is down. Its keys are public, but whoever
-// can replace them can log in as any ServiceAccount. So they stay on the member's own volume, whose
-// writer controls the member anyway, and out of ConfigMaps, snapshots and backups. Each successful
-// fetch replaces the whole set, so that a withdrawn key does not return after a restart.
+// This file lets a member restart while the API server is down. The keys are public, but anyone who
+// can replace them can authenticate as any ServiceAccount. They are therefore kept out of
+// ConfigMaps, snapshots and backups; whoever can write to the volume controls the member anyway.
+// Each successful fetch replaces the whole set, so a revoked key cannot return after a restart.
 #pragma once
 
 #include <memory>
@@ -30,12 +30,12 @@ class LoginSources {
       : runtime_(runtime), settings_(settings), platform_(platform) {}
   ~LoginSources() { platform_->worker.Stop(); }  // The worker's tasks capture `this`.
 
-  absl::Status Start();  // Fails if a file that the operator has named is invalid.
+  absl::Status Start();  // Fails if a configured file is invalid.
   // Loads the saved keys, and allows saving new ones. Call it once the data directory is locked.
   void OnDiskTaken(const std::string& data_dir);
   std::vector<std::string> warnings() const;  // Thread-safe.
 
-  // Each returns null if its login method is not configured.
+  // Each returns null if its authentication method is not configured.
   const auth::JwtKeys* jwt() const { return jwt_ ? &*jwt_ : nullptr; }
   auth::ServiceAccounts* service_accounts() const { return service_accounts_.get(); }
 

@@ -1,5 +1,5 @@
-// The connections of a member to its platform, as configured: the sources of the desired number of
-// members and of the pod names, and the store of the cluster marker (cluster/platform.h).
+// A member's connections to its deployment platform: the sources of the desired member count and
+// the pod names, and the store for the bootstrap marker (server/member/cluster/platform.h).
 #pragma once
 
 #include <memory>
@@ -27,12 +27,12 @@ struct Platform {
   std::unique_ptr<cluster::NamesSource> names;
   std::unique_ptr<cluster::MarkerStore> marker;
   std::unique_ptr<kube::Secret> peer_secret;  // The keys that authenticate peers.
-  std::unique_ptr<kube::Secret> root_secret;  // The password of root.
+  std::unique_ptr<kube::Secret> root_secret;  // The root password.
   std::unique_ptr<kube::Secret> ca_secret;    // The CA of the client ports.
 };
 
-// Sends the state of this process, READY=1 or STOPPING=1, to systemd, which waits for it if the
-// unit has Type=notify. Does nothing without NOTIFY_SOCKET. May block. Logs a failure.
+// Sends READY=1 or STOPPING=1 to systemd, for units with Type=notify. Does nothing unless
+// NOTIFY_SOCKET is set. May block. Failures are logged.
 void NotifySystemd(std::string_view state);
 
 }  // namespace kv

@@ -96,7 +96,7 @@ absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid) {
   for (tls::Credentials* port : Ports()) {
     if (!ReadsDataDirectory(*port)) continue;
     const absl::Status loaded = port->Load();
-    // Ignore a missing or damaged file if the Secret will replace it.
+    // Ignore a missing or corrupt file if the Secret will replace it.
     if (!UsesSecretObject(*port)) RETURN_IF_ERROR(loaded);
   }
   for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
@@ -234,8 +234,8 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
                                OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
-// Called when a blank disk finds the Secret empty. If a cluster exists, gives its members time to
-// write their keys back before generating a new key, which would lock them out.
+// Called when a process with an empty data directory finds the Secret empty. If a cluster exists,
+// gives its members time to write their keys back, because a new key would lock them out.
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
   const bool formed = marker->phase == cluster::Marker::Phase::kFormed;

@@ -1,7 +1,7 @@
 // The TLS credentials of the client port and the peer port, and the loop that keeps them current.
-// At startup, call LoadFiles, OnDiskTaken and OnMember, in this order.
+// At startup, call LoadFiles, OnDiskLocked and OnMember, in this order.
 //
-//   <data>/tls-required            this member refuses peers without TLS (tls_enforcer.h)
+//   <data>/tls-required            this member rejects peers without TLS (tls_enforcer.h)
 //   <data>/peer-secret             on Kubernetes: a copy of the Secret's keys
 //   <data>/client.pem, peer.pem    the certificates that kvd has made, with their keys
 #pragma once
@@ -33,7 +33,7 @@ class PortSecurity {
                ReportExpiry report_expiry);
   ~PortSecurity() { Stop(); }
 
-  // Loads the files that the operator has named. Changes nothing on the disk.
+  // Loads the configured certificate, key and secret files. Writes nothing to disk.
   absl::Status LoadFiles();
   // Loads credentials from the locked data directory. Call it before the peer port opens.
   absl::Status OnDiskTaken(std::string disk_uuid);
@@ -72,8 +72,8 @@ class PortSecurity {
   const std::unique_ptr<tls::Credentials> peer_;
 
   // After OnDiskTaken, only the loop uses these fields.
-  bool awaits_keys_ = false;  // The disk is blank, and must not fill an empty Secret yet.
-  int empty_polls_ = 0;       // How often the Secret was empty although a cluster exists.
+  bool awaits_keys_ = false;  // A new member must not populate an empty Secret yet.
+  int empty_polls_ = 0;       // Polls that found a cluster but an empty Secret.
   std::string secret_failure_;
   std::optional<TlsEnforcer> enforcer_;
   std::optional<GeneratedCa> ca_;

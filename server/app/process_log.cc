@@ -59,7 +59,7 @@ std::string TimeOfLine() {
   return absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(), absl::UTCTimeZone());
 }
 
-// The JSON form has the field names and levels of etcd's log, so that its parsers go on working.
+// The JSON format uses etcd's field names and levels, so that existing log parsers keep working.
 std::string FormatLine(LogFormat format, spdlog::level::level_enum level, std::string_view text,
                        std::string_view fields) {
   const std::string time = TimeOfLine();
@@ -97,8 +97,8 @@ bool NamesFile(const std::string& path, const struct stat& opened) {
   return stat(path.c_str(), &named) == 0 && IsSameFile(named, opened);
 }
 
-// A LogOutput that starts a new file when the current one is full. A rotation stays in the
-// directory of that file. If the path comes to name another directory, the log continues there.
+// A LogOutput that rotates the file when it is full. Rotation never leaves the file's directory,
+// but if the path later resolves to another directory, logging continues there.
 struct RotatingOutput {
   size_t operator()(std::string_view text, std::string& error) {
     struct stat opened{};

@@ -1,9 +1,8 @@
-// The log of the process: lines on standard error, on standard output or in files, written with
-// spdlog.
+// The process log, which spdlog writes to standard error, standard output or files.
 //
-// Logging never blocks. Each output has a queue, and a thread that writes its lines. So a pipe that
-// nobody reads, or a disk that hangs, does not stop the threads that serve. If the queue is full,
-// new lines are dropped; later, a line says how many.
+// Logging never blocks. Each output has its own queue and writer thread, so an unread pipe or a
+// hung disk cannot stall request handling. When a queue is full, new lines are dropped, and a later
+// line reports how many were lost.
 #pragma once
 
 #include <spdlog/common.h>
@@ -59,9 +58,9 @@ class LineWriter {
   int64_t dropped_ ABSL_GUARDED_BY(mutex_) = 0;  // The lines dropped since the queue filled up.
 
   // Only the loop uses these fields.
-  int64_t lost_ = 0;  // The unreported lines that could not be written.
+  int64_t lost_ = 0;  // Lines that failed to be written and are not reported yet.
   std::string lost_reason_;
-  bool torn_ = false;  // The last write ended within a line.
+  bool torn_ = false;  // The last write stopped in the middle of a line.
 
   const std::unique_ptr<Loop> loop_;  // Last member, so that it is destroyed first.
 };

@@ -25,7 +25,7 @@
 namespace kv {
 namespace {
 
-// The environment carries these facts, because a full or missing disk cannot record them.
+// This state is passed in the environment, because a full or missing disk cannot store it.
 constexpr char kDiskFullVariable[] = "_KVD_DISK_WAS_FULL";
 constexpr char kDirectoryChangedVariable[] = "_KVD_DIRECTORY_CHANGED";
 constexpr char kHadDataVariable[] = "_KVD_HAD_DATA";
@@ -53,7 +53,7 @@ void PassOnDirectoryInUse(std::vector<std::string>& variables) {
 
 std::vector<std::string> NextEnvironment(bool disk_full) {
   PinnedDirectory& directory = *ThePinnedDirectory();
-  // Look for data first, so that a change in between is seen.
+  // Check for data first, so that a change between the two checks is noticed.
   const bool had_data = directory.HasData() || MustAwaitData();
   const bool changed = directory.FindChange() || directory.WasEmptied();
   std::vector<std::string> variables;

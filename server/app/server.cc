@@ -39,7 +39,7 @@ constexpr absl::Duration kDrainGrace = absl::Seconds(5);  // The timeout of Node
 constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
 // If startup takes longer than this, the client port opens early to report the reason.
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
-// The space that a message between members needs in addition to a client's request.
+// The maximum overhead that a peer message adds to a client request.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
 constexpr int kFewDescriptors = 1024;
 constexpr absl::Duration kDiskCheckInterval = absl::Seconds(1);
@@ -87,8 +87,8 @@ uint64_t MostLogMemtableBytes(const std::string& data_dir) {
   return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
 }
 
-// Warns if other users of the machine can reach the data or a secret. tls::Credentials does the
-// same for the keys of the ports.
+// Warns if other local users can access the data or a secret. tls::Credentials does the same for
+// TLS private keys.
 void WarnAboutOpenFiles(const Config& config) {
   const auto check = [](std::string_view what, const std::string& path) {
     struct stat about{};
@@ -292,8 +292,8 @@ void Server::OnSuperseded() {
   loop_->Post([this] { StopServing(); });
 }
 
-// After a failed write, only a new start knows what the disk has. That start waits for free space.
-// Returns if the process is already shutting down.
+// After a failed write, only a restart can tell what reached the disk. The new process waits for
+// free space. Returns without restarting if a shutdown is in progress.
 void Server::RestartForFullDisk(std::string_view error) const {
   if (phase_ != Phase::kRunning) return;
   RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
@@ -326,8 +326,8 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(logins_.Start());
-  // The ports open later. Check them now, because the process must neither create a cluster nor
-  // convert the data of etcd if one is not available.
+  // The ports open later, but check them now: if one is unavailable, the process must neither
+  // bootstrap a cluster nor convert etcd's data.
   RETURN_IF_ERROR(api::CheckListenUrls(options_.http.listen_http_urls));
   RETURN_IF_ERROR(api::ReserveListenUrls(options_.http.listen_urls));
   RETURN_IF_ERROR(admin_.Start());
@@ -441,7 +441,7 @@ void Server::StopServing() {
   OpenWaitingPort();
 }
 
-// Repeats a linearizable read until it succeeds, which shows that the cluster has a leader.
+// Retries a linearizable read until it succeeds, which proves that the cluster has a leader.
 void Server::AwaitLeader() {
   node_.replica().Read(kReadyAttempt, [this](ReadResult result) {
     if (result.error == ReplicaError::kStopped) return;

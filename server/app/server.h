@@ -1,9 +1,7 @@
-// The kvd server process without its main function: a Node with its peer, client and admin ports,
-// and the log.
+// The kvd server: a Node together with its peer, client and admin ports. server/main.cc runs it.
 //
-// The admin port opens at once, the peer port once the data directory is locked, and the client
-// port once the process is a member of a cluster. They close in the reverse order
-// (server/README.md, "Stopping").
+// The admin port opens immediately, the peer port once the data directory is locked, and the client
+// port once the process is a cluster member. They close in reverse order.
 #pragma once
 
 #include <atomic>
@@ -38,11 +36,10 @@ namespace kv {
 
 class Server final : private ProcessHooks {
  public:
-  // Calls `ended` at most once, from any thread, if the process must exit by itself. The exit
-  // status is 1 if it cannot start, 2 if the settings or the program do not fit the disk, and 0
-  // if the member was removed from its cluster. The reason is in the log. `ended` must not block.
-  // After a failed write to the disk, the process exits at once instead. The log must be open
-  // (process_log.h).
+  // Calls `ended` at most once, from any thread, after logging why the process has to exit. The
+  // exit status is 1 if startup failed, 2 if the settings or the binary are incompatible with the
+  // data directory, and 0 if the member was removed from its cluster. `ended` must not block. A
+  // failed disk write exits immediately instead. The log must already be open (process_log.h).
   Server(Config config, std::function<void(int exit_status)> ended);
   ~Server() override;
   Server(const Server&) = delete;
@@ -52,14 +49,13 @@ class Server final : private ProcessHooks {
   // serve client requests" marks the end of the startup.
   absl::Status Start();
 
-  // Applies and logs changed settings that can change at run time (Flag::reloads). Do not call it
-  // after Stop.
+  // Applies and logs changes to the reloadable settings (Flag::reloadable). Don't call after Stop.
   void Reload(const Config& now);
 
-  // Shuts down in the background and then calls `stopped` from another thread. First it waits for
-  // the permit to stop or the removal from the cluster, if configured (ShutdownPolicy). Then it
-  // finishes requests in flight, transfers leadership and closes the log. Call it once, in any
-  // state. Acknowledged writes are safe even if the process is killed instead.
+  // Shuts down in the background and then calls `stopped` from another thread. If configured
+  // (ShutdownPolicy), it first waits for the restart lock or for removal from the cluster. It then
+  // finishes in-flight requests, transfers leadership and closes the log. Call once, in any state.
+  // Acknowledged writes are safe even if the process is killed instead.
   void Stop(std::function<void()> stopped);
   // Makes Stop begin the shutdown now. Returns false unless Stop is waiting (Phase::kWaiting).
   bool SkipWaits();
@@ -116,7 +112,7 @@ class Server final : private ProcessHooks {
   std::unique_ptr<tracing::SpanExporter> spans_;  // Start sets it, if distributed tracing is on.
   Platform platform_{&runtime_, config_};
   PortSecurity security_;
-  // The client port and the admin port share it. The peer port has its own.
+  // Shared by the client and admin ports. The peer port has its own budget.
   const std::shared_ptr<api::MemoryBudget> client_memory_ =
       std::make_shared<api::MemoryBudget>(config_.services.http.memory_bytes_max);
   api::AdminServer admin_;

@@ -16,7 +16,7 @@
 namespace kv {
 namespace {
 
-// The request is the decimal id of the callee. The answer is empty.
+// The request is the target member's ID in decimal. The response is empty.
 constexpr char kTlsCheckCall[] = "tls-check";
 constexpr absl::Duration kTlsCheckTimeout = absl::Seconds(5);
 

@@ -1,14 +1,13 @@
 // Makes TLS mandatory between members once all of them have the peer secret. Until then, a cluster
-// that has just got a secret also uses connections without TLS.
+// that was only just given a secret still allows plaintext connections.
 //
-// The leader calls all members over TLS once a second. When all have answered, all have the secret,
-// and the leader proposes the command REQUIRE_TLS. Each member requires TLS when it has applied
-// that entry. Until then the followers make the same calls, to tell the operator which members are
-// missing.
+// The leader probes all members over TLS once a second. An answer proves that the member has the
+// secret, so once all have answered, the leader proposes REQUIRE_TLS, which takes effect on each
+// member when it is applied. Followers probe too, but only to report which members are missing.
 //
-// Each member also records the requirement in a file (port_security.h), because it opens its peer
-// port before it reads its state. A blank disk starts with that file, so the file proves nothing
-// about other members.
+// Each member also records the requirement in a file (port_security.h), because the peer port opens
+// before the state is read. An empty data directory starts out with this file, so the file proves
+// nothing about other members.
 #pragma once
 
 #include <functional>
@@ -38,7 +37,7 @@ class TlsEnforcer {
   explicit TlsEnforcer(Parts parts);
 
   void Tick();  // Call it about once a second.
-  // Names the members that have not answered the last calls, with the reasons.
+  // Lists the members that didn't answer the last round of probes, and why.
   const std::string& missing() const { return missing_; }
 
  private:

@@ -8,7 +8,7 @@ namespace {
 
 constexpr std::string_view kBackupGroup = "Continuous backup";
 
-// Parses an RFC 3339 time. Refuses "10m ago", because it would change with each restart.
+// Parses an RFC 3339 time. Rejects "10m ago", because its meaning would change on every restart.
 absl::Status ReadRestoreTime(std::string_view text, std::optional<absl::Time>& target) {
   target = backup::ParseTargetTime(std::string(text), absl::UnixEpoch());
   if (target && !text.ends_with("ago")) return absl::OkStatus();

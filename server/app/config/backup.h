@@ -1,4 +1,4 @@
-// The flags for the continuous backup and for a restore from it, and the rules between them.
+// Defines and validates the flags for continuous backup and restore.
 #pragma once
 
 #include "server/app/config/flags.h"
@@ -7,7 +7,7 @@ namespace kv {
 
 Flags BackupFlags(Config& config);
 
-// Refuses settings that contradict each other, and warns about a missing key. It reads no file.
+// Rejects contradictory settings and warns about a missing encryption key. Reads no files.
 absl::Status CheckBackup(const ConfigSources& sources, Config& config);
 
 }  // namespace kv

@@ -14,9 +14,9 @@ namespace kv {
 struct CgroupLimits {
   std::optional<uint64_t> memory_bytes;
   std::optional<uint64_t> millicpus;  // 1000 is one CPU.
-  // How long the CPU limits have stopped their groups so far, summed over all cores.
+  // The cumulative time for which the cgroups were throttled, summed over all cores.
   std::optional<uint64_t> throttled_us;
-  uint64_t throttled_periods_us = 0;  // The total length of the periods in which they did so.
+  uint64_t throttled_periods_us = 0;  // The total length of the periods with throttling.
   friend bool operator==(const CgroupLimits&, const CgroupLimits&) = default;
 };
 

@@ -43,7 +43,7 @@ constexpr uint64_t kRequestsInMemory = 20;
 
 Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
 
-// Whether a flag that kvd refuses is empty or has a default value of etcd.
+// Whether an unsupported flag is empty or set to one of etcd's defaults.
 bool IsEtcdDefault(const Flag& flag, std::string_view value) {
   if (value.empty()) return true;
   if (flag.type == cli::Type::kBool) return ParseBool(value) == ParseBool(flag.default_string);
@@ -197,12 +197,13 @@ void FillLimits(const ConfigSources& sources, Config& config) {
 
 absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   std::string dir(WithoutTrailingSlashes(config.data_dir));
-  // Otherwise kvd would create "d" as the parent of "d/.", and take that for another's change.
+  // Otherwise kvd would create "d" as the parent of "d/." and mistake that for an external change.
   while (dir.ends_with("/."))
     dir = std::string(WithoutTrailingSlashes(dir.substr(0, dir.size() - 1)));
   if (dir.empty()) {
     dir = config.name + (config.as_etcd ? ".etcd" : ".kvd");
-    // kvd must not silently start empty beside the default directory of its other name.
+    // Don't silently start empty if data exists in the default directory of the binary's other
+    // name.
     const std::string other = config.name + (config.as_etcd ? ".kvd" : ".etcd");
     if (sources.exists(other)) {
       return InvalidArgument(
@@ -405,9 +406,9 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
   return absl::OkStatus();
 }
 
-// etcd reads only its --config-file, so left-over flags and variables must not act in its place.
-// Removes them from `settings`. Fails if they name a member's data directory, because starting in
-// another, empty directory could create a second cluster.
+// With --config-file, etcd ignores flags and variables, so kvd removes such leftovers from
+// `settings` too. Fails if they name a member's data directory, because starting in a different,
+// empty directory could bootstrap a second cluster.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
                               const Settings& valid, Settings& settings, Config& config) {
   const bool by_name = !settings.contains("data-dir") && !valid.contains("data-dir");

@@ -1,12 +1,12 @@
 // The configuration of a member, and how it is loaded from flags, environment and YAML files.
 //
-// Loading has no side effects: it sees the machine only through ConfigSources. Precedence is
-// flag > KVD_<FLAG> > runtime file > configuration file > ETCD_<FLAG> > default. Every error is one
-// sentence with the setting as the user wrote it, its value, the allowed values and the next step.
+// Loading has no side effects and sees the host only through ConfigSources. The precedence is flag
+// > KVD_<FLAG> > runtime file > configuration file > ETCD_<FLAG> > default. Each error is one
+// sentence naming the setting as the user wrote it, its value, the allowed values and the fix.
 //
-// Settings with the meaning of an etcd setting have its name. Whatever starts etcd 3.4 to 3.7 is
-// accepted, with the same effect or with a warning. But a setting that restricts access, or that
-// decides which cluster is joined or replaced, is never ignored: kvd obeys it or does not start.
+// Settings that etcd also has use etcd's names. Any configuration that starts etcd 3.4 to 3.7 is
+// accepted, either with the same effect or with a warning. The exceptions are settings that
+// restrict access or decide which cluster to join or replace: kvd obeys those or fails to start.
 #pragma once
 
 #include <spdlog/common.h>
@@ -50,7 +50,7 @@ struct DiscoveryConfig {
   std::string desired_file = "/etc/kvd/topology/replicas";
   bool marker = true;            // --bootstrap-marker=configmap
   std::string peer_secret_name;  // The Secret with the members' keys, if any.
-  std::string auth_secret_name;  // The Secret with the password of root, if any.
+  std::string auth_secret_name;  // The Secret with the root password, if any.
   std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
@@ -97,7 +97,7 @@ struct Config {
   // Otherwise it is empty.
   std::string etcd_dir;
   std::string etcd_wal_dir;  // --wal-dir
-  bool as_etcd = false;      // The program is called as `etcd`, which changes some defaults.
+  bool as_etcd = false;      // The binary was invoked as `etcd`, which changes some defaults.
   std::vector<Url> listen_client_urls;
   std::vector<Url> listen_client_http_urls;  // If set, listen_client_urls serve only gRPC.
   std::vector<Url> advertise_client_urls;
@@ -133,7 +133,7 @@ struct Config {
   LogConfig logging;
   kv::tracing::Settings tracing;
 
-  // The file that kvd reads again every ten seconds. Empty if there is none.
+  // Reloaded every ten seconds. Empty if there is no such file.
   std::string runtime_config_file;
 
   // --auto-compaction-mode and -retention as given. ReadAutoCompaction interprets them together.
@@ -144,8 +144,8 @@ struct Config {
   std::vector<std::string> warnings;
   std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
 
-  // The flags that are set, without secrets, for `kvctl debug bundle`. Only the second map
-  // changes at a reload.
+  // The flags that are set, with secrets redacted, for `kvctl debug bundle`. A reload changes only
+  // the second map.
   Variables shown_fixed;
   Variables shown_reloadable;
 
@@ -172,7 +172,7 @@ struct ConfigSources {
     return "";
   };
   std::string host_name;        // The machine's name, which identifies its entry in --join.
-  uint64_t processors = 1;      // The number of the machine's processors.
+  uint64_t processors = 1;      // The number of CPUs available to the process.
   uint64_t memory_bytes = 0;    // The machine's memory, or 0 if it is unknown.
   std::string program = "kvd";  // The name by which the program was called, without its path.
 };
@@ -183,8 +183,8 @@ struct CommandLine {
   Config config;
 };
 
-// Reads the settings, and chooses the member's name and data directory. It checks which directories
-// exist, but reads no file in them. A start must then call CompleteConfig.
+// Reads the settings and chooses the member's name and data directory. Checks which directories
+// exist, but reads no files in them. Call CompleteConfig before starting a server.
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources);
 
 // The member list that a restore or etcd has left in the data directory.
@@ -198,8 +198,8 @@ struct StoredMembers {
 absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
                             Config& config);
 
-// Reads the settings again for a running server, and accesses only the files that contain them.
-// Only the fields of flags that can be reloaded (Flag::reloads) are meaningful in the result.
+// Rereads the settings for a running server, accessing only the configuration files. Only the
+// fields of reloadable flags (Flag::reloadable) are meaningful in the result.
 absl::StatusOr<Config> ReloadConfig(ConfigSources sources);
 
 }  // namespace kv

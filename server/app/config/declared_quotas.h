@@ -9,7 +9,8 @@
 
 namespace kv {
 
-// Stores valid quotas that do not overlap, sorted by prefix. An error names the wrong quota.
+// Stores the quotas in `target`, sorted by prefix. Fails, naming the quota, if one is invalid or
+// overlaps another.
 absl::Status ReadDeclaredQuotas(std::string_view text, std::vector<Quota>& target);
 
 }  // namespace kv

@@ -186,7 +186,7 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
     const std::vector<Url>& listen = config.listen_peer_urls;
     if (listen.empty() ? !own : std::ranges::none_of(listen, accepts)) continue;
     if (found != nullptr) {
-      if (url.IsLocal()) return nullptr;  // This is a further member of a cluster on loopback.
+      if (url.IsLocal()) return nullptr;  // An additional member of a loopback cluster.
       return InvalidArgument("--join lists this machine as {} and as {}; choose one with --name",
                              found->name, listed.name);
     }
@@ -195,8 +195,8 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
   return found;
 }
 
-// The host at which the others reach a machine that --join does not list. A list of IP addresses
-// suggests that they cannot resolve its name. But a certificate may be valid only for that name.
+// Returns the host to advertise for a machine that isn't in --join. A list of IP addresses suggests
+// that peers cannot resolve host names, but a certificate may be valid only for the name.
 std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
   const std::string ip = sources.source_address(config.discovery.join[0].peer_urls[0].host);
   const bool certified = !config.client_tls.cert_file.empty() || !config.peer_tls.cert_file.empty();

@@ -9,9 +9,9 @@ namespace kv {
 
 Flags DiscoveryFlags(Config& config);
 
-// Finds the discovery slot of this process, and derives the name and addresses that the user did
-// not set. `config.name` must be empty if it was not set. Without discovery, it only refuses
-// settings that need discovery.
+// Finds this process's --join entry or pod, and derives the name and addresses that the user left
+// unset. `config.name` must be empty unless the user set it. If discovery is off, this only rejects
+// settings that require discovery.
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
 
 // Fills `config.node` and `config.stop` from `config.discovery`.

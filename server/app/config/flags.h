@@ -1,8 +1,8 @@
 // The table of all flags: name, default, help text and parser. backup.cc, discovery.cc and
 // security.cc add the flags of their subjects.
 //
-// It also lists the flags of etcd that kvd ignores or refuses. Errors of `apply` only name the
-// allowed values ("must be …"); the caller adds the setting and its value.
+// The table also lists the etcd flags that kvd ignores or rejects. Errors from `apply` name only
+// the allowed values ("must be …"); the caller adds the setting and its value.
 #pragma once
 
 #include <functional>
@@ -21,11 +21,11 @@ namespace kv {
 enum class FlagStance {
   kUsed,
   kIgnored,  // kvd accepts the flag with a warning. `help` is the reason.
-  kRefused,  // kvd accepts only an empty value or a default of etcd. `help` is the alternative.
-  kRemoved,  // An earlier release of kvd had it. `help` is the advice. See removed_flags.h.
+  kRefused,  // Accepted only if empty or set to an etcd default. `help` is the alternative.
+  kRemoved,  // Existed in an earlier kvd release (removed_flags.h). `help` is the advice.
 };
 
-// Connects a flag with a field of a Config. `read` parses a value and stores it there.
+// Binds a flag to a Config field. `read` parses a value and stores it in that field.
 struct Binding {
   std::function<FlagResult(std::string_view text)> read = nullptr;
   cli::Type type = cli::Type::kString;
@@ -66,7 +66,7 @@ Binding IntoNearest(Number& target, std::type_identity_t<Number> low,
   return Into(target, ReadNearestNumber<Number>, low, high, unit);
 }
 
-// Binds a duration that is clamped, not refused. As in etcd, an integer in YAML is nanoseconds.
+// Binds a duration that is clamped to its range. As in etcd, a YAML integer means nanoseconds.
 inline Binding IntoNearest(absl::Duration& target, absl::Duration low) {
   return Into(target, ReadNearestDuration, low).As(cli::Type::kDuration);
 }
@@ -107,11 +107,11 @@ using Flags = std::vector<Flag>;
 // Returns the flags that kvd uses, then those that only etcd has, and then the removed ones. They
 // write into `config`, which must outlive them.
 Flags MakeFlags(Config& config);
-// Whether etcd has this flag too, and would accept such a value.
+// Whether etcd also has this flag and would accept `value` for it.
 bool IsOfEtcd(const Flag& flag, std::string_view value);
-// Removes one prefix "experimental-". Older releases of etcd had it in the names of many flags.
+// Strips one "experimental-" prefix, which many flags had in older etcd releases.
 std::string_view WithoutExperimental(std::string_view name);
-// Returns null for an unknown name. Also accepts old names of etcd, such as experimental-NAME.
+// Returns null for an unknown name. Also accepts etcd's old names, such as experimental-NAME.
 const Flag* FindFlag(const Flags& flags, std::string_view name);
 
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.

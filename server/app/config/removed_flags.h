@@ -1,9 +1,9 @@
 // Flags that earlier releases of kvd had.
 //
-// An upgrade often starts the new program with the old settings: the Helm chart of the previous
-// release renders them, and a package restarts its unit. So wherever a removed flag is set, kvd
-// ignores it with a warning if that is harmless, and refuses to start only if ignoring the value
-// would take away something that the user relies on. Both messages say what replaces the flag.
+// An upgrade often starts the new binary with the old settings, for example from the previous
+// release's Helm chart or systemd unit. kvd therefore ignores a removed flag with a warning if that
+// is harmless, and fails to start only if the user relies on the value's effect. Both messages say
+// what replaces the flag.
 #pragma once
 
 #include "server/app/config/config.h"

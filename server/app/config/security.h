@@ -1,4 +1,4 @@
-// The flags for TLS and for users, and the rules between them.
+// Defines and validates the TLS and authentication flags.
 #pragma once
 
 #include "absl/status/status.h"
@@ -9,8 +9,8 @@ namespace kv {
 
 Flags SecurityFlags(Config& config);
 
-// Refuses TLS and auth settings that contradict each other or the URLs, and warns about risky ones.
-// Call it after the default URLs are filled in. It reads no file.
+// Rejects TLS and auth settings that contradict each other or the URLs, and warns about risky ones.
+// Call after the default URLs are filled in. Reads no files.
 absl::Status CheckSecurity(Config& config);
 
 }  // namespace kv

@@ -15,7 +15,7 @@
 namespace kv {
 namespace {
 
-// The flag that somebody probably means by `name`, or nothing if none is similar.
+// Returns the flag that the user probably meant by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   // Names from etcd 3.3 and deployment scripts, for which edit distance picks the wrong flag.
   static constexpr std::pair<std::string_view, std::string_view> kOtherNames[] = {
@@ -44,8 +44,8 @@ bool IsMisspelled(std::string_view name, std::string_view meant) {
   return EditDistance(WithoutExperimental(name), meant) <= 2;
 }
 
-// If `name` is a misspelled security flag, returns the correct name, and otherwise "". Callers
-// refuse such a name, because ignoring it, as etcd does, would turn a protection off.
+// Returns the correct name if `name` is a misspelled security flag, and "" otherwise. Callers
+// reject such typos, because ignoring them as etcd does would disable a protection.
 std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view name) {
   const Flag* nearest = FindFlag(flags, NearestFlag(flags, name));
   return nearest && nearest->for_security && IsMisspelled(name, nearest->name) ? nearest->name : "";
@@ -77,8 +77,8 @@ std::string UnknownVariable(const Flags& flags, std::string_view variable, std::
                          : fmt::format("did you mean {}?", EnvVariableName("KVD", nearest)));
 }
 
-// Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
-// the settings of TLS, of sockets and of discovery.
+// Reads a YAML file as etcd does, with case-insensitive keys, merge keys (<<), and nested sections
+// for the TLS, socket and discovery settings.
 class FileReader {
  public:
   FileReader(const Flags* flags, std::string path, std::vector<std::string>* warnings)
@@ -127,7 +127,7 @@ class FileReader {
                              ": must have the form \"flag: value\", with a space after the colon");
     }
     if (name == "<<" && value.IsSequence()) {
-      // Of several merged maps the first wins, so it is read last.
+      // The first merged map takes precedence, so it is read last.
       for (size_t i = value.size(); i-- > 0;) RETURN_IF_ERROR(ReadSection(key, value[i], section));
       return absl::OkStatus();
     }

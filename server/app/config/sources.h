@@ -1,5 +1,5 @@
-// Reads settings from the environment and from YAML files, into the same form as arguments.h reads
-// the command line. Values stay unparsed text.
+// Reads settings from the environment and from YAML files, in the same form that arguments.h
+// produces for the command line. Values are not parsed yet.
 #pragma once
 
 #include <functional>
@@ -13,7 +13,7 @@
 
 namespace kv {
 
-// The text of a value, and where it was given.
+// An unparsed value and where it came from.
 struct Setting {
   std::string value;
   std::string origin;  // The name in errors: "--name", "KVD_NAME" or "kvd.yaml:3: name".
@@ -21,7 +21,7 @@ struct Setting {
 // The key is the current name of the flag.
 using Settings = std::map<std::string, Setting, std::less<>>;
 
-// The warning about a setting that is given twice, with different values.
+// Returns the warning for a setting that was given twice with different values.
 std::string Overridden(const Setting& loser, const Setting& winner);
 
 // Returns "did you mean <prefix><flag>? ", or an empty string if no flag has a similar name.

@@ -29,8 +29,8 @@ struct FlagResult {
 // Accepts a value that is valid for etcd, with a warning that says what kvd uses instead.
 inline FlagResult Adjusted(std::string how) { return {absl::OkStatus(), std::move(how)}; }
 
-// Reads a whole number as Go and YAML write it: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or
-// 1e3. A number beyond 64 bits becomes the nearest one that fits.
+// Parses an integer in Go or YAML syntax: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or 1e3.
+// Values that don't fit in 64 bits saturate.
 std::optional<int64_t> ParseInteger(std::string_view text);
 // Reads digits only. A leading zero does not mean octal.
 std::optional<int64_t> ParseDecimal(std::string_view text);
@@ -67,9 +67,9 @@ absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::D
 // low, it leaves `target` unchanged.
 FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 
-// The items between commas, trimmed, without empty and repeated ones.
+// Splits at commas, trims the items, and drops empty ones and duplicates.
 std::vector<std::string> SplitList(std::string_view text);
-// Reads a list that restricts access. An empty one restricts nothing, and gets a warning.
+// Reads an allowlist. An empty list allows everything, and causes a warning.
 FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target);
 
 // Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
@@ -79,7 +79,7 @@ std::string NotReachable(const Url& url);  // The error text for a wildcard URL.
 Url::Scheme DefaultScheme(const tls::Settings& port);
 // Parses comma-separated URLs, and drops duplicates. The list may be empty.
 absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
-// Refuses host names other than localhost, because they may resolve differently later.
+// Rejects host names other than localhost, because they may resolve differently later.
 absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
 
 }  // namespace kv

@@ -81,9 +81,9 @@ class SettingsFiles {
     // Without O_NONBLOCK, opening a named pipe waits for its writer.
     const int file = open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
     if (file < 0) return LastError(absl::StatusCode::kNotFound);
-    struct stat about{};
-    fstat(file, &about);
-    const bool regular = S_ISREG(about.st_mode);
+    struct stat info{};
+    fstat(file, &info);
+    const bool regular = S_ISREG(info.st_mode);
     absl::StatusOr<std::string> text =
         regular || !pipes_.contains(path) ? ReadAll(file, regular) : LastRead(path);
     close(file);
@@ -101,20 +101,20 @@ class SettingsFiles {
         exists ? absl::OkStatus() : LastError(absl::StatusCode::kUnavailable);
     if (kv::IsTransientDiskError(error))
       error_ = kv::Annotate(error, "cannot access {}: {}", path, kv::Message(error));
-    answers_.try_emplace(path, exists);
+    existed_.try_emplace(path, exists);
     return exists;
   }
   // An error if Exists may have been wrong, which could make kvd choose an empty directory.
   const absl::Status& error() const { return error_; }
   // Whether Exists would still return its first result for every path.
-  bool AnswersHold() const {
-    return std::ranges::all_of(answers_, [](const auto& answer) {
-      return (access(answer.first.c_str(), F_OK) == 0) == answer.second;
+  bool ExistenceUnchanged() const {
+    return std::ranges::all_of(existed_, [](const auto& entry) {
+      return (access(entry.first.c_str(), F_OK) == 0) == entry.second;
     });
   }
 
   // From now on, Read does not wait for the writer of a pipe.
-  void StopWaiting() { wait_ = 0; }
+  void StopWaiting() { pipe_timeout_ms_ = 0; }
 
  private:
   absl::StatusOr<std::string> ReadAll(int file, bool regular) const {
@@ -122,7 +122,7 @@ class SettingsFiles {
     std::array<char, 4096> part{};
     while (text.size() <= kFileBytesMax) {
       pollfd readable{file, POLLIN, 0};
-      if (!regular && poll(&readable, 1, wait_) == 0)
+      if (!regular && poll(&readable, 1, pipe_timeout_ms_) == 0)
         return absl::InvalidArgumentError("nobody writes to this pipe");
       const ssize_t bytes = read(file, part.data(), part.size());
       if (bytes < 0) return LastError(absl::StatusCode::kInvalidArgument);
@@ -134,9 +134,9 @@ class SettingsFiles {
 
   std::map<std::string, std::string> contents_;  // By path.
   std::set<std::string> pipes_;
-  std::map<std::string, bool> answers_;  // The first result of Exists for each path.
+  std::map<std::string, bool> existed_;  // The first result of Exists for each path.
   absl::Status error_;
-  int wait_ = kPipeTimeoutMs;
+  int pipe_timeout_ms_ = kPipeTimeoutMs;
 };
 
 std::vector<std::string> Resolve(const std::string& host) {
@@ -161,9 +161,9 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   sources.source_address = kv::SourceAddressFor;
   sources.program = std::filesystem::path(argv[0]).filename();
   cpu_set_t allowed;
-  const bool known = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
-  sources.processors = known ? static_cast<uint64_t>(CPU_COUNT(&allowed))
-                             : std::max(1U, std::thread::hardware_concurrency());
+  const bool has_affinity = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
+  sources.processors = has_affinity ? static_cast<uint64_t>(CPU_COUNT(&allowed))
+                                    : std::max(1U, std::thread::hardware_concurrency());
   sources.memory_bytes = static_cast<uint64_t>(sysconf(_SC_PHYS_PAGES) * sysconf(_SC_PAGE_SIZE));
   std::array<char, HOST_NAME_MAX + 1> host_name{};
   if (gethostname(host_name.data(), host_name.size() - 1) == 0) {
@@ -222,7 +222,7 @@ constexpr int kReloadIntervalMs = 10'000;
 
 // Signals within this interval count as one signal, because timeout(1), for example, signals its
 // child and then the whole process group.
-constexpr std::chrono::seconds kSameSignal{1};
+constexpr std::chrono::seconds kSignalDebounce{1};
 
 // Reloads the configuration of a running server. An invalid configuration changes nothing. Its
 // error is logged unless it equals `last_error`, the error of the previous reload.
@@ -238,8 +238,8 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
 }
 
 // Returns the sources of a periodic reload, which reads no file but `runtime_file`.
-kv::ConfigSources ReadingOnly(const std::string& runtime_file, kv::ConfigSources sources,
-                              SettingsFiles& files) {
+kv::ConfigSources PeriodicReloadSources(const std::string& runtime_file, kv::ConfigSources sources,
+                                        SettingsFiles& files) {
   sources.read_file = [runtime_file, &files](const std::string& path) {
     return path == runtime_file ? files.Read(path) : files.LastRead(path);
   };
@@ -264,9 +264,9 @@ int DryRun(kv::Config config) {
   config.node.member.now = absl::Now;
   const kv::DiskFacts facts =
       kv::Inspect(kv::WatchedDisk(), config.node.member, config.node.storage, config.node.force);
-  const bool may_pass = kv::IsTransientDiskError(facts.voting_error());
-  const kv::StartPlan plan =
-      DecideStart(facts, config.node, may_pass ? absl::ZeroDuration() : absl::InfiniteDuration());
+  const bool is_transient = kv::IsTransientDiskError(facts.voting_error());
+  const kv::StartPlan plan = DecideStart(
+      facts, config.node, is_transient ? absl::ZeroDuration() : absl::InfiniteDuration());
   fmt::print("{}: {}\n", ToString(plan.step), plan.reason);
   for (const absl::Status& error : {facts.identity_error, facts.log_error, facts.state_error}) {
     if (kv::IsCorruption(error)) fmt::print("finding: {}\n", kv::Message(error));
@@ -278,23 +278,23 @@ int DryRun(kv::Config config) {
 // open. A member whose identity file belongs to root may always start.
 absl::Status CheckRootMayUseData(const kv::Config& config) {
   const std::string& data_dir = config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
-  struct stat about{};
+  struct stat info{};
   const std::string identity = config.data_dir + "/identity";
-  const bool has_identity = lstat(identity.c_str(), &about) == 0;
+  const bool has_identity = lstat(identity.c_str(), &info) == 0;
   if (!has_identity && kv::OwnedPath(identity).has_foreign_link()) {
     return kv::FinalRefusal(fmt::format(
         "the path {} has a link that another user may have made, so root creates no member there; "
         "start kvd as that user, or set --data-dir to a path without the link",
         data_dir));
   }
-  const bool exists = has_identity || stat(data_dir.c_str(), &about) == 0;
-  if (geteuid() != 0 || !exists || about.st_uid == 0) return absl::OkStatus();
+  const bool exists = has_identity || stat(data_dir.c_str(), &info) == 0;
+  if (geteuid() != 0 || !exists || info.st_uid == 0) return absl::OkStatus();
   // etcd's image runs as root on volumes of any owner, and so does Kubespray's service.
   if (config.as_etcd) return absl::OkStatus();
   return kv::FinalRefusal(fmt::format(
       "the data in {0} belongs to user {1}, who could not open the files that kvd "
       "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
-      data_dir, kv::UserName(about.st_uid), kv::ShellQuoted(data_dir + "/")));
+      data_dir, kv::UserName(info.st_uid), kv::ShellQuoted(data_dir + "/")));
 }
 
 // Sets an alarm that exits after kExitSeconds, and returns `exit_status`. All data is durable by
@@ -319,12 +319,14 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
   absl::Status opened = kv::OpenProcessLog(config.logging);
   if (opened.ok()) opened = kv::OpenAuditFile(config.logging, config.services.audit);
   if (!opened.ok()) return ReportConfigError(opened);
-  const auto tell = [events](uint64_t event) {
+  const auto notifier = [events](uint64_t event) {
     return [events, event] { (void)!write(events, &event, sizeof event); };
   };
   const int poll_timeout = config.runtime_config_file.empty() ? -1 : kReloadIntervalMs;
-  kv::Server server(std::move(config), [&tell](int exit_status) {
-    tell(std::array{kRemoved, kFailed, kRefused}.at(static_cast<size_t>(exit_status)))();
+  kv::Server server(std::move(config), [&notifier](int exit_status) {
+    const std::array event_by_exit_status{kRemoved, kFailed, kRefused};
+    const auto notify = notifier(event_by_exit_status.at(static_cast<size_t>(exit_status)));
+    notify();
   });
   if (const absl::Status status = server.Start(); !status.ok()) {
     spdlog::critical("cannot start: {}", kv::Message(status));
@@ -333,12 +335,12 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
   int exit_status = 0;
   bool stopping = false;
   std::string reload_error;
-  std::optional<std::chrono::steady_clock::time_point> signaled;
+  std::optional<std::chrono::steady_clock::time_point> last_signal_time;
   while (true) {
     std::array<pollfd, 2> ready = {{{signals, POLLIN, 0}, {events, POLLIN, 0}}};
-    const int events_seen = poll(ready.data(), ready.size(), stopping ? -1 : poll_timeout);
-    if (events_seen < 0) continue;
-    if (events_seen == 0) {
+    const int ready_count = poll(ready.data(), ready.size(), stopping ? -1 : poll_timeout);
+    if (ready_count < 0) continue;
+    if (ready_count == 0) {
       Reload(periodic, server, reload_error);
       continue;
     }
@@ -349,8 +351,8 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
         continue;
       }
       const auto now = std::chrono::steady_clock::now();
-      if (signaled && now - *signaled < kSameSignal) continue;
-      signaled = now;
+      if (last_signal_time && now - *last_signal_time < kSignalDebounce) continue;
+      last_signal_time = now;
       if (stopping && !server.SkipWaits()) {
         spdlog::warn("second signal: exiting at once; all acknowledged writes are durable");
         kv::FlushProcessLog();
@@ -358,15 +360,15 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
       }
       if (!stopping) spdlog::info("stopping: signal={}", number);
     }
-    uint64_t told = 0;
-    if (ready[1].revents != 0) (void)!read(events, &told, sizeof told);
-    if ((told & kFailed) != 0) exit_status = 1;
-    if ((told & kRefused) != 0) exit_status = 2;
+    uint64_t event_bits = 0;
+    if (ready[1].revents != 0) (void)!read(events, &event_bits, sizeof event_bits);
+    if ((event_bits & kFailed) != 0) exit_status = 1;
+    if ((event_bits & kRefused) != 0) exit_status = 2;
     kv::ExitInsteadOfRestarting(exit_status);
-    if ((told & kStopped) != 0) return LimitExitTime(exit_status);
+    if ((event_bits & kStopped) != 0) return LimitExitTime(exit_status);
     if (!stopping) {
       stopping = true;
-      server.Stop(tell(kStopped));
+      server.Stop(notifier(kStopped));
     }
   }
 }
@@ -401,7 +403,7 @@ int main(int argc, char** argv) {
   if (!line->dry_run) {
     kv::PinDataDirectory(line->config);
     // The configuration depends on the files in the directory, so it must describe the pinned one.
-    if (!files.AnswersHold())
+    if (!files.ExistenceUnchanged())
       kv::RestartProcess("the data directory changed during startup; kvd restarts", false);
   }
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
@@ -412,7 +414,8 @@ int main(int argc, char** argv) {
   umask(umask(0) | S_IRWXO | (line->config.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();
   files.StopWaiting();
-  const kv::ConfigSources periodic = ReadingOnly(line->config.runtime_config_file, sources, files);
+  const kv::ConfigSources periodic =
+      PeriodicReloadSources(line->config.runtime_config_file, sources, files);
   const int exit_status = Run(std::move(line->config), sources, periodic);
   kv::FlushProcessLog();
   return exit_status;

@@ -84,7 +84,8 @@ int ReportVerification(const absl::Status& status) {
     fmt::print(stderr, "{}\n", backup::kCorruptObjectTag.SubjectOf(status).value_or(""));
   }
   fmt::print(stderr, "{}", Message(status));
-  return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitCorrupt : 1;
+  if (status.ok()) return 0;
+  return absl::IsDataLoss(status) ? kExitCorrupt : 1;
 }
 
 // Runs kvd as a child with the argv `words`, and with stderr sent to `errors`. The child inherits

@@ -77,7 +77,9 @@ void DirectoryWatch::Check(bool serving) {
   // Wait until the size stops changing, because a partial copy would look corrupt. Then restart,
   // because the configuration depends on the files.
   const uint64_t bytes = MeasureDiskSpace(root_, std::nullopt).value_or(DiskSpace()).used;
-  if (std::exchange(awaited_bytes_, bytes) != bytes) return;
+  const bool size_changed = awaited_bytes_ != bytes;
+  awaited_bytes_ = bytes;
+  if (size_changed) return;
   RestartProcess(fmt::format("{} has data; kvd restarts to use it", root_), /*disk_full=*/false);
 }
 

@@ -60,7 +60,9 @@ void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
     }
     if (password != own) result = tls::WriteKeyFile({path, password});
   }
-  if (std::exchange(password_result_, result) != result && !result.ok()) {
+  const bool changed = password_result_ != result;
+  password_result_ = result;
+  if (changed && !result.ok()) {
     spdlog::warn("cannot use the Secret {} for the password of root: {}",
                  platform_->root_secret->name(), Message(result));
   }

@@ -239,7 +239,8 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
   const bool formed = marker->phase == cluster::Marker::Phase::kFormed;
-  if (formed && ++empty_polls_ * kFilePoll <= 2 * kSecretPoll) {
+  if (formed) ++empty_polls_;
+  if (formed && empty_polls_ * kFilePoll <= 2 * kSecretPoll) {
     return ReadSecretLater(absl::OkStatus());
   }
   awaits_keys_ = false;

@@ -41,7 +41,7 @@ constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
 // The maximum overhead that a peer message adds to a client request.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
-constexpr int kFewDescriptors = 1024;
+constexpr int kRecommendedFileLimit = 1024;
 constexpr absl::Duration kDiskCheckInterval = absl::Seconds(1);
 constexpr absl::Duration kDiskReportInterval = absl::Seconds(10);
 
@@ -66,16 +66,16 @@ void RaiseFileLimit() {
     setrlimit(RLIMIT_NOFILE, &limit);
   }
   ReserveDescriptors();
-  const DescriptorBudget shares = ComputeDescriptorBudget();
-  if (shares.limit >= kFewDescriptors) return;
+  const DescriptorBudget budget = ComputeDescriptorBudget();
+  if (budget.limit >= kRecommendedFileLimit) return;
   spdlog::warn(
       "the process may open only {} files and connections; raise the limit to {} or more (ulimit "
       "-n, or LimitNOFILE in a systemd unit)",
-      shares.limit, kFewDescriptors);
+      budget.limit, kRecommendedFileLimit);
 }
 
 // Returns 1/16 of the disk's capacity. The WAL grows to the memtable's size and must fit easily.
-uint64_t MostLogMemtableBytes(const std::string& data_dir) {
+uint64_t MaxLogMemtableBytes(const std::string& data_dir) {
   constexpr uint64_t kShareOfDisk = 16;
   std::error_code error;
   std::filesystem::path path = std::filesystem::absolute(data_dir, error);
@@ -89,24 +89,24 @@ uint64_t MostLogMemtableBytes(const std::string& data_dir) {
 
 // Warns if other local users can access the data or a secret. tls::Credentials does the same for
 // TLS private keys.
-void WarnAboutOpenFiles(const Config& config) {
+void WarnAboutPermissions(const Config& config) {
   const auto check = [](std::string_view what, const std::string& path) {
-    struct stat about{};
-    if (path.empty() || stat(path.c_str(), &about) != 0) return;
+    struct stat info{};
+    if (path.empty() || stat(path.c_str(), &info) != 0) return;
     // Tolerate group access to files and setgid directories, because Kubernetes sets up every
     // volume that way for the pod's fsGroup.
-    const bool group_is_meant = !S_ISDIR(about.st_mode) || (about.st_mode & S_ISGID) != 0;
-    if ((about.st_mode & (group_is_meant ? S_IRWXO : S_IRWXO | S_IRWXG)) == 0) return;
+    const bool allow_group = !S_ISDIR(info.st_mode) || (info.st_mode & S_ISGID) != 0;
+    if ((info.st_mode & (allow_group ? S_IRWXO : S_IRWXO | S_IRWXG)) == 0) return;
     spdlog::warn("other users have access to {0} {1} (mode {2:04o}); run: chmod go= {1}", what,
-                 path, about.st_mode & 0777);
+                 path, info.st_mode & 0777);
   };
   check("the data directory", config.data_dir);
-  if (struct stat about{};
-      geteuid() == 0 && stat(config.data_dir.c_str(), &about) == 0 && about.st_uid != 0) {
+  if (struct stat info{};
+      geteuid() == 0 && stat(config.data_dir.c_str(), &info) == 0 && info.st_uid != 0) {
     spdlog::warn(
         "kvd runs as root, but user {} owns the data directory and can redirect its writes; run: "
         "chown root {}",
-        UserName(about.st_uid), ShellQuoted(config.data_dir));
+        UserName(info.st_uid), ShellQuoted(config.data_dir));
   }
   check("the key file", config.backup.key_file);
   check("the password file", config.services.auth.root_password_file);
@@ -118,13 +118,13 @@ void WarnAboutOpenFiles(const Config& config) {
 absl::Status CheckOwnerOfData(const std::string& data_dir) {
   for (const char* part : {"", "/LOCK", "/identity", "/member", "/restore"}) {
     const std::string path = data_dir + part;
-    struct stat about{};
-    if (stat(path.c_str(), &about) != 0 || about.st_uid == geteuid()) continue;
+    struct stat info{};
+    if (stat(path.c_str(), &info) != 0 || info.st_uid == geteuid()) continue;
     if (access(path.c_str(), R_OK | W_OK) == 0 || errno != EACCES) continue;
     return PermissionDenied(
         "permission denied: {0} belongs to user {1}, but kvd runs as user {2}; run as root: chown "
         "-R {2} {3}",
-        path, UserName(about.st_uid), UserName(geteuid()), ShellQuoted(data_dir));
+        path, UserName(info.st_uid), UserName(geteuid()), ShellQuoted(data_dir));
   }
   return absl::OkStatus();
 }
@@ -139,7 +139,7 @@ Config PrepareProcess(Config config) {
   SilenceProtobuf();  // kvd rejects, counts and logs malformed messages.
   RaiseFileLimit();
   for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
-  WarnAboutOpenFiles(config);
+  WarnAboutPermissions(config);
   if (!config.etcd_variables.empty()) {
     spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
   }
@@ -242,7 +242,7 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
 NodeConfig Server::MakeNodeConfig() {
   NodeConfig node = config_.node;
   node.storage.log_memtable_bytes =
-      std::min(node.storage.log_memtable_bytes, MostLogMemtableBytes(node.storage.data_dir));
+      std::min(node.storage.log_memtable_bytes, MaxLogMemtableBytes(node.storage.data_dir));
   node.member.desired = platform_.desired.get();
   node.member.names = platform_.names.get();
   node.member.marker = platform_.marker.get();

@@ -23,7 +23,13 @@ absl::Status ReadQuotaLimits(const YAML::Node& limits, Quota& quota) {
     if (limit < 0) {
       return InvalidArgument("{} must be a whole number such as 500{}", name, is_size ? "MiB" : "");
     }
-    (is_size ? quota.bytes : name == "keys" ? quota.keys : quota.writes_per_second) = limit;
+    if (is_size) {
+      quota.bytes = limit;
+    } else if (name == "keys") {
+      quota.keys = limit;
+    } else {
+      quota.writes_per_second = limit;
+    }
   }
   return CheckQuota(quota);
 }

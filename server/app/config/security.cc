@@ -281,7 +281,8 @@ absl::Status CheckSecurity(Config& config) {
   for (tls::Settings* port : {&config.client_tls, &config.peer_tls}) {
     const std::string_view prefix = port == &config.peer_tls ? "--peer-" : "--";
     RETURN_IF_ERROR(CheckPort(prefix, *port));
-    if (port->cert_file.empty() || !std::exchange(port->auto_tls, false)) continue;
+    if (port->cert_file.empty() || !port->auto_tls) continue;
+    port->auto_tls = false;
     config.warnings.push_back(fmt::format("{0}auto-tls is ignored: {0}cert-file is set", prefix));
   }
   const tls::Protocol& protocol = config.tls_protocol;

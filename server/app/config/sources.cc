@@ -157,7 +157,8 @@ class FileReader {
     if (text.empty()) return absl::OkStatus();
     // Rank duplicates as etcd 3.7 does: key in its section > current name > old name.
     const bool in_section = !section.empty() && !name.starts_with("peer-");
-    const int rank = in_section ? 2 : flag_name == flag->name ? 1 : 0;
+    const int name_rank = flag_name == flag->name ? 1 : 0;
+    const int rank = in_section ? 2 : name_rank;
     Put(*flag, {std::move(text), fmt::format("{}: {}", Where(key), name)}, rank);
     return absl::OkStatus();
   }
@@ -200,11 +201,11 @@ class FileReader {
       return YAML::Dump(one_line);
     }
     if (!value.IsSequence() || flag.type != kList) {
+      std::string_view expected = "one value";
+      if (flag.type == kList) expected = "one value or a list of them";
+      if (flag.type == kBool) expected = "true or false";
       return InvalidArgument("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
-                             flag.type == kList   ? "one value or a list of them"
-                             : flag.type == kBool ? "true or false"
-                                                  : "one value",
-                             value.IsMap() ? "a map" : "a list");
+                             expected, value.IsMap() ? "a map" : "a list");
     }
     std::string text;
     for (const YAML::Node& item : value) {

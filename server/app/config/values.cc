@@ -40,7 +40,9 @@ std::optional<int64_t> ParseInteger(std::string_view text) {
   }
   // Handle the prefixes 0b and 0o here, because strtoll detects only 0 and 0x.
   const std::string prefix = number.substr(first, 2);
-  const int base = prefix == "0b" || prefix == "0B" ? 2 : prefix == "0o" || prefix == "0O" ? 8 : 0;
+  int base = 0;
+  if (prefix == "0b" || prefix == "0B") base = 2;
+  if (prefix == "0o" || prefix == "0O") base = 8;
   if (base != 0) number.erase(first + 1, 1);
   char* end = nullptr;
   const int64_t whole = std::strtoll(number.c_str(), &end, base);

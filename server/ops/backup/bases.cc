@@ -108,7 +108,8 @@ void Bases::Work() {
     Finish(status);
   }
   upload_.reset();
-  if (std::exchange(upload_wanted_, nullptr)) {
+  if (upload_wanted_) {
+    upload_wanted_ = nullptr;
     RemoveDirectory(parts_.env, CheckpointPath(parts_)).IgnoreError();
   }
   const MutexLock lock(mutex_);
@@ -199,7 +200,8 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
       TakeInventory(repository,
                     {.head = head, .scrub_from = scrubs ? scrub_from_ : 0, .visit = visit}));
   if (scrubs) scrub_from_ = inventory.scrub_next;
-  if (std::exchange(logged_corruption_, inventory.corruption) != inventory.corruption) {
+  if (logged_corruption_ != inventory.corruption) {
+    logged_corruption_ = inventory.corruption;
     for (const std::string& corruption : inventory.corruption)
       spdlog::warn("backup: {}", corruption);
   }
@@ -233,8 +235,8 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
   if (corrupt_) return "the verification has found damage";
   if (bases.empty()) return "the backup has none that is usable";
   const Base& newest = bases.back();
-  if (std::exchange(newest_, newest).serial != newest.serial)
-    newest_since_ = parts_.runtime.Uptime();
+  if (newest_.serial != newest.serial) newest_since_ = parts_.runtime.Uptime();
+  newest_ = newest;
   if (newest.serial != inventory.listed_bases.back().serial) return "the newest one is not usable";
   const Chain chain = FindChains({newest}, inventory.segments, {}).front();
   const Index applied = parts_.kv_store.applied().index;
@@ -294,7 +296,8 @@ absl::Status Bases::ContinueBase() {
   spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
-  if (std::exchange(corrupt_, false)) {
+  if (corrupt_) {
+    corrupt_ = false;
     verification_ = absl::DataLossError(
         "a verification has found damage, so older states may be lost; a new base was made, and "
         "\"kvctl backup verify\" checks it");

@@ -112,13 +112,13 @@ void Uploader::ProposeTimestamp() {
 
 // Returns true if this member must not upload, because its state is untrusted or a leader can
 // repair it. Other corrupt members keep uploading, since the backup may soon be the only copy.
-bool Uploader::StepsAside() const {
+bool Uploader::MustNotUpload() const {
   const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
   return !parts_.kv_store.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
 }
 
 absl::Status Uploader::TryRound() {
-  if (StepsAside()) {
+  if (MustNotUpload()) {
     uploads_ = false;
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
@@ -140,9 +140,9 @@ absl::Status Uploader::TryRound() {
         repository.UrlOf(""));
   }
   // Trust an end that equals head_. The lineage may lack it, since the journal gets entries first.
-  const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
-  if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
-    end.match = Lineage::Match::kSame;
+  const bool matches_head = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
+  const bool is_emptied = end.last.index == 0 && head_.last.index != 0 && !end.locked;
+  if (matches_head || is_emptied) end.match = Lineage::Match::kSame;
   // If the log may have forked, join this timeline only if the lineage proves a match. Objects with
   // an unknown key may hide a fork. Otherwise no proof is needed: a head may predate every
   // landmark, and a cluster that has just enabled encryption cannot authenticate its older objects.
@@ -151,7 +151,7 @@ absl::Status Uploader::TryRound() {
   if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
     return LeaveTimeline(repository, std::nullopt);
   }
-  ASSIGN_OR_RETURN(const bool is_own, IsOwnHistory(repository, end.claim, end.match));
+  ASSIGN_OR_RETURN(const bool is_own, MatchesOwnLog(repository, end.claim, end.match));
   if (!is_own) {
     uploads_ = false;
     waiting_since_ = parts_.runtime.Uptime();
@@ -160,7 +160,7 @@ absl::Status Uploader::TryRound() {
   // Also check the entry that bases_ has read: a copy of the cluster may write to the same folder.
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
-  RETURN_IF_ERROR(IsOwnHistory(repository, suspect, lineage.Compare(suspect)).status());
+  RETURN_IF_ERROR(MatchesOwnLog(repository, suspect, lineage.Compare(suspect)).status());
   LearnHead(end);
   RETURN_IF_ERROR(FillGap(repository));
   journal_.DropThrough(head_.last.index);
@@ -199,8 +199,8 @@ absl::Status Uploader::ChooseTimeline() {
   return absl::OkStatus();
 }
 
-absl::StatusOr<bool> Uploader::IsOwnHistory(const Repository& repository, const EntryClaim& claim,
-                                            Lineage::Match match) {
+absl::StatusOr<bool> Uploader::MatchesOwnLog(const Repository& repository, const EntryClaim& claim,
+                                             Lineage::Match match) {
   const bool exceeds_log =
       parts_.replica.leading() && claim.index > parts_.replica.Status().last.index;
   if (match == Lineage::Match::kDiverged ||
@@ -249,9 +249,9 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
 
 void Uploader::LearnHead(const TimelineEnd& end) {
   const Repository::HeadResult& found = end.found;
-  const bool believes = found.authentic.ok();
-  const BackupHead read = believes ? *found.head : BackupHead();
-  if (!believes && head_.last.index == 0 && end.digest != 0) {
+  const bool is_authentic = found.authentic.ok();
+  const BackupHead read = is_authentic ? *found.head : BackupHead();
+  if (!is_authentic && head_.last.index == 0 && end.digest != 0) {
     SetLastPoint(head_, end.last, end.digest);
     head_.gap_through = end.last.index;
   }
@@ -264,7 +264,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
     return;
   }
   // The stored `head` went backwards (a late write, or lost objects). Make bases_ check again.
-  if (!believes) {
+  if (!is_authentic) {
     spdlog::warn("backup: {}; check that the store is intact and mounted",
                  Message(found.authentic));
   }
@@ -400,7 +400,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
 
 void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   const AppliedState state = parts_.kv_store.applied_state();
-  const std::string error_of_bases = bases_.findings().error;
+  const std::string bases_error = bases_.findings().error;
   const MutexLock lock(mutex_);
   const Point& restorable = published_.head.restorable;
   status.set_uploads(uploads_ && published_.head.uploader == parts_.replica.id());
@@ -422,7 +422,7 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
     status.set_lag_seconds(1 + absl::ToInt64Seconds(absl::AbsDuration(now - since)));
   }
   status.set_verified_time(absl::ToUnixSeconds(published_.head.verified));
-  status.set_error(published_.error.empty() ? error_of_bases : published_.error);
+  status.set_error(published_.error.empty() ? bases_error : published_.error);
   status.set_encrypted(encrypts_);
   status.set_interval_seconds(std::max<int64_t>(1, absl::ToInt64Seconds(parts_.options.interval)));
   status.set_verify_interval_seconds(absl::ToInt64Seconds(parts_.options.verify_interval));

@@ -43,14 +43,14 @@ class Uploader {
   void Tick();
   void Round();
   void ProposeTimestamp();
-  bool StepsAside() const;
+  bool MustNotUpload() const;
   absl::Status TryRound();
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
   absl::Status ChooseTimeline();
   // Returns true if `claim` matches this member's log, and false if its entry is not applied yet.
   // If the logs have diverged, returns the error from LeaveTimeline.
-  absl::StatusOr<bool> IsOwnHistory(const Repository& repository, const EntryClaim& claim,
-                                    Lineage::Match match);
+  absl::StatusOr<bool> MatchesOwnLog(const Repository& repository, const EntryClaim& claim,
+                                     Lineage::Match match);
   absl::Status LeaveTimeline(const Repository& repository, std::optional<EntryClaim> claim);
   void LearnHead(const TimelineEnd& end);
   bool IsOurTurn();

@@ -44,7 +44,7 @@ bool EventLog::Observe(Facts facts) {
     if (!HasAlarm(facts_->maintenance, alarm.type(), alarm.member_id())) ObserveAlarm(alarm, false);
   }
   ObserveDisk(before.disk);
-  return std::exchange(has_news_, false);
+  return std::exchange(has_new_event_, false);
 }
 
 // Only the new leader and a leader that transferred leadership record the change, because other
@@ -91,10 +91,13 @@ void EventLog::ObserveMembers(const raft::Members& before) {
              record.managed ? "its process asked to join" : kAsked);
     }
     if (members.IsVoter(id) && !before.IsVoter(id)) {
-      Record(Event::MEMBERSHIP, id, "voter", fmt::format("member {} became a voter", name),
-             old.standby                         ? "a vote became free, or a client asked for it"
-             : old.managed || old.joins_as_voter ? "it has caught up with the leader"
-                                                 : kAsked);
+      std::string reason(kAsked);
+      if (old.standby) {
+        reason = "a vote became free, or a client asked for it";
+      } else if (old.managed || old.joins_as_voter) {
+        reason = "it has caught up with the leader";
+      }
+      Record(Event::MEMBERSHIP, id, "voter", fmt::format("member {} became a voter", name), reason);
     }
     if (IsStandby(members, id) && !IsStandby(before, id)) {
       Record(Event::MEMBERSHIP, id, "standby", fmt::format("member {} became a standby", name),
@@ -106,10 +109,13 @@ void EventLog::ObserveMembers(const raft::Members& before) {
     if (members.IsMember(id) || !members.IsRemoved(id)) continue;
     const std::string name = MemberDisplayName(before, id);
     const bool managed = RecordOf(before, id).value_or(MemberRecord()).managed;
-    Record(Event::MEMBERSHIP, id, "removed", fmt::format("member {} was removed", name),
-           !managed                              ? kAsked
-           : std::ranges::count(names, name) > 0 ? "a member with a new disk replaces it"
-                                                 : "a scale-down, or a client asked for it");
+    std::string reason(kAsked);
+    if (managed) {
+      const bool replaced = std::ranges::count(names, name) > 0;
+      reason = replaced ? "a member with a new disk replaces it"
+                        : "a scale-down, or a client asked for it";
+    }
+    Record(Event::MEMBERSHIP, id, "removed", fmt::format("member {} was removed", name), reason);
   }
 }
 
@@ -122,11 +128,11 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
                                           raised ? "was raised" : "ended");
   const Event* newest = Newest(Event::ALARM, alarm.member_id());
   if (newest != nullptr && newest->summary() == summary) return;  // The previous leader saw it.
+  const char* const cause = space ? "the store was reported as full"
+                                  : "its data was reported to differ from that of other members";
   Record(Event::ALARM, alarm.member_id(),
          fmt::format("alarm-{}-{}", alarm.type(), absl::ToUnixMicros(facts_->now)), summary,
-         !raised ? "its cause is gone, or a client disarmed it"
-         : space ? "the store was reported as full"
-                 : "its data was reported to differ from that of other members");
+         raised ? cause : "its cause is gone, or a client disarmed it");
 }
 
 void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
@@ -191,7 +197,7 @@ void EventLog::Record(Event::Kind kind, MemberId member, const std::string& occa
   event.set_member_id(member);
   event.set_summary(EventText(summary));
   event.set_reason(EventText(reason));
-  if (Insert(event)) has_news_ = true;
+  if (Insert(event)) has_new_event_ = true;
 }
 
 bool EventLog::Insert(const Event& event) {

@@ -60,7 +60,7 @@ class EventLog {
   const MemberId self_;
   std::optional<Facts> facts_;
   MemberId last_leader_ = 0;  // It stays set while there is no leader.
-  bool has_news_ = false;
+  bool has_new_event_ = false;
   std::vector<Event> events_;  // Sorted by time.
 };
 

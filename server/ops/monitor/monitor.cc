@@ -32,9 +32,10 @@ constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
 // At most this many clients wait for a survey. Further ones get the last result, if it is recent.
 constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
-// How long a status request waits for MeasureShare. After that, it uses the previous result.
+// How long a status request waits for MeasureHistoryShare. After that, it uses the previous result.
 constexpr absl::Duration kShareWait = absl::Seconds(1);
-// After a run that took time t, MeasureShare does not measure again for kSharePauseFactor * t.
+// After a run that took time t, MeasureHistoryShare does not measure again for kSharePauseFactor *
+// t.
 constexpr int kSharePauseFactor = 10;
 
 LocalIdentity IdsOf(const Replica& replica) {
@@ -99,7 +100,7 @@ void Monitor::Start(MonitoredServices services) {
   if (const auto restore = RestoreRecord::Read(parts_.store->Latest(), cluster_id))
     events_.RecordRestore(*restore);
   handle_->Open(loop_.get());
-  loop_->Post([this] { RecordHistory(); });
+  loop_->Post([this] { RecordLoad(); });
   if (parts_.network != nullptr) {
     parts_.network->Handle(kEventsCall,
                            ServeOnLoop(handle_, std::bind_front(&Monitor::ServeEvents, this)));
@@ -134,41 +135,41 @@ void Monitor::ClusterActivity(Done<std::string> done) {
   Ask(&activity_, Encoding::kProtobuf, std::move(done));
 }
 
-void Monitor::Ask(Question* question, Encoding encoding, Done<std::string> done) {
+void Monitor::Ask(Query* query, Encoding encoding, Done<std::string> done) {
   handle_->Post(
       [=, this, caller = PeerCompletion(std::move(done), ToStatus(Error::kStopped))]() mutable {
-        const absl::Duration age = parts_.runtime->Uptime() - question->answered_at;
-        if (question->callers.size() >= kCallersMax) {
+        const absl::Duration age = parts_.runtime->Uptime() - query->answered_at;
+        if (query->callers.size() >= kCallersMax) {
           if (age > kAnswerAgeMax) return caller.Answer(ToStatus(Error::kTooManyRequests));
-          return caller.Answer(question->answer(encoding));
+          return caller.Answer(query->answer(encoding));
         }
-        question->callers.emplace_back(encoding, std::move(caller));
-        if (question->callers.size() > 1) return;
+        query->callers.emplace_back(encoding, std::move(caller));
+        if (query->callers.size() > 1) return;
         loop_->PostAfter(kSurveyPause - std::min(age, kSurveyPause),
-                         [this, question] { BeginSurvey(*question); });
+                         [this, query] { BeginSurvey(*query); });
       });
 }
 
-void Monitor::BeginSurvey(Question& question) {
-  const auto ask_others = OnLoop(handle_, std::bind_front(&Monitor::AskOthers, this, &question));
-  ReportTo(PeerCompletion(ask_others, NotServed()), question.activity);
+void Monitor::BeginSurvey(Query& query) {
+  const auto ask_others = OnLoop(handle_, std::bind_front(&Monitor::AskOthers, this, &query));
+  ReportTo(PeerCompletion(ask_others, NotServed()), query.activity);
 }
 
-void Monitor::AskOthers(Question* question, const absl::StatusOr<std::string>& own_report) {
+void Monitor::AskOthers(Query* query, const absl::StatusOr<std::string>& own_report) {
   const raft::Members members = parts_.replica->Status().core.members;
   ReportRequest request;
-  request.set_activity(question->activity);
+  request.set_activity(query->activity);
   PeerRequests requests;
   if (parts_.network != nullptr)
     requests = RequestsToOthers(members, IdsOf(*parts_.replica), request);
   PollPeers(parts_.network, handle_, kReportCall, requests, kReportTimeout,
-            [this, question, members, own_report](PeerAnswers answers) {
+            [this, query, members, own_report](PeerAnswers answers) {
               answers.emplace(parts_.replica->id(), own_report);
-              EndSurvey(*question, members, answers);
+              EndSurvey(*query, members, answers);
             });
 }
 
-void Monitor::EndSurvey(const Question& question, const raft::Members& members,
+void Monitor::EndSurvey(const Query& query, const raft::Members& members,
                         const PeerAnswers& answers) {
   std::vector<Report> reports;
   for (const MemberId id : members.All()) {
@@ -177,7 +178,7 @@ void Monitor::EndSurvey(const Question& question, const raft::Members& members,
     AddRecord(members, id, *report.mutable_status());
   }
   std::ranges::sort(reports, {}, [](const Report& report) { return report.status().name(); });
-  if (question.activity) {
+  if (query.activity) {
     activity_.protobuf = FindHeavyHitters(reports).SerializeAsString();
     return AnswerCallers(activity_);
   }
@@ -186,16 +187,16 @@ void Monitor::EndSurvey(const Question& question, const raft::Members& members,
   cluster.set_member_id(parts_.replica->id());
   for (Report& report : reports) cluster.add_members()->Swap(report.mutable_status());
   if (!IsShortOfSpace(cluster)) return DiagnoseAndAnswer(members, std::move(cluster));
-  MeasureShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
+  MeasureHistoryShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
 // Measures which share of the data is old revisions. It scans all keys, because a sample could miss
 // large live values and lead the operator to a useless compaction.
-void Monitor::MeasureShare(std::function<void()> then) {
+void Monitor::MeasureHistoryShare(std::function<void()> then) {
   const View view = parts_.store->Latest();
   const uint64_t data = parts_.store->data_bytes();
   const absl::Duration began = parts_.runtime->Uptime();
-  const bool current = view.revision() == share_.revision && data == share_data_bytes_;
+  const bool current = view.revision() == history_share_.revision && data == share_data_bytes_;
   if (current || began < next_measurement_) return then();
   next_measurement_ = absl::InfiniteDuration();
   const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
@@ -207,8 +208,8 @@ void Monitor::MeasureShare(std::function<void()> then) {
         const absl::Duration now = parts_.runtime->Uptime();
         next_measurement_ = now + kSharePauseFactor * (now - began);
         if (live.ok()) {
-          share_ = {.revision = revision,
-                    .percent = data > *live ? (data - *live) * 100 / data : 0};
+          history_share_ = {.revision = revision,
+                            .percent = data > *live ? (data - *live) * 100 / data : 0};
           share_data_bytes_ = data;
         }
         once();
@@ -221,8 +222,8 @@ void Monitor::MeasureShare(std::function<void()> then) {
 
 void Monitor::DiagnoseAndAnswer(const raft::Members& members,
                                 kvd::v1::ClusterStatusResponse cluster) {
-  share_.compacted = parts_.store->applied_state().compacted;
-  Diagnose(members, cluster, share_);
+  history_share_.compacted = parts_.store->applied_state().compacted;
+  Diagnose(members, cluster, history_share_);
   const QuotaReport report = services_.quotas();
   DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
   if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), false).in_progress()) {
@@ -248,10 +249,10 @@ void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirme
   AnswerCallers(status_);
 }
 
-void Monitor::AnswerCallers(Question& question) const {
-  question.answered_at = parts_.runtime->Uptime();
-  for (auto& [encoding, caller] : std::exchange(question.callers, {})) {
-    caller.Answer(question.answer(encoding));
+void Monitor::AnswerCallers(Query& query) const {
+  query.answered_at = parts_.runtime->Uptime();
+  for (auto& [encoding, caller] : std::exchange(query.callers, {})) {
+    caller.Answer(query.answer(encoding));
   }
 }
 
@@ -269,7 +270,7 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
   Report report;
   *report.mutable_status() = OwnStatus();
   if (!activity) {
-    *report.mutable_status()->mutable_history() = history_.series();
+    *report.mutable_status()->mutable_history() = load_recorder_.series();
     if (FindEvents()) ShareEvents();
     *report.mutable_events() = events_.List();
     return caller.Answer(report.SerializeAsString());
@@ -295,9 +296,13 @@ MemberStatus Monitor::OwnStatus() const {
   const AppliedState state = parts_.store->applied_state();
   const MemberId id = parts_.replica->id();
   MemberStatus status;
-  status.set_role(replica.core.leader == id            ? MemberStatus::LEADER
-                  : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
-                                                       : MemberStatus::FOLLOWER);
+  if (replica.core.leader == id) {
+    status.set_role(MemberStatus::LEADER);
+  } else if (replica.core.members.IsLearner(id)) {
+    status.set_role(MemberStatus::LEARNER);
+  } else {
+    status.set_role(MemberStatus::FOLLOWER);
+  }
   status.set_version(std::string(kKvdVersion));
   status.set_machine_version(parts_.replica->max_cluster_version());
   status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
@@ -339,12 +344,13 @@ MemberStatus Monitor::OwnStatus() const {
   return status;
 }
 
-void Monitor::RecordHistory() {
+void Monitor::RecordLoad() {
   constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // A margin for the coarse clock.
   const absl::Time now = parts_.now();
-  history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
+  load_recorder_.Add(
+      {parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
   const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;
-  loop_->PostAfter(left + kClockStep, [this] { RecordHistory(); });
+  loop_->PostAfter(left + kClockStep, [this] { RecordLoad(); });
 }
 
 void Monitor::PollEvents() {

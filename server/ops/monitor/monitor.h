@@ -52,7 +52,7 @@ class Monitor final : public ClusterMonitor {
 
  private:
   using Report = kvd::internal::Report;
-  struct Question {
+  struct Query {
     bool activity = false;
     std::vector<std::pair<Encoding, PeerCompletion>> callers =
         {};  // The clients of the running survey.
@@ -67,22 +67,21 @@ class Monitor final : public ClusterMonitor {
     }
   };
 
-  void Ask(Question* question, Encoding encoding, Done<std::string> done);
+  void Ask(Query* query, Encoding encoding, Done<std::string> done);
 
   // The functions below run on the loop.
-  void BeginSurvey(Question& question);
-  void AskOthers(Question* question, const absl::StatusOr<std::string>& own_report);
-  void EndSurvey(const Question& question, const raft::Members& members,
-                 const PeerAnswers& answers);
-  // Updates `share_`. Calls `then` when that is done, or after kShareWait at the latest.
-  void MeasureShare(std::function<void()> then);
+  void BeginSurvey(Query& query);
+  void AskOthers(Query* query, const absl::StatusOr<std::string>& own_report);
+  void EndSurvey(const Query& query, const raft::Members& members, const PeerAnswers& answers);
+  // Updates `history_share_`. Calls `then` when that is done, or after kShareWait at the latest.
+  void MeasureHistoryShare(std::function<void()> then);
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
-  void AnswerCallers(Question& question) const;
+  void AnswerCallers(Query& query) const;
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   void ReportTo(PeerCompletion caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;
-  void RecordHistory();
+  void RecordLoad();
   void PollEvents();
   bool FindEvents();  // Returns whether there is a new event.
   // Exchanges events with all other members. Holds `pending` until all calls have ended.
@@ -92,12 +91,12 @@ class Monitor final : public ClusterMonitor {
   const Parts parts_;
   MonitoredServices services_;  // Start sets it.
   EventLog events_{parts_.replica->id()};
-  History history_;
-  HistoryShare share_;
-  uint64_t share_data_bytes_ = 0;    // The size of the data when `share_` was measured.
+  History load_recorder_;
+  HistoryShare history_share_;
+  uint64_t share_data_bytes_ = 0;    // The size of the data when `history_share_` was measured.
   absl::Duration next_measurement_;  // No measurement begins before this uptime.
-  Question status_;
-  Question activity_{.activity = true};
+  Query status_;
+  Query activity_{.activity = true};
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_ = parts_.runtime->NewSequence("monitor");
   const std::unique_ptr<Executor> reader_ = parts_.runtime->NewWorkQueue("monitor-read", 1);

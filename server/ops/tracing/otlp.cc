@@ -28,7 +28,10 @@ void ForEachPhase(const api::SampledRequest& request, const auto& visit) {
                                  {"log", request.phases.log_ms}}) {
     // The phases can exceed the total, because the leader's clock may have measured them.
     const absl::Time from = std::clamp(end - absl::Milliseconds(ms), start, end);
-    if (from < end) visit(name, from, std::exchange(end, from));
+    if (from < end) {
+      visit(name, from, end);
+      end = from;
+    }
   }
   if (start < end && end < request.end) visit("queue", start, end);
 }

@@ -34,8 +34,7 @@ constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
 // How long a status request waits for MeasureHistoryShare. After that, it uses the previous result.
 constexpr absl::Duration kShareWait = absl::Seconds(1);
-// After a run that took time t, MeasureHistoryShare does not measure again for kSharePauseFactor *
-// t.
+// After a measurement that took time t, the next one waits for kSharePauseFactor * t.
 constexpr int kSharePauseFactor = 10;
 
 LocalIdentity IdsOf(const Replica& replica) {

@@ -41,8 +41,8 @@ class BackgroundTask {
   virtual void Close() = 0;
 
   virtual void Describe(kvd::v1::MemberStatus& status) const = 0;  // Adds the task's own status.
-  // Whether the task has a copy of a log entry up to `index`. An erasure waits until none has,
-  // so the task should not let later entries delay the deletion of that copy.
+  // Whether the task still holds a copy of any log entry up to `index`. An erasure waits for all
+  // such copies to be deleted, so the task should not let later entries delay that deletion.
   virtual bool KeepsEntriesThrough(Index index) = 0;
 };
 

@@ -95,13 +95,13 @@ void BootstrapDriver::Finish(const Bootstrap::Output& last) {
 void BootstrapDriver::Send(const Bootstrap::Request& request) {
   using Kind = Bootstrap::Request::Kind;
   const std::vector<std::string>& urls = bootstrap_.PeerUrls(request.to);
-  // Stay with a URL while it works: founding needs answers in two rounds in a row.
+  // Stick with a working URL, because bootstrap needs responses in two consecutive rounds.
   const size_t choice = url_choices_[request.to];
   const auto call = [&](const char* method, std::string body, auto decode, auto input) {
     const auto answered = [=, this, to = request.to](const absl::StatusOr<std::string>& answer) {
       if (answer.ok()) return CarryOut(input(decode(*answer)));
       if (url_choices_[to] == choice) ++url_choices_[to];
-      // Map all call errors to UNAVAILABLE, because FAILED_PRECONDITION would mean a refusal.
+      // Map all call errors to UNAVAILABLE, because FAILED_PRECONDITION would mean a rejection.
       CarryOut(input(absl::UnavailableError(answer.status().message())));
     };
     const absl::Duration timeout = request.kind == Kind::kJoin ? kJoinTimeout : kCallTimeout;
@@ -138,7 +138,7 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
       });
     });
   }
-  // Returns the callback of a read, which clears `*reading` and passes the result to `input`.
+  // Builds a read callback that clears `*reading` and passes the result to `input`.
   const auto then = [this](bool* reading, auto input) {
     return OnLoop(handle_, [this, reading, input](const auto& result) {
       *reading = false;

@@ -1,9 +1,9 @@
-// BootstrapDriver carries out what cluster::Bootstrap decides: it stores the identity, sends
-// requests to other processes, and reads what the platform says. It exists only while a disk is
-// becoming a member.
+// BootstrapDriver does the I/O for the cluster::Bootstrap state machine: it stores the identity,
+// sends requests to peers and queries the platform (such as Kubernetes). It exists only while the
+// node is bootstrapping or joining a cluster.
 //
-// Everything runs on the node's loop; only the sync of an identity blocks. Its owner calls Close,
-// and destroys it once the tasks that it has posted have run or the loop has stopped.
+// It runs on the node's loop and blocks only to sync the identity file. The owner must call Close,
+// and may destroy the driver once its posted tasks have run or the loop has stopped.
 #pragma once
 
 #include <atomic>
@@ -20,8 +20,9 @@ namespace kv {
 class BootstrapDriver {
  public:
   using Bootstrap = cluster::Bootstrap;
-  // Called once, with the last output. The disk is a member unless that has an error in `halt`, or
-  // asks to begin anew or to restore a backup. Under discovery, only a disk failure is an error.
+  // Called once, with the final output. The node is now a member, unless the output has an error in
+  // `halt` or asks to start over or restore a backup. With discovery, only disk failures are
+  // errors.
   using Done = std::function<void(const Bootstrap::Output& last)>;
   BootstrapDriver(NodeContext& context, DataDirectory& disk, cluster::BootstrapOptions options,
                   Done done);
@@ -36,7 +37,7 @@ class BootstrapDriver {
   void OnBackup(cluster::BackupVerdict verdict) {
     CarryOut(bootstrap_.OnBackup(std::move(verdict)));
   }
-  // Gives up a lost cluster. `done` gets the refusal, or the result of writing the marker.
+  // Abandons a lost cluster. `done` gets a rejection or the result of the bootstrap marker write.
   using Forgotten = absl::AnyInvocable<void(absl::Status) &&>;
   void Forget(uint64_t cluster_id, Forgotten done);
 
@@ -63,7 +64,7 @@ class BootstrapDriver {
   std::map<std::string, size_t> url_choices_;  // The index of the URL in use, by peer name.
   absl::Duration reported_ = context_.runtime.Uptime();
   absl::Status reported_contradiction_;
-  Forgotten forgotten_;  // The callback of Forget, while the marker is being written.
+  Forgotten forgotten_;  // The callback of Forget, while the bootstrap marker is being written.
 };
 
 }  // namespace kv

@@ -1,5 +1,5 @@
-// What the parts of a node share: the member's identity, the runtime, the node's loop, the logger,
-// and the status that operators see.
+// NodeContext holds what all components of a node share: the member options, the runtime, the
+// node's loop, the logger and the status reported to operators.
 #pragma once
 
 #include <atomic>
@@ -35,7 +35,7 @@ namespace kv {
 struct MemberOptions {
   std::string name = "default";
   std::vector<std::string> peer_urls;  // Advertised to the other members.
-  // `peer_urls` were defaulted to the host name or to localhost, and replace no published URLs.
+  // True if `peer_urls` defaulted to the host name or localhost. Published URLs take precedence.
   bool peer_urls_are_guessed = false;
   std::vector<std::string> client_urls;  // Advertised to clients.
   std::string version;                   // The release of this build.
@@ -56,9 +56,9 @@ struct MemberOptions {
 // The membership of a process, as an operator sees it.
 struct MembershipStatus {
   cluster::State state = cluster::State::kBlank;
-  // Why the process does not serve clients. For a halted process, the error that halted it.
+  // Why the process is not serving clients yet, or the error that halted it.
   std::vector<std::string> waits;
-  std::vector<std::string> warnings;  // Problems to fix, although the process serves.
+  std::vector<std::string> warnings;  // Problems that don't prevent serving.
   kvd::v1::DiskHealth disk;
 };
 
@@ -84,13 +84,13 @@ class NodeContext {
 
   NodePhase phase() const { return phase_; }                     // Thread-safe.
   bool active() const { return phase_ <= NodePhase::kRunning; }  // Whether new work may start.
-  // The only function that changes the phase. A node that stops stays in that phase.
+  // Moves to the phase `next`. kStopping is final, so later calls have no effect.
   void Enter(NodePhase next) {
     if (phase_ == NodePhase::kStopping) return;
     KV_CHECK(next >= phase_ || (phase_ == NodePhase::kHalted && next == NodePhase::kStarting));
     phase_ = next;
   }
-  // Ends the process after a disk error. Thread-safe.
+  // Terminates the process after a disk error. Thread-safe.
   void Fail(const absl::Status& error) const {
     if (IsOutOfDiskSpace(error)) return process.DiskFull(Message(error));
     process.Fatal(Message(error));
@@ -103,9 +103,9 @@ class NodeContext {
     });
   }
 
-  // A coroutine that awaits only callbacks on the loop stays there, so it may use the node's state.
-  // Its variables must be plain values, because any thread may destroy it, even after the node.
-  // Sleep is like After, and destroys the coroutine if it doesn't resume it.
+  // Coroutine helpers. A coroutine that awaits only these stays on the loop, so it may use the
+  // node's state. Its locals must be plain values, because any thread may destroy it, even after
+  // the node is gone. Sleep works like After, and destroys the coroutine if it can't resume it.
   auto Sleep(absl::Duration delay, NodePhase last = NodePhase::kRunning) {
     return Await<bool>(
         [=, this](auto done) { After(delay, std::bind_front(std::move(done), true), last); });

@@ -150,7 +150,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
                     "--initial-advertise-peer-urls is not set: peer-urls={}",
                     fmt::join(peer_urls_, ",")));
   }
-  // A founder's log records no members until they change or the log is compacted.
+  // An initial member's log has no member list until a membership change or a log compaction.
   const bool only_initial_members = facts.members.records.empty() && identity_.record;
   UpdateReplacedUrls(config_, peer_urls_,
                      only_initial_members
@@ -237,7 +237,7 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const raft::Members members =
       identity_.record ? InitialConfiguration(*identity_.record, config_.discovery.has_value())
                        : joined.value_or(raft::Members());
-  // A disk with a backup joins only a cluster that began with the same one.
+  // A node with a backup only joins a cluster restored from the same backup, so drop its copy.
   if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
                    FindRestore(env_, storage_.data_dir));
@@ -306,7 +306,7 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
   cluster::Ancestors ancestors;
   if (before && identity_.supersedes != 0) {
-    // Members that join later survey the ancestor's addresses, and don't know the replaced ones.
+    // Later members poll the ancestor's addresses without knowing which ones were replaced.
     *ancestors.add_clusters() =
         cluster::MakeAncestor(restore->options.cluster_id, snapshot.manifest.position,
                               WithoutUrls(*before, identity_.replaced_urls));
@@ -371,7 +371,7 @@ KvMachineOptions DataDirectory::MachineOptions() {
       .corrupt_dir = Path(kCorruptFiles)};
 }
 
-// Damage.
+// Corruption.
 
 void DataDirectory::LoadHistory(const repair::History& stored) {
   using Kind = StateCorruption::Kind;
@@ -381,7 +381,7 @@ void DataDirectory::LoadHistory(const repair::History& stored) {
     context_.Warn("damaged disk, found before this start: " +
                   (log_corrupt() ? history_.log_corruption : history_.state_corruption).text);
   }
-  // An I/O error may have passed. If not, the next read of that file reports it again.
+  // An I/O error may have cleared. If not, the next read of that file reports it again.
   if (history_.state_corruption.transient()) return OnStateCorruption();
   if (history_.state_corruption.empty()) return;
   had_state_corruption_ = true;
@@ -409,7 +409,7 @@ void DataDirectory::UpdateHistory(repair::History next) {
 }
 
 void DataDirectory::WriteHistory() {
-  // A halted start finds the damage again. Only `suspect` must be stored, or it would expire.
+  // A halted node finds the corruption again at startup. Only `suspect` would expire unless stored.
   if (halted_ && !history_.suspect) return;
   const absl::Status written = history_.Write(env_, Path(kHistoryFile));
   if (!written.ok()) context_.Warn(Message(written));
@@ -417,7 +417,7 @@ void DataDirectory::WriteHistory() {
 
 void DataDirectory::ConfirmCorruption() {
   corruption_confirmed_ = true;
-  // kvd may now advise deleting the history, and 0.3.0 kept no other record of the divergence.
+  // kvd may now advise deleting this file, which is 0.3.0's only record of the divergence.
   if (history_.diverged) WriteHistory();
 }
 
@@ -455,7 +455,7 @@ void DataDirectory::ForgetCorruption() {
 }
 
 bool DataDirectory::CheckSmallFiles() {
-  // Report damage only if two checks agree, because a snapshot may be replacing the state.
+  // Report corruption only if two checks agree, because a snapshot may be replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
     state_corruption_->Report(StateCorruption::Kind::kFiles, DiskErrorReport::Of(state));

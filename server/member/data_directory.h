@@ -1,16 +1,17 @@
-// DataDirectory is the disk of a node. It holds the lock, owns the identity, creates and opens log
-// and state, and records the end of the disk's member. Its functions block on the disk, and run on
-// the node's loop. It decides nothing: start_plan.h does.
+// DataDirectory manages a node's files. It holds the directory lock, stores the identity, creates
+// and opens the log and the state, and records when the member is retired. The startup decisions
+// are in start_plan.h. All functions run on the node's loop and may block on disk I/O.
 //
 //   <data>/LOCK        held while the process lives
-//   <data>/identity    who this disk is (server/member/cluster/identity.h)
+//   <data>/identity    the member and cluster IDs (server/member/cluster/identity.h)
 //   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
-//   <data>/restore/    a backup with which this disk founds a cluster (storage/snapshot/restore.h)
-//   <data>/removed-*/  data of the disk's former member, until the new one votes
-//   <data>/superseded-*/  data of a cluster that was given up; only an operator deletes it
-//   <data>/repairs     the disk's damage and its last repairs (server/member/repair/history.h)
-//   <data>/damaged/    the files that the last repair has replaced, while there is space
-//   <data>/refused-orders  the values of --force-new-cluster that must never act
+//   <data>/restore/    a backup to bootstrap a cluster from
+//   (storage/snapshot/restore.h) <data>/removed-*/  data of the disk's former member, until the new
+//   one votes <data>/superseded-*/  data of a cluster that was given up; only an operator deletes
+//   it <data>/repairs     corruption findings and recent repairs (repair::RepairRecord)
+//   (server/member/repair/history.h) <data>/damaged/    the files that the last repair has
+//   replaced, while there is space <data>/refused-orders  --force-new-cluster values that must
+//   never take effect
 #pragma once
 
 #include <functional>
@@ -41,48 +42,48 @@ class DataDirectory {
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
 
-  // Creates the directory if it is missing. A directory of etcd becomes a backup in restore/.
+  // Creates the directory if it is missing. Converts an etcd data directory to a backup in
+  // restore/.
   absl::Status Create();
   // Returns false if another process holds the lock. Creates nothing but the empty file LOCK.
   absl::StatusOr<bool> TryLock();
   bool locked() const { return lock_ != nullptr; }
-  // Takes over the facts. Unless the plan refuses or halts, it also counts this start. Confirmed
-  // damage makes identity() STALE, but only in memory, so the files can still come back.
+  // Initializes this object from `facts`, and counts this start unless the plan is to exit or halt.
+  // Confirmed corruption makes identity() STALE only in memory, in case the files become readable.
   absl::Status Load(const DiskFacts& facts, const StartPlan& plan);
-  // Puts a backup into restore/: that of this cluster, or that of --restore-from if the id is 0.
-  // Returns false while it waits for kvctl to do so.
+  // Downloads the backup of `cluster_id` into restore/, or the --restore-from backup if the ID is
+  // 0. Returns false while waiting for kvctl to put the backup there.
   absl::StatusOr<bool> StageBackup(const RestoreSettings& restore, uint64_t cluster_id);
-  // Creates the log and the state. A disk that has joined needs the members that admitted it.
+  // Creates the log and the state. `joined` is the member list from the join response, if any.
   absl::Status CreateData(const std::optional<raft::Members>& joined);
-  // Opens the log and the state. With kReadOnly, a damaged log yields its remaining entries.
+  // Opens the log and the state. With kReadOnly, a corrupt log yields its surviving entries.
   enum class LogAccess { kWrite, kReadOnly };
   absl::StatusOr<MemberData> Open(LogAccess access);
-  // Applies the committed log, so that Describe knows the revision. The replica must not run.
+  // Applies the committed entries so that Describe knows the revision. The replica must be stopped.
   absl::Status ReplayLog();
-  // Records that this value of --force-new-cluster must never act.
+  // Durably records that this --force-new-cluster value must never take effect.
   absl::Status RefuseOrder(const std::string& order);
 
   const cluster::Identity& identity() const { return identity_; }
   // Stores the identity durably. After an error, identity() is unchanged.
   absl::Status Write(cluster::Identity identity);
   const std::vector<std::string>& peer_urls() const { return peer_urls_; }
-  const std::string& backup() const { return backup_; }  // See Founder::backup. Load sets it.
-  // Adds the damage flags and `superseded_by` to `status`. If `status.holds` is empty, also fills
-  // in the summary of log and state from when they were opened.
+  const std::string& backup() const { return backup_; }  // See InitialMember::backup.
+  // Adds the corruption flags and `superseded_by` to `status`. If `status` has no log summary yet,
+  // also adds the summary taken when the log and the state were opened.
   void Describe(cluster::NodeStatus& status) const;
   const StorageOptions& storage() const { return storage_; }
   std::string Path(std::string_view name) const { return storage_.Path(name); }
 
   const repair::History& history() const { return history_; }
-  bool log_corrupt() const { return !history_.log_corruption.empty(); }  // Or a damaged identity.
-  // Whether the findings of history() were read again after a pause. Each change resets it.
+  bool log_corrupt() const { return !history_.log_corruption.empty(); }  // Includes the identity.
+  // Whether a recheck has confirmed the findings in history(). Reset whenever they change.
   bool corruption_confirmed() const { return corruption_confirmed_; }
   void ConfirmCorruption();
-  bool had_state_corruption() const {
-    return had_state_corruption_;
-  }  // An earlier process found some.
+  // Whether an earlier process found corruption in the state.
+  bool had_state_corruption() const { return had_state_corruption_; }
   StateCorruption& state_corruption() { return *state_corruption_; }
-  // Checks the files STATE, identity and FLOOR, and records any damage. Returns true if identity
+  // Checks the STATE, identity and FLOOR files and records any corruption. Returns true if identity
   // and FLOOR are intact.
   bool CheckSmallFiles();
   repair::Recheck& recheck() { return recheck_; }
@@ -94,13 +95,13 @@ class DataDirectory {
   void EndAsCorrupt();
   void EndAsStale(std::string_view evidence);
 
-  // Records that the member's cluster was given up for cluster `by`. An error ends the process.
+  // Records that cluster `by` has superseded this member's cluster. A write error is fatal.
   void SetSupersededBy(uint64_t by);
-  // Makes the disk STALE, so that it can join the successor. Call it after SetSupersededBy. Returns
-  // the message with which the process must exit.
+  // Marks the directory STALE so that the node can join the successor cluster. Call it after
+  // SetSupersededBy. Returns the message with which the process must exit.
   std::string GiveUpForSuccessor();
 
-  // Moves the data of the disk's former member aside, and makes this a blank disk.
+  // Moves the former member's data aside, so that the directory counts as empty.
   absl::Status MakeBlank();
   // Deletes the removed-* directories in the background. Call it once this member is a voter.
   void RemoveOldCopies();
@@ -109,7 +110,7 @@ class DataDirectory {
   void LoadHistory(const repair::History& stored);
   void UpdateHistory(repair::History next);
   void WriteHistory();
-  void ForgetCorruption();  // Call it when the disk gets new files.
+  void ForgetCorruption();  // Call it when the files have been replaced.
   void OnStateCorruption();
   void OnLogCorruption(const absl::Status& corruption);
   absl::Status CreateState(Position at, raft::Members members,
@@ -118,7 +119,7 @@ class DataDirectory {
   KvMachineOptions MachineOptions();
   void EndAs(cluster::State state, std::string message);
   bool RecordEnd(cluster::State state, std::string& message);
-  std::string AsidePath() const;  // Where the data of this member goes when the disk becomes blank.
+  std::string AsidePath() const;  // Where MakeBlank moves this member's data.
   std::string NewUuid();
 
   NodeContext& context_;
@@ -138,7 +139,7 @@ class DataDirectory {
   std::vector<std::string> refused_orders_;
   bool corruption_confirmed_ = false;
   bool had_state_corruption_ = false;
-  bool halted_ = false;      // The plan of the last Load changes no data.
+  bool halted_ = false;      // The plan passed to Load forbids changing data.
   bool unreadable_ = false;  // See StartPlan.
   std::optional<cluster::Holding> holding_;
   cluster::Ancestors ancestors_;

@@ -13,7 +13,7 @@
 namespace kv {
 namespace {
 
-// Returns the entries of a damaged log if it contains the last applied position, otherwise none.
+// Returns the entries of a corrupt log if it contains the last applied position, otherwise none.
 raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
   const Position applied = machine.applied();
   if (!log.Holds(applied)) {
@@ -90,7 +90,7 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, storage.Path("member")));
   const auto version = StateDirectory::ReadClusterVersion(env, storage.Path("member"));
-  if (!IsCorruption(version.status())) {  // Opening the state reports the damage.
+  if (!IsCorruption(version.status())) {  // Opening the state reports the corruption.
     ASSIGN_OR_RETURN(facts.cluster_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
@@ -104,13 +104,13 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
   ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, storage.Path(kHistoryFile)));
   const auto orders = ReadRecord(env, storage.Path(kRefusedOrdersFile), kRefusedOrdersKind);
-  // Wait, because the next refusal would overwrite the orders in the file.
+  // Fail and retry, because the next write would overwrite the requests recorded in this file.
   if (force.cluster_id != 0 && IsTransientDiskError(orders.status())) {
     return Annotate(orders.status(),
                     "{}; if only this file stays unreadable, remove --force-new-cluster",
                     Message(orders.status()));
   }
-  // A damaged file may have named the present order.
+  // A corrupt file may have listed the current request, so assume that it did.
   const std::string lines = orders.ok() ? orders->value_or(Record()).body : force.order;
   facts.refused_orders = absl::StrSplit(lines, '\n', absl::SkipEmpty());
   return absl::OkStatus();
@@ -172,7 +172,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
     data.stored.entries = std::move(contents.entries);
     return data;
   }
-  // Check only founders, because a member that joined may have stopped while replaying
+  // Check only initial members, because a member that joined later may have stopped while replaying
   // configurations from before it was added.
   const MemberId id = identity.member_id;
   const raft::Members members = (*machine)->members();

@@ -1,5 +1,5 @@
-// DiskFacts are all that a start knows about its data directory. Inspect reads them, and changes no
-// byte. start_plan.h decides what follows from them. The functions block on the disk.
+// DiskFacts describes the contents of a data directory at startup. Inspect collects the facts
+// without modifying any file, and start_plan.h decides what to do. All functions block on disk I/O.
 #pragma once
 
 #include <cstddef>
@@ -43,37 +43,37 @@ struct StorageOptions {
 
   OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
   std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
-  bool disk_was_full = false;  // A full disk has ended the last process, so wait for free space.
+  bool disk_was_full = false;  // The last process exited on a full disk, so wait for space.
 
   std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
-  // Returns the directory that the operator has named with --data-dir.
+  // Returns the directory that was passed as --data-dir.
   const std::string& given_dir() const { return etcd ? etcd->path() : data_dir; }
 };
 
-// Whether an error of opening a file or a database means that data is gone or unreadable.
+// Whether an error from opening a file or database means that data is missing or unreadable.
 inline bool IsCorruption(const absl::Status& error) {
   return absl::IsDataLoss(error) || absl::IsNotFound(error);
 }
 
 // The open log and state of a member.
 struct MemberData {
-  absl::Status log_error;    // After damage, `stored` has the entries that remain.
+  absl::Status log_error;    // If set, `stored` has only the surviving entries.
   absl::Status state_error;  // After an error, `machine` is a placeholder or null.
   std::unique_ptr<LogStore> log;
   std::unique_ptr<LogWatermark> watermark;
   raft::StoredState stored;
   std::unique_ptr<KvMachine> machine;
-  cluster::Unconfirmed unconfirmed{};  // Only a single voter has any.
+  cluster::Unconfirmed unconfirmed{};  // Empty unless this member is the sole voter.
 
   cluster::Holding Summary() const;  // `machine` must be set.
 };
 
-// Opens the log and its floor into `data`, and reads the log into `contents`. If only the floor
-// fails, `data.log` and `contents` are still set. `state` names the disk and the directory.
+// Opens the log and its watermark into `data`, and reads the log into `contents`. If only the
+// watermark fails, `data.log` and `contents` are still set. `state` supplies the Env and the path.
 absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,
                      const KvMachineOptions& state, MemberData& data, LogStore::Contents& contents);
-// Opens the log and the state, and checks that they fit together. Unless `state` is read-only, a
-// placeholder stands in for a damaged state beside a sound log.
+// Opens the log and the state, and checks that they are consistent. If only the state is corrupt,
+// an empty placeholder stands in for it, unless `state` is read-only.
 MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
                           const KvMachineOptions& state);
 KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
@@ -81,26 +81,26 @@ KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
 
 struct DiskFacts {
   absl::Status error;         // If this is set, the other facts are incomplete.
-  bool of_etcd = false;       // The directory has data of etcd that is not converted yet.
+  bool of_etcd = false;       // The directory holds etcd data that is not converted yet.
   bool lacks_layout = false;  // The etcd layout is wanted, but is missing or incomplete.
-  bool has_member = false;    // member/ exists. Only this says whether there is a member here.
+  bool has_member = false;    // member/ exists, which is the only test for a member's data.
   bool moved_aside = false;   // removed-<id>/ has the data of the identity's member.
   std::optional<uint32_t> cluster_version;  // Of the state, or else of the restored backup.
 
-  // A new disk is BLANK, and has no uuid. A lost identity is a MEMBER with the ids of the log.
+  // An empty directory is BLANK with no UUID. A lost identity reads as MEMBER with the log's IDs.
   cluster::Identity identity;
   absl::Status identity_error;
   repair::History history;
   std::vector<std::string> refused_orders;  // See cluster::ForceOptions::order.
 
-  std::optional<RestoreOptions> restore;  // The backup in restore/, if it is sound.
-  // Set if kvd has chosen that backup by itself: the members that its cluster had at the end.
+  std::optional<RestoreOptions> restore;  // The backup in restore/, if it is intact.
+  // Set if kvd chose that backup automatically: the last member list of the backed-up cluster.
   std::optional<raft::Members> automatic_restore;
   std::string restored_from;  // The value of --restore-from, if kvd has fetched the backup for it.
   absl::Status restore_error;
   bool restore_interrupted = false;  // restore.part/ exists.
 
-  // The remaining facts exist only for an initialized MEMBER or STALE disk.
+  // The remaining fields are set only for an initialized MEMBER or STALE directory.
   absl::Status log_error;
   absl::Status state_error;
   std::optional<cluster::Holding> holds;  // Not set if the state cannot be opened.
@@ -114,7 +114,7 @@ struct DiskFacts {
   }
 };
 
-// Also compares a restored backup with its checksums, which reads all its bytes.
+// Collects the facts. This can be slow, because it verifies all checksums of a backup in restore/.
 DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageOptions& storage,
                   const cluster::ForceOptions& force);
 

@@ -47,8 +47,8 @@ PeerCompletion DecodeFor(Membership::Answered done) {
       absl::UnavailableError("the member is stopping")};
 }
 
-// Tells a single voter where this learner runs. The voter may be ignoring it because it has moved
-// while it was unconfirmed, or because the voter's disk is a copy from before it joined.
+// Sends this learner's address to the sole voter. The voter may not know it, because the learner
+// moved while unconfirmed or because the voter's disk was copied before the learner joined.
 void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
                       const raft::Members& members) {
   const MemberRecord voter = RecordOf(members, members.voters.front()).value_or(MemberRecord());
@@ -182,19 +182,19 @@ void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
   AskUnconfirmed();
 }
 
-// Asks at the recorded and the listed addresses until no member is unconfirmed.
+// Polls the recorded and the configured addresses until every member is confirmed.
 void Membership::AskUnconfirmed() {
   if (unconfirmed_.members.empty()) return;
   SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
             std::bind_front(&Membership::OnUnconfirmedStatus, this));
 }
 
-// Asks the process that has introduced itself with `request`.
+// Requests the status of the peer that introduced itself with `request`.
 void Membership::AskCaller(const std::string& request) {
   const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
   if (!hello.ok() || hello->self().peer_urls().empty() || open_callers_ >= kOpenCallersMax) return;
   ++open_callers_;
-  // One random URL limits the calls that a stranger can cause. A learner calls again.
+  // Try only one random URL, to limit the calls that an attacker can trigger. Learners retry.
   const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
   const cluster::ListedMember who{.name = hello->self().name(),
                                   .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
@@ -204,7 +204,7 @@ void Membership::AskCaller(const std::string& request) {
   });
 }
 
-// The caller chose the address, so its answer stops this member only if the settings list it.
+// The caller chose the address, so its response can stop this member only if it is configured.
 void Membership::OnCallerStatus(const Seen& seen) {
   const std::string evidence = FindEvidence(seen);
   if (evidence.empty()) return;
@@ -237,8 +237,8 @@ void Membership::OnUnconfirmedStatus(const Seen& seen) {
   context_.After(kMembershipTick, [this] { AskUnconfirmed(); });
 }
 
-// Returns why the answers show that this disk is an old copy. If they don't, returns nothing and
-// resumes replication to the members that have confirmed the disk.
+// Returns the evidence in `seen` that this data directory is an old copy. If there is none, returns
+// an empty string and resumes replication to the members that have confirmed the data.
 std::string Membership::FindEvidence(const Seen& seen) {
   if (!context_.active()) return {};
   // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
@@ -299,8 +299,8 @@ void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
   });
 }
 
-// Releases the stop permit that this member got before its restart. First does a linearizable read,
-// to make sure that the member has caught up.
+// Releases the restart lock that this member acquired before it restarted, after a linearizable
+// read has shown that the member has caught up.
 void Membership::ReturnOwnPermit() {
   const std::optional<StopPermit> permit = HeldPermit(*machine_.store().maintenance());
   if (!permit || permit->member_id() != replica_.id() ||

@@ -1,7 +1,7 @@
-// Membership looks after the place of a running member in its cluster. It publishes the member's
-// name, addresses and voter limit, reads and writes the marker, asks the leader before the process
-// stops, and ends the process when the member was removed. It owns the leader's side
-// (membership_leader.h).
+// Membership maintains a running member's registration in its cluster. It publishes the member's
+// name, URLs and voter limit, keeps the bootstrap marker up to date, acquires the restart lock
+// before a shutdown, and exits the process once the member has been removed. It also owns the
+// leader-side logic (membership_leader.h).
 //
 // It runs on the node's loop. AskPermit is thread-safe; it calls `done` once, on that loop or
 // when the loop stops.
@@ -27,18 +27,19 @@ class Membership {
   Membership(NodeContext& context, const MembershipOptions& options, DataDirectory& disk,
              Replica& replica, KvMachine& machine, const cluster::NodeStatus& self);
 
-  // Calls `formed` with OK when clients may be served (server/member/cluster/marker_protocol.h), or
-  // with FAILED_PRECONDITION if the marker names another cluster. Calls `superseded` with the id of
-  // a cluster that has replaced this member's cluster.
+  // Calls `formed` with OK once clients may be served (server/member/cluster/marker_protocol.h), or
+  // with FAILED_PRECONDITION if the bootstrap marker names another cluster. Calls `superseded` with
+  // the new cluster's ID if this member's cluster has been replaced.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
-  // Keeps asking the members that did not answer when this single voter started, and ends their
-  // quarantine as they do. Ends the process if one of them proves that the disk was an old copy.
+  // Polls the members that were unreachable when this sole voter started, and lifts the quarantine
+  // of each one that responds. Exits if a response proves that this data directory is an old copy.
   void Confirm(cluster::Unconfirmed unconfirmed);
 
-  // Gets FAILED_PRECONDITION if the leader refuses for now, and another error if none responds.
+  // Gets FAILED_PRECONDITION if the leader rejects the request for now, or another error if no
+  // leader responds.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
-  // Asks for the permit to stop this process. With kLeave, it succeeds once the member is removed.
+  // Requests the restart lock. With kLeave, it succeeds once the member has been removed.
   void AskPermit(cluster::PermitReason reason, Answered done);
 
  private:
@@ -64,7 +65,7 @@ class Membership {
   KvMachine& machine_;
   MembershipLeader leader_;
   kvd::internal::MemberRequest request_;  // Identifies this process in its requests.
-  raft::Members last_members_;            // What ReuseAddresses saw last.
+  raft::Members last_members_;            // The member list at the last call of ReuseAddresses.
   bool publishing_ = false;
   bool returning_permit_ = false;
   bool removed_ = false;  // Another member has reported the removal.
@@ -72,7 +73,7 @@ class Membership {
   absl::Duration asked_at_;
   LogLimit leaderless_log_limit_;
   cluster::Unconfirmed unconfirmed_;
-  int open_callers_ = 0;  // The callers that have not answered yet.
+  int open_callers_ = 0;  // Status requests to callers that are still in flight.
   LogLimit quarantine_log_limit_;
   std::optional<cluster::MarkerProtocol> marker_protocol_;  // Empty if there is no marker.
   std::function<void(absl::Status)> formed_;

@@ -99,7 +99,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   const Seen seen = co_await Await<Seen>(
       [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
-  // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
+  // A corrupt leader rejects joins, because a stale node would drop its data and get no snapshot.
   if (machine_.health() != raft::Health::kHealthy)
     co_return cluster::RetryJoin("the leader's data is damaged");
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),

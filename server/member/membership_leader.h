@@ -1,6 +1,6 @@
-// MembershipLeader is the leader's side of membership. It admits disks, changes the members, grants
-// permits to stop, and records what the members have acknowledged. The decisions are those of
-// server/member/cluster: admission.h, reconciler.h and permits.h.
+// MembershipLeader handles membership on the leader: it serves join requests, proposes membership
+// changes, grants the restart lock and records each member's acknowledged log index. It does only
+// the I/O; the decisions are made by the pure code in server/member/cluster.
 //
 // Every member has one, on the node's loop. On a follower it only forwards requests to the leader.
 #pragma once
@@ -24,7 +24,7 @@ namespace kv {
 
 struct MembershipOptions {
   cluster::ReconcilerOptions reconciler;
-  bool count_decides = true;  // If false, the desired count is used only for founding.
+  bool count_decides = true;  // If false, the desired count applies only to bootstrap.
   absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
 };
 
@@ -39,16 +39,16 @@ class MembershipLeader {
         machine_(machine),
         self_(std::move(self)) {}
 
-  // Serves the calls of server/member/cluster/join.h from now on, but admits disks only once
-  // `is_formed`.
+  // Starts serving the RPCs in server/member/cluster/join.h. Join requests are accepted only once
+  // `is_formed` returns true.
   void Start(std::function<bool()> is_formed);
   void Tick();  // Call it about once a second.
-  // Makes a call to the leader, which may be this member.
+  // Sends an RPC to the leader, which may be this member.
   void Ask(const char* method, std::string request, absl::Duration timeout, PeerCompletion caller);
 
  private:
   using MemberRequest = kvd::internal::MemberRequest;
-  // What this member knows as the leader of one term.
+  // Leader state, which is valid for one term.
   struct Leadership {
     Term term = 0;
     cluster::Reconciler reconciler;

@@ -21,8 +21,8 @@ constexpr absl::Duration kFinishTasksMax = absl::Seconds(2);
 constexpr absl::Duration kSuccessorPoll = absl::Seconds(2);
 constexpr absl::Duration kResponseTime = absl::Seconds(1);
 
-// Returns the version that the cluster can have whether or not all members are connected: the
-// newest one that its founders support. A member that joined later doesn't know the founders.
+// Returns the cluster version that is safe even if some members are unreachable: the newest one
+// that all initial members support. A member that joined later doesn't know the initial members.
 uint32_t BootstrapVersion(const cluster::Identity& identity, uint32_t own) {
   if (!identity.record) return kMinClusterVersion;
   uint32_t version = own;
@@ -202,10 +202,10 @@ void Node::OnSuperseded(uint64_t by) {
   context_.process.OnSuperseded();
 }
 
-// Runs instead of the replica after the cluster was given up. If the successor has all writes of
-// the log (`base` and `entries`), makes the disk STALE and ends the process. Otherwise the history
-// has forked (server/member/cluster/fork.h), and the member waits for an operator. The disk records
-// that, so a restart changes nothing.
+// Runs in place of the replica once the cluster is superseded. If the successor has every write in
+// the log (`base` and `entries`), marks the directory STALE and exits. Otherwise the clusters have
+// forked (server/member/cluster/fork.h), and the member waits for an operator, even across
+// restarts.
 Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
   superseded_ = true;
   const uint64_t cluster_id = identity().cluster_id;
@@ -284,7 +284,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   auto close = [this, stopped = std::move(stopped)]() mutable {
-    // Flush the state, because the next start may find the log damaged.
+    // Flush the state, because the next start may find the log corrupt.
     if (machine_) machine_->Flush().IgnoreError();
     startup_.Close();
     std::move(stopped)();
@@ -323,7 +323,7 @@ void Node::DescribeTasks(kvd::v1::MemberStatus& status) const {
 
 bool Node::TasksKeepEntriesThrough(Index index) {
   bool keeps = false;
-  // Ask every task, because the question also tells it to keep later entries apart.
+  // Don't short-circuit: the call also tells each task to store later entries separately.
   for (const auto& task : tasks_) keeps |= task->KeepsEntriesThrough(index);
   return keeps;
 }

@@ -1,18 +1,18 @@
-// Node is one member without its client port. Production runs one; tests and the simulation run
-// several in one thread. It owns the replica and the state machine, and these parts:
+// Node is a complete cluster member except for the client port. A kvd process runs one node, while
+// tests and the simulation run several in one thread. It owns the replica, the state machine and:
 //
-//   DataDirectory  the disk: lock, identity, log and state
-//   Startup        everything before the replica runs, founding, joining and recovery included
-//   Membership     the member's place in its cluster, and the leader's changes of the members
-//   WatchPeers     the other processes: their new addresses, and other clusters among them
+//   DataDirectory  the lock, identity, log and state
+//   Startup        bootstrap, join and disaster recovery, before the replica runs
+//   Membership     this member's registration and, on the leader, membership changes
+//   WatchPeers     detects peers that have moved or belong to another cluster
 //   Probation      stops a new cluster of one that another cluster counts as its member
-//   SelfRepair     finds and reports damage on the disk
+//   SelfRepair     finds and reports corruption on the disk
 //   BackgroundTask optional work that the owner adds, such as the continuous backup
 //
-// It starts no thread, opens no socket and reads no clock except through Runtime and Network. Start
-// returns at once and works on the node's own loop. An error has the reason and the next step, and
-// changes nothing that a later start depends on. server/member/cluster/README.md follows a disk's
-// path.
+// A node uses threads, sockets and clocks only through Runtime and Network. Start returns
+// immediately and continues on the node's loop. A startup error states the cause and what to do
+// next, and changes nothing that a later start depends on. See server/member/cluster/README.md for
+// the life cycle of a data directory.
 #pragma once
 
 #include <cstdint>
@@ -50,7 +50,7 @@ struct NodeConfig : StartOptions {
   LeaseMetrics lease_metrics;
 };
 
-// The command that sets the cluster's machine version.
+// Returns the Raft command that raises the cluster version to `version`.
 std::string RaiseClusterVersion(uint32_t version);
 
 class Node {
@@ -64,28 +64,27 @@ class Node {
   Node& operator=(const Node&) = delete;
 
   // Calls `started` once, on the node's loop, unless the node stops first. OK means that replica()
-  // and machine() may be used, and that the marker, if there is one, has confirmed the cluster.
-  // It is not called while the node is halted (see membership_status()).
+  // and machine() may be used and that the bootstrap marker, if any, matches this cluster. The
+  // callback is not called while the node is halted (see membership_status()).
   void Start(absl::AnyInvocable<void(absl::Status) &&> started);
   // Call it instead of Start to tell operators why the node does not start.
   void ReportHalted(std::string reason) {
     context_.Report(cluster::State::kHalted, {std::move(reason)});
   }
 
-  // Calls `done` on the node's loop when the state has the cluster's data, with all entries that
-  // the disk records as committed. Clients must wait for that, because a disk that has joined
-  // begins without keys and users. A state that is unreadable or has diverged waits for its repair,
-  // but a stalled state is served as it is. Call it from any thread after the start. If the node
-  // stops first, `done` is not called.
+  // Calls `done` on the node's loop once the state holds the cluster's data, including all entries
+  // recorded on disk as committed. Clients must wait for this, because a newly joined member has no
+  // keys or users. An unreadable or diverged state must be repaired first, but a stalled state is
+  // served as is. Thread-safe after startup. `done` is not called if the node stops first.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
-  // Lets the background tasks finish, transfers leadership, waits at most `drain` for requests in
-  // flight, writes the floor, and calls `stopped` on the node's loop. Call it once, from any
-  // thread.
+  // Shuts down gracefully: lets the background tasks finish, transfers leadership, waits up to
+  // `drain` for requests in flight, writes the log watermark, and calls `stopped` on the node's
+  // loop. Call it once, from any thread.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
-  // Asks the leader for the permit to stop, or to remove this member. If `done` gets OK, the
-  // process may exit. Otherwise ask again. Thread-safe once Start has succeeded.
+  // Asks the leader for the restart lock, or to remove this member. The process may exit if `done`
+  // gets OK, and should retry otherwise. Thread-safe once Start has succeeded.
   void AskPermit(cluster::PermitReason reason, Membership::Answered done) {
     membership_->AskPermit(reason, std::move(done));
   }
@@ -97,19 +96,19 @@ class Node {
   KvBackend& backend() { return machine_->backend(); }
   LeaseManager& leases() { return *leases_; }
   const cluster::Identity& identity() const { return disk_.identity(); }
-  // These two ask all background tasks (see BackgroundTask). Thread-safe.
+  // These two forward to every BackgroundTask. Thread-safe.
   void DescribeTasks(kvd::v1::MemberStatus& status) const;
   bool TasksKeepEntriesThrough(Index index);
 
   // Thread-safe. May be called before Start.
   MembershipStatus membership_status() const { return context_.status(); }
-  // `done` runs on the node's loop, or never if the node is destroyed before.
+  // `done` runs on the node's loop, unless the node is destroyed first.
   void ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done);
-  // Asks all known processes for their status, and then reads the backup for at most
-  // `backup_timeout`. This process comes first in the result. `done` runs on the node's loop.
+  // Collects the status of all known peers, with this node first, and then spends up to
+  // `backup_timeout` reading the backup. `done` runs on the node's loop.
   using FactsGathered = absl::AnyInvocable<void(cluster::RecoveryFacts) &&>;
   void GatherFacts(absl::Duration backup_timeout, FactsGathered done);
-  // Gives up a cluster whose disks are all lost, or one side of a fork (`kvctl cluster forget`).
+  // Abandons a cluster that has lost all its disks, or one side of a fork (`kvctl cluster forget`).
   void ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done);
 
  private:
@@ -132,7 +131,7 @@ class Node {
   SelfRepair repair_{context_, config_.repair, disk_, [this] { return startup_.node_status(); }};
   const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(config_.restore, context_);
   absl::AnyInvocable<void(absl::Status) &&> started_;
-  // The next entry to apply, and when a status first showed it in the log.
+  // The index of the next entry to apply, and when a status report first saw it in the log.
   mutable std::pair<Index, absl::Duration> awaited_;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvMachine> machine_;

@@ -34,7 +34,7 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
     if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
     if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
   }
-  // Send an empty status. A member's Hello could halt an unrelated blank disk at an old address.
+  // Send an empty status, since a member's Hello could halt an unrelated node at an old address.
   SurveyPeers(context, cluster::BlankStatus(), rest,
               [seen = std::move(seen), done = std::move(done)](Seen more) mutable {
                 std::ranges::move(more, std::back_inserter(seen));

@@ -1,5 +1,5 @@
-// Finds the other processes of a node's cluster, also those that its Raft log does not know.
-// Everything here runs on the node's loop.
+// Functions that poll a node's peers for their status, including peers that are not in its Raft
+// configuration. Everything here runs on the node's loop.
 #pragma once
 
 #include <cstdint>
@@ -20,18 +20,18 @@ void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
                  const std::vector<cluster::ListedMember>& others, PeersSurveyed done,
                  absl::Duration timeout = absl::Seconds(2));
 
-// Asks for the status of `more`, of the processes that the settings list, and of the present and
-// former members that `self` knows. It then asks the members that the answers name. The result may
-// have a process twice, at two addresses. `done` is called unless the node is destroyed first.
+// Collects the status of `more`, the configured peers, and the current and former members known to
+// `self`, and then of any members named in their responses. A peer with two addresses may appear
+// twice in the result. `done` is called unless the node is destroyed first.
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<cluster::ListedMember> more, PeersSurveyed done);
 inline auto AwaitSurvey(NodeContext& context, const cluster::NodeStatus& self) {
   return Await<Seen>([&](auto done) { SurveyAll(context, self, {}, std::move(done)); });
 }
 
-// Surveys the other processes every few seconds, while the node is active. It tells the replica of
-// members that have moved, and reports forks (server/member/cluster/fork.h). Once the cluster was
-// given up, it returns the id of the successor.
+// Polls the peers every few seconds while the node is active, passes address changes on to the
+// replica, and reports forks (server/member/cluster/fork.h). If this cluster is superseded, returns
+// the successor's cluster ID.
 Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
                           std::function<cluster::NodeStatus()> read_self);
 

@@ -26,8 +26,8 @@ bool IsLocalUrl(const std::string& text) {
   return url.ok() && url->IsLocal();
 }
 
-// Returns the member that has one of `urls`, or else the one that has `name`, or 0. The name
-// proves nothing after a removal: the call may be for a removed member whose successor has it.
+// Returns the member with one of `urls`, or else the member called `name`, or 0. After a removal
+// the name proves nothing, because a replacement member may have reused it.
 MemberId FindClaimedMember(const raft::Members& members, const std::string& name,
                            const std::vector<std::string>& urls) {
   MemberId named = 0;

@@ -1,12 +1,12 @@
-// Probation protects against a member that has lost its disk and whose settings list only itself,
-// like the first member of a kubeadm cluster. Such a member bootstraps an empty cluster, and only
-// its former peers know better.
+// Probation protects against a member that has lost its disk and is configured with only itself,
+// like the first member of a kubeadm cluster. Such a member bootstraps a new, empty cluster, and
+// only its former peers can tell that this is a mistake.
 //
-// A member that has bootstrapped an empty cluster alone is on probation until one process has run
-// for a minute. If another cluster dials it during that time, and the caller confirms at its own
-// address that its member list has this member's name or address, the member records that in its
-// identity and exits. DecideStart then refuses the disk until an operator acts. No call can stop a
-// cluster that has passed its probation or that has had a second member.
+// A new, empty single-member cluster is therefore on probation until it has run for a minute
+// without a restart. If a member of another cluster connects during that time, this member calls it
+// back. If the caller's member list has this member's name or address, this member records the
+// claim in its identity and exits, and DecideStart rejects the directory until an operator steps
+// in. A cluster that has passed probation or has had a second member can't be stopped this way.
 //
 // It runs on the node's loop.
 #pragma once
@@ -21,13 +21,13 @@ namespace kv {
 
 class Probation {
  public:
-  // Calls from `ignored_cluster` don't count, because --force-new-cluster has given it up.
+  // Ignores calls from `ignored_cluster`, which --force-new-cluster has abandoned.
   Probation(NodeContext& context, DataDirectory& disk, const KvMachine& machine,
             uint64_t ignored_cluster)
       : context_(context), disk_(disk), machine_(machine), ignored_cluster_(ignored_cluster) {}
 
   void Start();  // Call it once, when the replica starts.
-  // Whether clients must still wait, so that former peers have the time to call.
+  // Whether clients must still wait, to give former peers time to connect.
   bool DelaysClients() const;
   void OnForeignCall(const LocalIdentity& caller);  // See Network::Handlers::on_foreign_cluster.
 
@@ -41,7 +41,7 @@ class Probation {
   const KvMachine& machine_;
   const uint64_t ignored_cluster_;
   absl::Duration started_;
-  int open_checks_ = 0;  // The callers that have not answered yet.
+  int open_checks_ = 0;  // Status requests to callers that are still in flight.
 };
 
 }  // namespace kv

@@ -11,9 +11,9 @@ namespace kv {
 
 enum class LineLevel { kInfo, kWarn };
 
-// Log, Fatal and DiskFull may be called on any thread, and the others on the node's loop. The
-// functions that end the process may return. The node then sends nothing that other members could
-// rely on.
+// Log, Fatal and DiskFull may be called on any thread; the others are called on the node's loop.
+// The hooks that terminate the process are allowed to return, in which case the node sends nothing
+// more that other members could rely on.
 class ProcessHooks {
  public:
   virtual ~ProcessHooks() = default;
@@ -24,15 +24,15 @@ class ProcessHooks {
   virtual void Fatal(std::string_view message) = 0;
   // Called instead of Fatal when a write has failed because the disk is full.
   virtual void DiskFull(std::string_view message) { Fatal(message); }
-  // The disk has recorded the member's removal, so the process may shut down in an orderly way.
+  // The member's removal is recorded on disk, so the process may shut down gracefully.
   virtual void Removed(std::string_view message) { Fatal(message); }
-  // The process must start again at once, as after a crash.
+  // The process must restart immediately, as if it had crashed.
   virtual void Restart(std::string_view message) { Fatal(message); }
 
   // The data directory is locked and the identity is read, so the process may open its peer port.
   // Called once, before any traffic. An error fails the start.
   virtual absl::Status OnDiskLocked() { return absl::OkStatus(); }
-  // The cluster was given up for another one. The process stays up, but must stop serving clients.
+  // Another cluster has superseded this one. The process stays up but must stop serving clients.
   virtual void OnSuperseded() {}
 };
 

@@ -48,8 +48,8 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
   return restore;
 }
 
-// Makes this disk the only founder of a new cluster. Writing the identity is the commit point: a
-// crash before it changes nothing, and after it the next start finishes the restore.
+// Makes this disk the only initial member of a new cluster. Writing the identity is the commit
+// point: a crash before it changes nothing, and after it the next start finishes the restore.
 absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
                            const cluster::ForceFacts& facts, const RestoreOptions& restore) {
   RETURN_IF_ERROR(FinishRestore(context.env, disk.storage().data_dir, restore));

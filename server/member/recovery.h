@@ -1,6 +1,6 @@
-// Startup steps that handle lost members and outdated disks. Both poll the other processes once a
-// second until a pure function in server/member/cluster decides. They run on the node's loop, and
-// end with CANCELLED or not at all if the node stops first.
+// Startup steps for disaster recovery and for detecting an outdated data directory. Both poll the
+// peers once a second until a pure function in server/member/cluster reaches a decision. They run
+// on the node's loop; if the node stops first, they return CANCELLED or never complete.
 #pragma once
 
 #include "server/member/cluster/force.h"
@@ -10,15 +10,14 @@
 
 namespace kv {
 
-// --force-new-cluster: confirms that the other members are lost and that no newer data exists, and
-// then makes this disk the only founder of a new cluster with the same keys
-// (server/member/cluster/force.h). After OK, the disk has a new identity, unless the cluster was
-// given up before.
+// Implements --force-new-cluster (server/member/cluster/force.h). Confirms that the other members
+// are lost and that no newer data exists, then creates a single-member cluster from this member's
+// keys. On success the directory has a new identity, unless the cluster was already superseded.
 Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& backups,
                        cluster::ForceOptions force, cluster::NodeStatus self);
 
-// Under discovery: confirms that the disk of a cluster's only voter is no old copy
-// (server/member/cluster/lone_voter.h). If it is one, this ends the process and returns an error.
+// With discovery, verifies that a sole voter's data directory is not an old copy
+// (server/member/cluster/lone_voter.h). If it is, terminates the process and returns an error.
 Task<cluster::Unconfirmed> CheckSoleVoter(NodeContext& context, DataDirectory& disk,
                                           cluster::NodeStatus self, cluster::LoneVoter voter);
 

@@ -1,6 +1,6 @@
-// FinalRefusal is the startup error for settings, a release or a user that do not match the data
-// directory. The data is unchanged, and a restart would fail again. So kvd exits with status 2, and
-// systemd does not restart it.
+// A FinalRefusal is a startup error that a restart can't fix, because the settings, the release or
+// the user don't match the data directory. The data is left unchanged, and kvd exits with status 2
+// so that systemd does not restart it.
 #pragma once
 
 #include <string>

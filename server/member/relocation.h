@@ -1,10 +1,10 @@
-// Decides which peer addresses a member must not dial after it has moved. Pure.
+// Pure functions that decide which peer addresses a member must stop dialing after it has moved.
 //
-// Copies of a cluster's disks have the IDs of the originals, and their logs have the originals'
-// addresses. Nothing on a disk tells a move from a copy, so the settings decide: if they give new
-// addresses both to this member and to another one, they replace every recorded address that they
-// don't list. A copy then neither takes a verdict from the originals nor sends them anything. A
-// member that moves alone, or whose list is merely out of date, replaces nothing.
+// A cluster started from copied disks has the original's IDs and addresses. Nothing on disk
+// distinguishes a move from a copy, so the settings decide: if they give new addresses to this
+// member and at least one other, every recorded address that they don't list counts as replaced.
+// This isolates a copy from the original cluster in both directions. Nothing is replaced if a
+// member moves alone or its list is merely out of date.
 #pragma once
 
 #include <string>
@@ -15,7 +15,7 @@
 
 namespace kv {
 
-// The members that the settings list. In a StatefulSet, these are the pods among `members`.
+// Returns the configured peers. In a StatefulSet, these are the pods among `members`.
 std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
                                                const std::vector<cluster::ListedMember>& members);
 

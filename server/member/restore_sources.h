@@ -1,6 +1,6 @@
-// Where a disk without data can get data from, other than its peers: a backup, or a data directory
-// of etcd. Startup decides when to use these sources. server/ops/backup and server/ops/migration
-// implement them, so the member knows neither the formats nor the object stores.
+// The sources, other than its peers, from which an empty node can get data: a backup or an etcd
+// data directory. Startup decides when to use them. They are implemented in server/ops/backup and
+// server/ops/migration, so the member knows nothing about the formats or the object stores.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@ namespace kv {
 
 class NodeContext;
 
-// Finds out how far the backups under --backup-url reach. Use it on the node's loop.
+// Determines which revisions the backups under --backup-url cover. Use it on the node's loop.
 class BackupSurvey {
  public:
   static constexpr absl::Duration kTimeout = absl::Seconds(10);
@@ -44,7 +44,9 @@ class BackupSource {
  public:
   virtual ~BackupSource() = default;
 
-  // Each survey reads independently of the others. `context` must outlive it.
+  // Downloads a backup into `data_dir`, as AddRestore does, and blocks until done. `from` is the
+  // value of --restore-from. If it is empty, the backup of `options.cluster_id` under --backup-url
+  // is used.
   virtual std::unique_ptr<BackupSurvey> NewSurvey(NodeContext& context) const = 0;
   // Fetches a backup into `data_dir`, as AddRestore does, and blocks until it is there. `from` is
   // the value of --restore-from. If it is empty, the backup is that of `options.cluster_id` under
@@ -75,10 +77,11 @@ inline constexpr std::string_view kRestoreFromKvctl = "-";
 // default is to halt, except that pods with neither persistent volumes nor a backup start empty.
 enum class OnTotalLoss { kDefault, kHalt, kRestore };
 
-// When a blank disk restores a backup, and which one.
+// When an empty node restores a backup, and which one.
 struct RestoreSettings {
-  // The snapshot file or backup URL from which a single founder restores under discovery, if any.
-  // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
+  // The snapshot file or backup URL from which a single initial member restores under discovery, if
+  // any. With kRestoreFromKvctl, the initial member waits until kvctl has restored into its data
+  // directory.
   std::string from;
   uint64_t from_cluster_id = 0;  // --restore-cluster-id
   RestoreOptions options;

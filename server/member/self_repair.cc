@@ -55,7 +55,7 @@ void SelfRepair::StartScrubber() {
   scrubber_->Start(OnLoop(context_.handle, ended));
 }
 
-// Periodically looks for missing or damaged files. Each check reports damage as a side effect.
+// Periodically looks for missing or corrupt files. Each check reports corruption as a side effect.
 void SelfRepair::CheckFiles() {
   log_->database().CheckFilesExist().IgnoreError();
   machine_->backend().database()->CheckFilesExist().IgnoreError();
@@ -95,7 +95,8 @@ void SelfRepair::ReadAgain() {
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
   auto done = OnLoop(
       context_.handle, [this, change = changes_, history = disk_.history()](bool log, bool state) {
-        // If a recheck can see this damage, a later one can also see its end.
+        // If a recheck can detect this corruption, a later one can be trusted to see that it is
+        // gone.
         trusts_files_ |=
             !state && !history.state_corruption.empty() && !history.state_corruption.transient();
         const bool is_outdated = change != changes_ || history != disk_.history();
@@ -124,10 +125,10 @@ void SelfRepair::ReadAgain() {
   });
 }
 
-// Returns true if a finding has ended, so that OnChange follows.
+// Withdraws the findings that the recheck has disproved. If it returns true, OnChange will follow.
 bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   using Kind = StateCorruption::Kind;
-  // A log that has lost entries is sound only after it was rewritten from memory.
+  // A log that has lost entries is intact only after it was rewritten from memory.
   const bool has_lost = disk_.corruption_confirmed() && !disk_.history().log_corruption.transient();
   if (log_is_sound && (rewritten_ || !has_lost)) {
     disk_.WithdrawLogCorruption(/*repaired=*/has_lost);
@@ -145,7 +146,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
     StartScrubber();
     return true;
   }
-  // A stalled machine has dropped entries. A start replays them, so it needs a sound log.
+  // A stalled machine has dropped entries. A start replays them, so it needs an intact log.
   if (disk_.log_corrupt() && !log_is_sound) return false;
   COVER("repair.stall_has_passed");
   context_.process.Restart("repair: the state can be read again; kvd restarts");
@@ -157,7 +158,7 @@ void SelfRepair::Confirm() {
   replica_->AllowRepair(!history.state_corruption.empty() && !history.suspect);
   if (disk_.corruption_confirmed()) return;
   disk_.ConfirmCorruption();
-  // Without its directory the flush would stall the state, whose keys can still be exported.
+  // Skip the flush if member/ is gone: it would stall a state whose keys can still be exported.
   if (!FileExists(context_.env, disk_.Path("member")).value_or(true)) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
@@ -171,7 +172,7 @@ void SelfRepair::Survey() {
     if (closed_ || change != changes_) return;
     Decide(std::move(others));
     if (IsRunning()) return disk_.recheck().Schedule([this] { ReadAgain(); });
-    // Until the member runs, it is Startup that schedules the reads.
+    // Until the member is running, Startup schedules the reads.
     context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
       if (!closed_ && change == changes_) Survey();
     });

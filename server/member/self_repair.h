@@ -1,7 +1,6 @@
-// SelfRepair looks for damage on the disk of a node, reports it, and carries out the decisions of
-// server/member/repair. It works from the moment that the disk is loaded, also while the node is
-// halted. It runs on the node's loop. server/member/repair/README.md has the whole path of a
-// repair.
+// SelfRepair detects and reports corruption on a node's disk, and carries out the decisions of
+// server/member/repair, whose README describes the whole process. It runs on the node's loop from
+// the moment the data directory is loaded, even while the node is halted.
 #pragma once
 
 #include <atomic>
@@ -35,7 +34,7 @@ class SelfRepair {
              ReadSelf read_self)
       : context_(context), options_(options), disk_(disk), read_self_(std::move(read_self)) {}
 
-  // Begins to check the files of a running member. The arguments must live until Close.
+  // Starts checking the files of a running member. The arguments must stay valid until Close.
   void Watch(Replica& replica, KvMachine& machine, LogStore& log);
   void OnChange();  // Call it when DataDirectory::history() has changed.
   void Close();
@@ -60,9 +59,9 @@ class SelfRepair {
   KvMachine* machine_ = nullptr;
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
-  std::unique_ptr<Loop> rechecks_;  // Reads the files of a finding again. Null until it is needed.
-  // Whether sound files disprove a finding of wrong bytes in the state. False after they have done
-  // so once, because some damage lies within files whose checksums are right.
+  std::unique_ptr<Loop> rechecks_;  // Rereads suspect files. Created on first use.
+  // Whether valid file checksums are enough to withdraw a finding of corruption in the state. This
+  // is allowed only once, because data may have been corrupted before its file was checksummed.
   bool trusts_files_ = true;
   kvd::v1::DiskHealth health_;
   uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.

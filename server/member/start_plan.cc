@@ -18,7 +18,7 @@ namespace {
 using cluster::State;
 using Step = StartPlan::Step;
 
-// Another start would fail too, so the init system must not try it.
+// For errors that a restart can't fix, so that the init system does not retry.
 StartPlan RefuseForGood(std::string reason) {
   return {.step = Step::kRefuse, .reason = std::move(reason), .exit_status = 2};
 }
@@ -98,7 +98,7 @@ std::string MoveFilesCommand(const std::string& dir, const std::string& aside) {
   return fmt::format("mkdir -m 700 {1} && mv {0}/* {1}", ShellQuoted(dir), ShellQuoted(aside));
 }
 
-// A cluster of one, while the settings name other members (server/member/cluster/README.md).
+// Handling of a single-member cluster whose settings list other members.
 
 // Returns the operator's instructions, with each command on its own indented line.
 std::string HowToKeepOrDiscard(const StartOptions& config, uint64_t cluster_id,
@@ -136,7 +136,8 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
   const cluster::InitialMember& initial_member = identity.record->initial_members(0);
   const bool renamed = initial_member.name() != config.member.name;
   if (config.member.discovery) {
-    // If there is no data yet and the name is unchanged, assume that --join founded this cluster.
+    // If there is no data yet and the name is unchanged, assume that --join bootstrapped this
+    // cluster.
     return !config.member.discovery->counts_slots() && (identity.initialized || renamed);
   }
   if (config.member.initial_cluster.size() < 2) return false;
@@ -162,7 +163,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   if (IsTransientDiskError(facts.state_error)) return CannotUse(facts.state_error, config);
   std::optional<MemberRecord> self;
   if (identity.initialized) {
-    // Keep damaged data, because it may only appear to be empty.
+    // Keep corrupt data, because it may only appear to be empty.
     if (!facts.holds || !facts.log_error.ok() || !facts.history.state_corruption.empty())
       return std::nullopt;
     const raft::Members members = cluster::MembersIn(*facts.holds);
@@ -179,11 +180,11 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
 
 // A disk that has no log and no state yet.
 
-// Fails if `backup`, the content of restore/, contradicts the settings or the founding record.
+// Fails if `backup`, the content of restore/, contradicts the settings or the bootstrap record.
 absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& facts,
                                  const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
-  // With --restore-from, a coordinator replaces its own proposal, which it never committed.
+  // With --restore-from, a coordinator may replace its own uncommitted proposal.
   const bool proposes_again = identity.state == State::kPromised && !config.restore.from.empty() &&
                               identity.record->initial_members(0).name() == identity.name;
   if (identity.state == State::kBlank || proposes_again) {
@@ -206,8 +207,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
         "any more; empty the data directory and restore the backup again",
         config.storage.data_dir, promised, config.storage.Path("restore"));
   }
-  // Allow an unexpected backup in two cases. Bootstrap decides for a disk that has joined. A single
-  // founder has received it from a forced recovery, or from --restore-from under 0.3.0.
+  // Allow an unexpected backup in two cases: the node has joined, so Bootstrap decides, or it is
+  // the only initial member and got the backup from a forced recovery or 0.3.0's --restore-from.
   if (identity.state == State::kMember &&
       (!identity.record || identity.record->initial_members_size() == 1)) {
     return absl::OkStatus();
@@ -259,8 +260,8 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
 
 // A disk that has, or had, the data of a member.
 
-// A crash can leave restore/ behind before the member first runs, or during a forced recovery,
-// whose restore has no SHA-256. Any other one comes from an operator, who expects its data.
+// A crash can leave restore/ behind before the member's first run, or during a forced recovery,
+// whose backup has no SHA-256. Any other backup came from an operator, who expects it to be used.
 bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
   if (restore.sha256.empty()) return true;
   return facts.voting_error().ok() && facts.holds &&
@@ -268,7 +269,7 @@ bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
          facts.holds->revision() == restore.revision + static_cast<Revision>(restore.bump);
 }
 
-// Chooses between the ways on, once all damage of the log and the identity is confirmed.
+// Decides how a member with data proceeds, once any log or identity corruption is confirmed.
 StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   const absl::Status& error = facts.voting_error();
@@ -280,7 +281,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
             who + " was removed; it joins again " +
                 (returns ? "when its slot is wanted" : "only with an empty directory")};
   }
-  // After a fork, the order must name the successor.
+  // After a fork, --force-new-cluster must name the successor cluster.
   const bool forked = identity.superseded_by != 0;
   const bool ordered =
       config.force.cluster_id == (forked ? identity.superseded_by : identity.cluster_id);
@@ -357,8 +358,8 @@ cluster::BackupVerdict WaitBesideBackup(
                   finding, step, alternative)};
 }
 
-// --restore-from acts only once: if a cluster has already run with it, the flag is a leftover, and
-// that cluster's backup is newer than the source, unless it is the source.
+// --restore-from takes effect only once. If a cluster has already run with it, the flag is a
+// leftover, and that cluster's backup is either the source itself or newer than the source.
 cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
                                             const StartOptions& config) {
   const bool has_only_source = ends.size() == 1 && config.restore.from_cluster_id == 0 &&

@@ -17,7 +17,7 @@ namespace {
 
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
 constexpr absl::Duration kSpacePoll = absl::Seconds(1);
-// The least time between two starts, in case that the disk fills up again at once.
+// The minimum time between restarts, in case the disk fills up again immediately.
 constexpr absl::Duration kFullDiskPause = absl::Seconds(3);
 constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
 constexpr absl::Duration kStorePoll = absl::Seconds(5);
@@ -25,8 +25,8 @@ constexpr absl::Duration kStoreTimeout = absl::Minutes(1);
 constexpr absl::Duration kHaltLogInterval = absl::Seconds(10);
 constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
 
-// Tries to create about as many files as a start does. Many file systems do not report their
-// inodes.
+// Tests for free inodes by creating about as many files as startup does, because many file systems
+// don't report an inode count.
 bool HasFreeInodes(rocksdb::Env* env, const std::string& scratch) {
   constexpr int kInodes = 32;
   absl::Status made = CreateDirectory(env, scratch);
@@ -41,14 +41,14 @@ bool HasFreeInodes(rocksdb::Env* env, const std::string& scratch) {
 void Startup::Start() {
   using enum StartPlan::Step;
   if (context_.phase() == NodePhase::kStopping) return;
-  // Another process may be changing the files. Without LOCK there is none, and a refusal should
-  // create nothing.
+  // Lock first, because another process may be changing the files. If LOCK is missing, there is no
+  // such process, and a rejected start should not create the file.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
   facts_ = Inspect(context_.env, options_.member, options_.storage, options_.force);
   const absl::Duration failing_for =
       disk_.recheck().Record(DiskErrorReport::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, options_, failing_for);
-  // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
+  // The settings, the lock and the TLS keys also depend on the directory, so restart the process.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
@@ -76,7 +76,7 @@ void Startup::Execute() {
   disk_.recheck().Cancel();
   halt_reason_.clear();
   context_.Enter(NodePhase::kStarting);
-  // A halted member needs the lock too, because it tells its peers what it holds.
+  // A halted member needs the lock too, because it reports its log summary to its peers.
   const bool needs_lock = plan.acts() || (plan.step != kRefuse && facts_.has_member);
   if ((needs_lock && !disk_.locked()) || (plan.acts() && facts_.lacks_layout))
     return PrepareDirectory(plan);
@@ -128,19 +128,19 @@ void Startup::PrepareDirectory(const StartPlan& plan) {
   if (Lock()) Later({}, [this] { Start(); });
 }
 
-// Runs `task` after `pause`, also if the node is halted, unless it has begun something else.
+// Runs `task` after `pause`, even if the node is halted, unless DropBootstrap is called first.
 void Startup::Later(absl::Duration pause, Loop::Task task) {
   context_.loop->PostAfter(pause, [this, drivers = drivers_, task = std::move(task)]() mutable {
     if (drivers == drivers_ && context_.phase() != NodePhase::kStopping) std::move(task)();
   });
 }
 
-// Waits after a failed read. Any other error ends the process.
+// Halts and retries after a failed read. Any other error terminates the process.
 void Startup::Fail(const absl::Status& error) {
   if (!absl::IsDataLoss(error) || !IsTransientDiskError(error)) return done_(error);
   plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
   Halt(plan_->reason);
-  // No inspection shows whether new files can be read, so try that again without a restart.
+  // An inspection can't tell whether new files are readable, so retry without a restart.
   if (!disk_.identity().initialized) plan_.reset();
   disk_.recheck().Schedule([this] { Start(); });
 }
@@ -151,7 +151,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
   }
   const DiskSpace disk = options_.storage.measure_disk().value_or(DiskSpace());
-  // A start may write the whole log once more, into the state.
+  // Startup may replay the whole log into the state, which needs as much space again.
   const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
   if (context_.runtime.Uptime() >= earliest && disk.free >= mib << 20 &&
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
@@ -174,7 +174,7 @@ void Startup::Force() {
         if (IsTransientDiskError(outcome)) return Fail(outcome);
         if (const absl::Status recorded = disk_.RefuseOrder(options_.force.order); !recorded.ok())
           return done_(recorded);
-        if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
+        if (outcome.ok()) {  // Already superseded, so plan again without the request.
           plan_.reset();
           return Start();
         }
@@ -243,8 +243,8 @@ void Startup::BeginAnew() {
   BecomeMember();
 }
 
-// Reads the backup until the disk is a member. After an automatic restore, it also asks the members
-// that the backup names, because the settings may not list them.
+// Polls the backup until this node is a member. After an automatic restore, also polls the members
+// named in the backup, because the settings may not list them.
 void Startup::AskBackup() {
   if (disk_.identity().cluster_id != 0) return;
   const auto decide = [this, drivers = drivers_,
@@ -259,7 +259,7 @@ void Startup::AskBackup() {
     if (!facts_.automatic_restore) return decide({{}, found.ends});
     SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
               [=, this](const Seen& processes) {
-                // A silent process keeps its last answer, because it may only be restarting.
+                // Keep the last response of an unreachable peer, which may just be restarting.
                 cluster::RecoveryFacts seen{{}, found.ends};
                 for (const cluster::PeerStatus& peer : processes) {
                   if (peer.node_status.ok()) last_answers_.insert_or_assign(peer.who.name, peer);
@@ -287,7 +287,7 @@ void Startup::StageBackup(uint64_t cluster_id) {
   plan_.reset();
   if (staged.ok()) return Start();
   Halt(std::string(Message(staged.status())));
-  // A damaged backup must not be downloaded all the time.
+  // Back off, so that a corrupt backup is not downloaded continuously.
   Later(2 * kStorePoll + 10 * (context_.runtime.Uptime() - begun), [this] { Start(); });
 }
 
@@ -299,7 +299,7 @@ void Startup::OpenData(const std::optional<raft::Members>& joined) {
   const bool may_be_old =
       context_.config.discovery && identity.initialized && identity.superseded_by == 0;
   absl::Status ready = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
-  // An order that was set before this disk joined its cluster must not act at a later start.
+  // A --force-new-cluster value that predates this membership must not take effect later.
   if (options_.force.cluster_id == identity.cluster_id)
     ready.Update(disk_.RefuseOrder(options_.force.order));
   absl::StatusOr<MemberData> data =

@@ -1,12 +1,12 @@
-// Startup takes a node from its settings to the open data of a member. It inspects the disk
-// (disk_facts.h), lets DecideStart choose a step (start_plan.h), and executes that step. While the
-// step waits for the disk, it repeats the first two, and restarts the process when it can go on.
+// Startup runs everything before the replica starts. It inspects the data directory (disk_facts.h),
+// gets a plan from DecideStart (start_plan.h), and executes it. While halted, it keeps inspecting
+// and planning, and restarts the process once the cause of the halt is gone.
 //
-// It relies on its Env to refuse all writes once the directory has been replaced or emptied, and on
-// a restart to wait for the data then (server/app/directory_watch.h).
+// If the directory is replaced or emptied, Startup relies on the Env to reject all writes, and on
+// the next process to wait for the data to return (server/app/directory_watch.h).
 //
-// Once the peer port is open, it answers the Hellos of other processes for as long as the node
-// lives. It runs on the node's loop. The owner calls Close, stops the loop, and then destroys it.
+// Once the peer port is open, Startup serves Hello requests for the lifetime of the node. It runs
+// on the node's loop. The owner must call Close and stop the loop before destroying it.
 #pragma once
 
 #include <functional>
@@ -47,7 +47,7 @@ class Startup {
   void Close();
 
   cluster::NodeStatus node_status() const;
-  // The processes to ask while the disk names no members, besides those that the settings list.
+  // Peers to query, in addition to the configured ones, while there is no member list on disk.
   std::vector<cluster::ListedMember> likely_peers() const;
   void Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done);  // See BootstrapDriver.
 
@@ -78,16 +78,16 @@ class Startup {
   const AddRunningStatus add_running_status_;
   const Done done_;
   LogLimit wait_log_limit_;
-  DiskFacts facts_;                // Of the last inspection.
+  DiskFacts facts_;                // From the last inspection.
   std::optional<StartPlan> plan_;  // The plan that is being executed.
   uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
-  // The loop of the peers' calls. After Close they get the error "the member is stopping".
+  // Posts peer RPCs to the loop. After Close, they fail with "the member is stopping".
   const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();
   std::string halt_reason_;                      // Empty unless the process is halted.
-  std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
+  std::vector<cluster::BackupEnd> backup_ends_;  // Unchanged since `backup_since_`.
   absl::Duration backup_since_;
-  std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.
+  std::map<std::string, cluster::PeerStatus> last_answers_;  // From the backup's members, by name.
   const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(options_.restore, context_);
   std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the disk is becoming a member.
   std::optional<MemberData> unchecked_data_;    // Set while CheckSoleVoter runs.

@@ -35,7 +35,7 @@ bool Agree(const StateHash& one, const StateHash& other) {
   return AreComparable(one, other) && one.hash() == other.hash();
 }
 
-// The members that agree with a hash. Better support compares as greater.
+// How strongly the members support a hash. Stronger support compares greater.
 struct Support {
   bool witnessed = false;
   size_t members = 0;
@@ -168,7 +168,7 @@ void StateCheck::Hash(Revision revision, Index index,
     hash.set_hash(of_keys + of_rest);
     hash.set_version(version);
     hash.set_index(index);
-    // The hash covers a wrong compacted revision, so that must not exempt a member from the check.
+    // Hash a wrong compacted revision too, so that it can't exempt a member from the check.
     const Revision compacted = view->applied_state().compacted;
     if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");
@@ -196,7 +196,7 @@ Task<> StateCheck::Run() {
       co_await context_.AwaitOnLoop<bool>([&](auto done) {
         context_.work->Post([view = machine_.store().Latest().WithCancel(wanted),
                              done = std::move(done)]() mutable {
-          done(view.CheckValues(View::Values::kNew).ok());  // The view reports damage.
+          done(view.CheckValues(View::Values::kNew).ok());  // The view reports corruption.
         });
       });
     }
@@ -207,7 +207,7 @@ Task<> StateCheck::Run() {
 
 Task<absl::Duration> StateCheck::Compare() {
   while (replica_.leading() && machine_.health() == raft::Health::kHealthy) {
-    // The members of an idle cluster are at one index anyway, and its log should not grow.
+    // An idle cluster needs no command: its members are at the same index, and its log stays idle.
     Index index = machine_.applied().index;
     if (busy_) {
       const ProposalResult result = co_await Await<ProposalResult>(
@@ -245,7 +245,7 @@ Task<absl::Duration> StateCheck::Compare() {
         if (const auto hash = ParseAnswer<StateHash>(answer)) round.answers[id] = *hash;
       }
     }
-    // If the log grew in a round without a command, the answers that decide a vote may be missing.
+    // If the log grew during a round without a command, decisive hashes may be missing.
     const bool grew = replica_.Status().last.index != index;
     if (!std::exchange(busy_, grew) && grew) continue;
     if (!Evaluate(round)) co_return kPauseFactor* took;

@@ -1,17 +1,17 @@
-// Detects corrupt members: the leader compares the hashes of the members' states at one log index.
-// After a mismatch it compares them again at once. A member that is outvoted both times counts as
-// damaged, and is repaired. Any other repeated mismatch raises the alarm CORRUPT.
-// Standbys have no say, and raise no alarm. If the others agree, a standby that differs is
-// outvoted.
+// StateCheck detects diverged replicas. The leader compares the members' state hashes at one log
+// index, and repeats the comparison after a mismatch. A member that is outvoted both times is
+// marked corrupt and repaired; any other repeated mismatch raises the CORRUPT alarm. Standbys don't
+// vote or raise alarms, but a standby is outvoted if it differs while the others agree.
 //
-// A snapshot has the errors of its source. So a hash is *witnessed* only if two members have it
-// whose states share no source. A state forgets its sources when its hash is witnessed, or when all
-// members agree. Without the second rule, a cluster that grew from one member would never repair.
+// A snapshot inherits its sender's errors, so a hash is *witnessed* only if two members agree on it
+// whose states have no source in common. A state's sources are cleared when its hash is witnessed
+// or when all members agree; without the latter, a cluster grown from one member could never
+// repair.
 //
-// A check starts one interval after the last one, or later if reading the whole state takes long:
-// it may use five percent of a thread. The members compute their hashes one after the other, so a
-// quorum is always free of that work. A check skips members that lag, are damaged, or have
-// compacted meanwhile. It runs on the node's loop, and reads the keys on the node's thread pool.
+// Checks are at least one interval apart, and further if needed to keep hashing below 5% of a
+// thread. Members hash one at a time so that a quorum is always unaffected, and are skipped if they
+// lag, are corrupt or have compacted in the meantime. Runs on the node's loop, but hashes on its
+// pool.
 #pragma once
 
 #include <cstdint>
@@ -30,9 +30,9 @@
 namespace kv {
 
 inline constexpr char kStateHashCall[] = "state-hash";
-// Anybody with the peer secret can send a verdict in kStateHashCall, but only the leader answers at
-// the leader's address. So a member first asks the leader for its last verdict on that member. Both
-// the request and the response are a StateHashRequest, and `to_member_id` names the member.
+// Anyone with the peer secret can send a verdict in kStateHashCall, so a member verifies it by
+// calling the leader back with this RPC. The request and the response are both a StateHashRequest,
+// in which `to_member_id` identifies the member.
 inline constexpr char kStateVerdictCall[] = "state-verdict";
 
 // One member's hash over its keys and their history up to `revision`. If `index` is not 0, it also
@@ -40,8 +40,9 @@ inline constexpr char kStateVerdictCall[] = "state-verdict";
 // followed that entry.
 using StateHash = kvd::internal::StateHashResponse;
 
-// The members whose hash is not the best one. A witnessed hash is best, then the most frequent one,
-// then the leader's. Answers of another moment or compaction than the leader's are ignored.
+// Returns the members that differ from the best hash, which is a witnessed hash, or else the most
+// frequent one, or else the leader's. Ignores hashes taken at a different point in the log or a
+// different compacted revision than the leader's.
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
 
@@ -65,8 +66,8 @@ class StateCheck {
   };
 
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
-  // Hashes at `index`, or at `revision` if that is 0, as a 0.3.0 leader asks at machine version 1.
-  // Calls `done` on the node's loop.
+  // Hashes the state at `index`. If `index` is 0, as in requests from a 0.3.0 leader at cluster
+  // version 1, hashes at `revision` instead. Calls `done` on the node's loop.
   void Hash(Revision revision, Index index,
             absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   Task<> Run();
@@ -86,7 +87,7 @@ class StateCheck {
   KvMachine& machine_;
   absl::Duration interval_;
   absl::Duration retry_pause_;
-  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Its end cancels a value check.
+  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Cancels value checks on reset.
   std::optional<std::string> own_;        // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.

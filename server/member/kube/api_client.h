@@ -30,10 +30,10 @@ absl::StatusOr<ApiClientOptions> InPod(
 
 using ApiAnswer = HttpClient::Response;
 
-// Text for logs: the HTTP status, and the message of the server if there is one.
+// Formats a response for logging: the HTTP status and the server's message, if any.
 std::string Describe(const ApiAnswer& answer);
 
-// Reads a small file without the white space at its end. Returns nothing if it cannot be read.
+// Reads a small file and strips trailing whitespace. Returns nullopt if the read fails.
 std::optional<std::string> ReadPlatformFile(const std::string& path);
 
 class ApiClient {
@@ -41,8 +41,8 @@ class ApiClient {
   // `worker` must be stopped before the client is destroyed.
   ApiClient(Worker* worker, ApiClientOptions options);
 
-  // Receives the response, whatever its HTTP status. An error means that there was no response, and
-  // that the request may have had an effect.
+  // Receives the response, whatever its HTTP status. An error means that no response arrived, in
+  // which case the request may still have taken effect.
   using Done = absl::AnyInvocable<void(absl::StatusOr<ApiAnswer>) &&>;
   void Get(const std::string& path, Done done);
   // Sends `body` as a JSON merge patch (RFC 7396).

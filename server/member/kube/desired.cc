@@ -20,9 +20,9 @@ DesiredCount Unknown(std::string reason) {
   return {.kind = DesiredCount::Kind::kUnknown, .reason = std::move(reason)};
 }
 
-// A rolling update replaces the next pod only when the last one is ready, and a founder is ready
-// only when all founders run. If an old pod cannot start, they wait for each other. The members
-// have no right to delete pods, so this returns the command for the operator.
+// Returns the command that unblocks a stuck rolling update. The update waits for each pod to become
+// ready, but initial members become ready only when all are running, so an old pod that can't start
+// causes a deadlock. Members may not delete pods, so the operator has to.
 std::string FinishUpdateCommand(const nlohmann::json& set) {
   const auto at = [&set](const char* pointer, auto absent) {
     return set.value(nlohmann::json::json_pointer(pointer), absent);

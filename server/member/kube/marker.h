@@ -32,7 +32,7 @@ class ConfigMapMarker final : public cluster::MarkerStore {
  private:
   enum class Storage : uint8_t { kUnknown, kEphemeral, kPersistent };
 
-  void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Asks for the StatefulSet.
+  void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Reads the StatefulSet.
   void Patch(const cluster::Marker& marker, Storage storage,
              absl::AnyInvocable<void(absl::Status) &&> done);
   absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.

@@ -1,7 +1,7 @@
 // Reads and updates a Kubernetes Secret whose content the members generate.
 //
-// The Helm chart creates it without data, so that applying the chart again does not reset it. This
-// class never creates it. Callbacks run on the Worker. Errors never contain the data.
+// The Helm chart creates the Secret without data, so that reapplying the chart does not reset it;
+// this class only updates it. Callbacks run on the Worker. Errors never contain secret data.
 #pragma once
 
 #include <map>

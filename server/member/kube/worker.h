@@ -1,5 +1,5 @@
-// The loop on which all requests to Kubernetes run, one at a time, and on which they call back.
-// A request blocks the loop until its timeout at most.
+// Worker is the loop that runs all Kubernetes requests and their callbacks, one at a time. A
+// request may block the loop for up to its timeout.
 #pragma once
 
 #include <atomic>

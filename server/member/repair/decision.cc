@@ -14,13 +14,13 @@ namespace {
 
 using Action = Decision::Action;
 
-// What the other members offer for repairing this member. "Sound" means an undamaged state.
+// What the other members can contribute to repairing this member.
 struct Help {
   bool sound_copy = false;
-  bool sound_voter = false;  // An undamaged voter is running.
+  bool sound_voter = false;  // A healthy voter is running.
   bool sound_leader = false;
   bool quorum = false;         // The other members with intact logs form a quorum.
-  bool all_answer = false;     // All members responded, so no sound copy is overlooked.
+  bool all_answer = false;     // All members responded, so no intact copy is overlooked.
   uint64_t other_cluster = 0;  // Another cluster that responds at a member's address, or 0.
   MemberId sound_learner = 0;
 };
@@ -185,7 +185,7 @@ Decision DecideRepair(const Facts& facts) {
   if (!facts.confirmed) return Automatic(kRetries);
   Decision decision = DecideForCorruption(facts, FindHelp(facts));
   if (!facts.history.unreadable()) return decision;
-  // With a list, a lost id needs an operator. So an error that may still pass never costs the id.
+  // With a static member list, only an operator can replace an ID, so keep it on transient errors.
   if (decision.action == Action::kGiveUpId && !facts.discovers &&
       facts.history.log_corruption.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);

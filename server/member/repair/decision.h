@@ -1,7 +1,7 @@
-// Decides what a damaged member does next, and what it tells its operator. Pure.
+// A pure function that decides what a corrupt member does next and what it advises the operator.
 //
-// The Raft core repairs a damaged state without this decision (server/raft/repair.cc). So only a
-// damaged log or identity leads to an action here.
+// The Raft core repairs a corrupt state by itself (server/raft/repair.cc), so only a corrupt log or
+// identity leads to an action here.
 #pragma once
 
 #include <cstdint>
@@ -15,16 +15,16 @@ namespace kv::repair {
 
 struct Facts {
   cluster::NodeStatus self;
-  std::vector<cluster::PeerStatus> others;  // The responses since this member reported its damage.
+  std::vector<cluster::PeerStatus> others;  // Responses received since reporting the corruption.
   History history;
   bool votes = false;          // The member's replica runs.
   bool readable = false;       // The member can serve serializable reads.
   bool discovers = false;      // The member runs with --join, or in Kubernetes.
-  uint64_t missing_bytes = 0;  // The disk lacks about this much space for a snapshot.
+  uint64_t missing_bytes = 0;  // Roughly how much more disk space a snapshot needs.
   std::string data_dir;
   std::string backup_url;  // Empty if there is no continuous backup.
   std::string backup_key_file;
-  bool confirmed = true;  // The damage was found again after a pause (TimeToConfirm).
+  bool confirmed = true;  // The error has persisted for TimeToConfirm.
   std::string outage;     // See Recheck::outage.
 };
 

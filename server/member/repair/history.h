@@ -1,7 +1,7 @@
-// History is what a disk remembers about its damage across restarts: the open findings, and the
-// times of its last repairs. An operator may delete the file to reset the count of repairs, and a
-// corrupt file counts as deleted. kvd then finds any damage again, except for `diverged`, which no
-// checksum shows and which therefore survives in a file of its own. Format: storage/README.md.
+// RepairRecord persists a member's open corruption findings and the times of its last two repairs.
+// An operator may delete the file to reset the repair count, and a corrupt file is treated as
+// deleted. kvd then detects any corruption again, except for `diverged`, which no checksum reveals
+// and which is therefore also kept in a separate file. The format is in storage/README.md.
 #pragma once
 
 #include <string>
@@ -20,7 +20,7 @@ struct History {
   DiskErrorReport state_corruption = {};
   DiskErrorReport log_corruption = {};  // Of the log or the identity.
   bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
-  bool suspect = false;   // The damage came after two repairs in a day, so it is not repaired.
+  bool suspect = false;   // Corrupt again after two repairs in a day, so not repaired.
   absl::Time last_repair = absl::UnixEpoch();
   absl::Time repair_before = absl::UnixEpoch();
 
@@ -32,10 +32,10 @@ struct History {
   }
   bool unreadable() const { return least_certain().transient(); }
   void CountRepair(absl::Time now);
-  void UpdateSuspect(
-      absl::Time now);  // Call it when `state_corruption` or `log_corruption` changes.
+  void UpdateSuspect(absl::Time now);  // Call it whenever a finding changes.
 
-  // Fails only after an I/O error, because a diverged member must not forget that by chance.
+  // I/O errors are returned rather than ignored, so that a member can't forget that it has
+  // diverged.
   static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
   friend bool operator==(const History&, const History&) = default;

@@ -1,10 +1,10 @@
-// Recheck is the loop that reads a disk again after an error, and measures how long the error has
-// lasted. Startup uses it to repeat its inspection, and SelfRepair to verify the files of a running
-// member. Each round calls their function, which reads and then reports to Record.
+// Recheck schedules repeated reads after a disk error and measures how long the error persists.
+// Startup uses it to repeat its inspection, and SelfRepair to verify a running member's files. In
+// each round, the caller's function reads the files and passes the result to Record.
 //
-// A transient error only counts against a file while the rest of the disk works. After each such
-// error, Recheck writes new files and reads them back. If that fails too, the disk is having an
-// outage, and the measurement starts over once the outage ends.
+// A transient error counts against a file only while the rest of the disk works, so Recheck probes
+// the disk after each such error by writing new files and reading them back. If the probe fails
+// too, the whole disk is down, and the measurement restarts when the outage ends.
 //
 // It is used only on `loop`, which must stop before Recheck is destroyed. It blocks on the disk.
 #pragma once
@@ -24,7 +24,7 @@ class Env;
 
 namespace kv::repair {
 
-// How long every read must fail before a finding counts as damage.
+// How long reads must keep failing before `finding` is confirmed as corruption.
 absl::Duration TimeToConfirm(const DiskErrorReport& finding);
 
 class Recheck {
@@ -37,8 +37,8 @@ class Recheck {
   void Schedule(Loop::Task read);
   void Cancel() { ++round_; }  // Drops the scheduled read.
 
-  // Records what a read has found, which is empty if the files are sound. Returns for how long the
-  // reads have found this kind of error on an otherwise working disk.
+  // Records the result of a read; `finding` is empty if the files are intact. Returns how long this
+  // kind of error has persisted on an otherwise working disk.
   absl::Duration Record(const DiskErrorReport& finding);
   // Cancels the scheduled read, and starts to measure a new finding.
   void Restart(const DiskErrorReport& finding);

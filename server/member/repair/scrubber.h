@@ -1,9 +1,9 @@
-// The Scrubber reads all files of a member's databases again and again, so that damage is found
-// before a client or a snapshot needs the data. The databases report what it finds
-// (DatabaseOptions::on_corruption).
+// Scrubber continuously reads all files of a member's databases, to detect corruption before a
+// client or a snapshot needs the data. The databases report any corruption themselves, through
+// DatabaseOptions::on_corruption.
 //
-// A pass is spread evenly over the interval. The first one is faster, because a member that
-// restarts often would never finish it otherwise. Thread-safe; it runs on a sequence of its own.
+// Each pass is spread evenly over the interval, except that the first is faster so that a member
+// that restarts often still completes one. Thread-safe; the reads run on a separate sequence.
 #pragma once
 
 #include <cstdint>

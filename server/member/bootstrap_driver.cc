@@ -145,14 +145,19 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
       CarryOut(std::invoke(input, bootstrap_, result));
     });
   };
-  if (output.read_marker && !std::exchange(reading_marker_, true))
+  if (output.read_marker && !reading_marker_) {
+    reading_marker_ = true;
     config.marker->ReadForBootstrap(then(&reading_marker_, &Bootstrap::OnMarkerRead));
-  if (output.read_names && !std::exchange(reading_names_, true))
+  }
+  if (output.read_names && !reading_names_) {
+    reading_names_ = true;
     cluster::ReadNames(config.names, then(&reading_names_, &Bootstrap::OnNames));
+  }
   if (output.read_desired && config.desired == nullptr) {
     CarryOut(
         bootstrap_.OnDesiredCount({.reason = "no source of the number of members is configured"}));
-  } else if (output.read_desired && !std::exchange(reading_desired_, true)) {
+  } else if (output.read_desired && !reading_desired_) {
+    reading_desired_ = true;
     config.desired->Read(then(&reading_desired_, &Bootstrap::OnDesiredCount));
   }
 }

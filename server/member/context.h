@@ -69,12 +69,12 @@ enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
 // State shared by a node's components, which run on `loop`. Node owns it, and it outlives them.
 class NodeContext {
  public:
-  NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
-              ProcessHooks& its_process, MemberOptions settings)
-      : runtime(its_runtime),
-        network(its_network),
-        env(its_env),
-        process(its_process),
+  NodeContext(Runtime& node_runtime, Network& node_network, rocksdb::Env* node_env,
+              ProcessHooks& hooks, MemberOptions settings)
+      : runtime(node_runtime),
+        network(node_network),
+        env(node_env),
+        process(hooks),
         config(std::move(settings)) {
     handle->Open(loop.get());
   }

@@ -375,7 +375,9 @@ KvMachineOptions DataDirectory::MachineOptions() {
 
 void DataDirectory::LoadHistory(const repair::History& stored) {
   using Kind = StateCorruption::Kind;
-  if (std::exchange(history_, stored) == stored) return;
+  const bool changed = history_ != stored;
+  history_ = stored;
+  if (!changed) return;
   context_.handle->Post(history_changed_);
   if (history_.corrupt()) {
     context_.Warn("damaged disk, found before this start: " +
@@ -504,7 +506,8 @@ void DataDirectory::EndAsCorrupt() {
 }
 
 void DataDirectory::SetSupersededBy(uint64_t by) {
-  if (std::exchange(identity_.superseded_by, by) == by) return;
+  if (identity_.superseded_by == by) return;
+  identity_.superseded_by = by;
   if (const absl::Status written = Write(identity_); !written.ok()) context_.Fail(written);
 }
 
@@ -560,7 +563,8 @@ absl::Status DataDirectory::MakeBlank() {
 }
 
 void DataDirectory::RemoveOldCopies() {
-  if (std::exchange(copies_removed_, true)) return;
+  if (copies_removed_) return;
+  copies_removed_ = true;
   const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, storage_.data_dir);
   if (!names.ok()) return;
   for (const std::string& name : *names) {

@@ -306,7 +306,8 @@ void Membership::ReturnOwnPermit() {
   if (!permit || permit->member_id() != replica_.id() ||
       permit->boot_epoch() >= request_.boot_epoch())
     return;
-  if (std::exchange(returning_permit_, true)) return;
+  if (returning_permit_) return;
+  returning_permit_ = true;
   const auto caught_up = [this, permit](ReadResult read) {
     returning_permit_ = read.error == ReplicaError::kNone;
     if (!returning_permit_) return;

@@ -190,7 +190,8 @@ cluster::Permits::Facts MembershipLeader::PermitFacts() const {
 
 void MembershipLeader::RevokeOverduePermit() {
   const std::optional<StopPermit> overdue = leadership_->permits.Overdue(PermitFacts());
-  if (!overdue || std::exchange(revoking_, true)) return;
+  if (!overdue || revoking_) return;
+  revoking_ = true;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member_id()));
   replica_.Propose(StopPermitCommand(*overdue, true), kLeaderTimeout,
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
@@ -268,7 +269,8 @@ cluster::DesiredSource* MembershipLeader::CountSource() const {
 }
 
 void MembershipLeader::ReadCount() {
-  if (CountSource() == nullptr || std::exchange(reading_count_, true)) return;
+  if (CountSource() == nullptr || reading_count_) return;
+  reading_count_ = true;
   // Timestamp the count before the read, so that it cannot confirm a later request to leave.
   const absl::Duration asked = context_.runtime.Uptime();
   leadership_->count_read_at = asked;

@@ -275,10 +275,14 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }
-  context_.Report(cluster::State::kMember,
-                  {!trusted  ? "its state is damaged, and it waits for a sound copy"
-                   : replays ? "the replay of its log"
-                             : "the data of the cluster, from its leader"});
+  if (!trusted) {
+    context_.Report(cluster::State::kMember,
+                    {"its state is damaged, and it waits for a sound copy"});
+  } else if (replays) {
+    context_.Report(cluster::State::kMember, {"the replay of its log"});
+  } else {
+    context_.Report(cluster::State::kMember, {"the data of the cluster, from its leader"});
+  }
   look_again();
 }
 

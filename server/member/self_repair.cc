@@ -89,56 +89,58 @@ void SelfRepair::OnChange() {
 }
 
 // Reads the files of the findings again, on another thread.
-void SelfRepair::ReadAgain() {
+void SelfRepair::RecheckFiles() {
   if (closed_) return;
   if (!IsRunning()) return Survey();
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
-  auto done = OnLoop(
-      context_.handle, [this, change = changes_, history = disk_.history()](bool log, bool state) {
-        // If a recheck can detect this corruption, a later one can be trusted to see that it is
-        // gone.
-        trusts_files_ |=
-            !state && !history.state_corruption.empty() && !history.state_corruption.transient();
-        const bool is_outdated = change != changes_ || history != disk_.history();
-        if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
-        const DiskErrorReport& finding = history.least_certain();
-        if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
-        Survey();
-      });
+  auto done = OnLoop(context_.handle, [this, change = changes_, history = disk_.history()](
+                                          bool log_intact, bool state_intact) {
+    // If a recheck can detect this corruption, a later one can be trusted to see that it is
+    // gone.
+    trusts_files_ |=
+        !state_intact && !history.state_corruption.empty() && !history.state_corruption.transient();
+    const bool is_outdated = change != changes_ || history != disk_.history();
+    if (closed_ || is_outdated || !IsRunning()) return;
+    if (WithdrawIfPassed(log_intact, state_intact)) return;
+    const DiskErrorReport& finding = history.least_certain();
+    if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
+    Survey();
+  });
   const bool checks_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
   rechecks_->Post([this, done, checks_log, finding = disk_.state_corruption().finding()]() mutable {
-    bool state = false;
+    bool state_intact = false;
     if (finding.kind == StateCorruption::Kind::kLost) {
       const auto opened = KvMachine::Open(
           ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
-      state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
+      state_intact = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
     } else if (finding.kind != StateCorruption::Kind::kNone) {
-      state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
-              machine_->backend().database()->Recheck(finding.text).ok();
+      state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
+                     machine_->backend().database()->Recheck(finding.text).ok();
     }
     // A value may have been wrong before its file got a checksum.
-    if (state && !finding.transient()) {
+    if (state_intact && !finding.transient()) {
       const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
-      state = view.CheckValues(View::Values::kAll).ok();
+      state_intact = view.CheckValues(View::Values::kAll).ok();
     }
-    done(checks_log && log_->database().Recheck({}).ok(), state);
+    done(checks_log && log_->database().Recheck({}).ok(), state_intact);
   });
 }
 
 // Withdraws the findings that the recheck has disproved. If it returns true, OnChange will follow.
-bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
+bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
   using Kind = StateCorruption::Kind;
   // A log that has lost entries is intact only after it was rewritten from memory.
-  const bool has_lost = disk_.corruption_confirmed() && !disk_.history().log_corruption.transient();
-  if (log_is_sound && (rewritten_ || !has_lost)) {
-    disk_.WithdrawLogCorruption(/*repaired=*/has_lost);
+  const bool lost_entries =
+      disk_.corruption_confirmed() && !disk_.history().log_corruption.transient();
+  if (log_intact && (rewritten_ || !lost_entries)) {
+    disk_.WithdrawLogCorruption(/*repaired=*/lost_entries);
     StartScrubber();
     return true;
   }
   const StateCorruption::Finding finding = disk_.state_corruption().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
-  if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
+  if (!state_intact || (wrong_bytes && !trusts_files_)) return false;
   if (finding.kind <= Kind::kFiles) {
     COVER("repair.error_has_passed");
     trusts_files_ &= !wrong_bytes;
@@ -147,7 +149,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
     return true;
   }
   // A stalled machine has dropped entries. A start replays them, so it needs an intact log.
-  if (disk_.log_corrupt() && !log_is_sound) return false;
+  if (disk_.log_corrupt() && !log_intact) return false;
   COVER("repair.stall_has_passed");
   context_.process.Restart("repair: the state can be read again; kvd restarts");
   return true;
@@ -171,7 +173,7 @@ void SelfRepair::Survey() {
   SurveyAll(context_, read_self_(), {}, [this, change = changes_](Seen others) {
     if (closed_ || change != changes_) return;
     Decide(std::move(others));
-    if (IsRunning()) return disk_.recheck().Schedule([this] { ReadAgain(); });
+    if (IsRunning()) return disk_.recheck().Schedule([this] { RecheckFiles(); });
     // Until the member is running, Startup schedules the reads.
     context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
       if (!closed_ && change == changes_) Survey();

@@ -43,8 +43,8 @@ class SelfRepair {
   bool IsRunning() const { return replica_ != nullptr && context_.active(); }
   void StartScrubber();
   void CheckFiles();
-  void ReadAgain();
-  bool WithdrawIfPassed(bool log_is_sound, bool state_is_sound);
+  void RecheckFiles();
+  bool WithdrawIfPassed(bool log_intact, bool state_intact);
   void Confirm();
   void Survey();
   void Decide(std::vector<cluster::PeerStatus> others);

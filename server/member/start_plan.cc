@@ -19,7 +19,7 @@ using cluster::State;
 using Step = StartPlan::Step;
 
 // For errors that a restart can't fix, so that the init system does not retry.
-StartPlan RefuseForGood(std::string reason) {
+StartPlan RefusePermanently(std::string reason) {
   return {.step = Step::kRefuse, .reason = std::move(reason), .exit_status = 2};
 }
 
@@ -172,10 +172,10 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
       return std::nullopt;
   }
   if (!config.bootstrap.initial_cluster_error.ok())
-    return RefuseForGood(std::string(Message(config.bootstrap.initial_cluster_error)));
+    return RefusePermanently(std::string(Message(config.bootstrap.initial_cluster_error)));
   if (!self || (!cluster::HoldsBackup(identity.record->initial_members()) && !facts.was_written))
     return give_up;
-  return RefuseForGood(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
+  return RefusePermanently(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
 }
 
 // A disk that has no log and no state yet.
@@ -221,11 +221,11 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
 
 StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) {
   // kvd repeats a restore that it has begun itself. kvctl refuses a directory with an identity.
-  const bool repeats =
+  const bool retries_restore =
       !config.restore.from.empty() ||
       (config.restore.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
   if (!facts.restore_error.ok()) return CannotUse(facts.restore_error, config);
-  if (facts.restore_interrupted && (!repeats || facts.restore)) {
+  if (facts.restore_interrupted && (!retries_restore || facts.restore)) {
     return CannotUse(
         FailedPrecondition(
             "{} was left by an interrupted restore; run the restore again, or remove the "
@@ -270,7 +270,7 @@ bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
 }
 
 // Decides how a member with data proceeds, once any log or identity corruption is confirmed.
-StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
+StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   const absl::Status& error = facts.voting_error();
   const std::string who =
@@ -283,10 +283,10 @@ StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
   }
   // After a fork, --force-new-cluster must name the successor cluster.
   const bool forked = identity.superseded_by != 0;
-  const bool ordered =
+  const bool force_requested =
       config.force.cluster_id == (forked ? identity.superseded_by : identity.cluster_id);
-  const bool refused = std::ranges::count(facts.refused_orders, config.force.order) > 0;
-  if (ordered && !refused) {
+  const bool rejected_before = std::ranges::count(facts.refused_orders, config.force.order) > 0;
+  if (force_requested && !rejected_before) {
     for (const absl::Status& part : {error, facts.log_error, facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
@@ -296,7 +296,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const StartOptions& config) {
     std::string reason = "this disk is " + who;
     if (forked) reason += ", which was given up; it serves no clients";
     if (!facts.state_error.ok()) reason += "; its state cannot be opened, and needs a repair";
-    if (ordered) {
+    if (force_requested) {
       reason +=
           "; --force-new-cluster has no effect, because this order was refused before. "
           "Remove it; \"kvctl recover plan\" prints a new order if the quorum is lost";
@@ -330,7 +330,7 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
          {facts.restore_error, facts.voting_error(), facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
-    return RefuseForGood(RestoreConflictMessage(config.storage.data_dir));
+    return RefusePermanently(RestoreConflictMessage(config.storage.data_dir));
   }
   if (!corruption.empty() && failing_for < repair::TimeToConfirm(corruption)) {
     if (corruption.transient()) return CannotUse(facts.voting_error(), config);
@@ -338,7 +338,7 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
             .reason = "the disk seems damaged, so kvd reads it again",
             .unreadable = true};
   }
-  StartPlan plan = DecideWayOn(facts, config);
+  StartPlan plan = DecideResumeOrRejoin(facts, config);
   plan.corruption_confirmed = !corruption.empty();
   plan.unreadable |= corruption.transient();
   plan.removes_restore = plan.acts() && (facts.restore || facts.restore_interrupted);
@@ -398,11 +398,11 @@ StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                           facts.cluster_version.value_or(config.member.max_cluster_version),
                           config.member.max_cluster_version);
   if (!supported.ok())
-    return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
+    return RefusePermanently(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
   if (facts.of_etcd && config.restore.fetches_backup()) {
-    return RefuseForGood(config.storage.given_dir() +
-                         " has data of etcd; remove --restore-from, or use an empty directory");
+    return RefusePermanently(config.storage.given_dir() +
+                             " has data of etcd; remove --restore-from, or use an empty directory");
   }
   if (facts.of_etcd)
     return {Step::kConvert, "converting the data of etcd: data-dir=" + config.storage.given_dir()};

@@ -23,7 +23,7 @@ constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
 constexpr absl::Duration kStorePoll = absl::Seconds(5);
 constexpr absl::Duration kStoreTimeout = absl::Minutes(1);
 constexpr absl::Duration kHaltLogInterval = absl::Seconds(10);
-constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
+constexpr absl::Duration kOldDriverLifetime = absl::Seconds(10);
 
 // Tests for free inodes by creating about as many files as startup does, because many file systems
 // don't report an inode count.
@@ -52,14 +52,20 @@ void Startup::Start() {
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
-  if (std::exchange(plan_, plan) != plan) Execute();
+  if (plan_ != plan) {
+    plan_ = plan;
+    Execute();
+  }
   if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
 }
 
 bool Startup::Lock() {
   const absl::StatusOr<bool> locked = disk_.locked() ? true : disk_.TryLock();
-  if (!locked.ok()) done_(locked.status());
-  if (locked.value_or(true)) return locked.ok();
+  if (!locked.ok()) {
+    done_(locked.status());
+    return false;
+  }
+  if (*locked) return true;
   if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
@@ -85,7 +91,10 @@ void Startup::Execute() {
   // Opening the peer port may store its keys, so that needs the lock.
   const bool listens =
       status.ok() && disk_.locked() && plan.step != kRefuse && plan.step != kGiveUp;
-  if (listens && !std::exchange(ports_open_, true)) status = Listen();
+  if (listens && !ports_open_) {
+    ports_open_ = true;
+    status = Listen();
+  }
   if (!status.ok()) return done_(status);
   switch (plan.step) {
     case kRefuse:
@@ -98,7 +107,8 @@ void Startup::Execute() {
     case kConvert:
       return PrepareDirectory(plan);
     case kGiveUp:
-      if (status = disk_.MakeBlank(); !status.ok()) return done_(status);
+      status = disk_.MakeBlank();
+      if (!status.ok()) return done_(status);
       plan_.reset();
       return Start();
     case kForce:
@@ -130,9 +140,11 @@ void Startup::PrepareDirectory(const StartPlan& plan) {
 
 // Runs `task` after `pause`, even if the node is halted, unless DropBootstrap is called first.
 void Startup::Later(absl::Duration pause, Loop::Task task) {
-  context_.loop->PostAfter(pause, [this, drivers = drivers_, task = std::move(task)]() mutable {
-    if (drivers == drivers_ && context_.phase() != NodePhase::kStopping) std::move(task)();
-  });
+  context_.loop->PostAfter(
+      pause, [this, generation = driver_generation_, task = std::move(task)]() mutable {
+        if (generation == driver_generation_ && context_.phase() != NodePhase::kStopping)
+          std::move(task)();
+      });
 }
 
 // Halts and retries after a failed read. Any other error terminates the process.
@@ -186,7 +198,7 @@ void Startup::Force() {
 void Startup::BecomeMember() {
   bootstrap_ = std::make_unique<BootstrapDriver>(context_, disk_, MakeBootstrapOptions(),
                                                  std::bind_front(&Startup::OnBootstrapped, this));
-  if (MustAskBackup(options_.restore)) AskBackup();
+  if (MustAskBackup(options_.restore)) PollBackup();
   bootstrap_->Start();
 }
 
@@ -194,17 +206,17 @@ void Startup::OnBootstrapped(const cluster::Bootstrap::Output& last) {
   if (!context_.active()) return;
   if (!last.halt.ok()) return done_(last.halt);
   // Post these two steps, because they replace the driver whose input is still being handled.
-  if (last.begin_anew) return Later({}, [this] { BeginAnew(); });
+  if (last.begin_anew) return Later({}, [this] { StartOver(); });
   if (last.restore) return Later({}, [this, id = *last.restore] { StageBackup(id); });
   OpenData(bootstrap_->bootstrap().joined());
 }
 
 void Startup::DropBootstrap() {
-  ++drivers_;
+  ++driver_generation_;
   if (bootstrap_ == nullptr) return;
   bootstrap_->Close();
   // Keep the old driver alive, because its next tick is already posted.
-  context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
+  context_.loop->PostAfter(kOldDriverLifetime, [old = std::move(bootstrap_)] {});
 }
 
 cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
@@ -234,7 +246,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
   return options;
 }
 
-void Startup::BeginAnew() {
+void Startup::StartOver() {
   DropBootstrap();
   disk_.recheck().Cancel();
   if (const absl::Status blank = disk_.MakeBlank(); !blank.ok()) return done_(blank);
@@ -245,15 +257,15 @@ void Startup::BeginAnew() {
 
 // Polls the backup until this node is a member. After an automatic restore, also polls the members
 // named in the backup, because the settings may not list them.
-void Startup::AskBackup() {
+void Startup::PollBackup() {
   if (disk_.identity().cluster_id != 0) return;
-  const auto decide = [this, drivers = drivers_,
+  const auto decide = [this, generation = driver_generation_,
                        asked = context_.runtime.Uptime()](const cluster::RecoveryFacts& seen) {
-    if (drivers != drivers_ || !context_.active()) return;
-    if (std::exchange(backup_ends_, seen.backups) != seen.backups)
-      backup_since_ = context_.runtime.Uptime();
+    if (generation != driver_generation_ || !context_.active()) return;
+    if (backup_ends_ != seen.backups) backup_since_ = context_.runtime.Uptime();
+    backup_ends_ = seen.backups;
     bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, options_, asked - backup_since_));
-    Later(kStorePoll, [this] { AskBackup(); });
+    Later(kStorePoll, [this] { PollBackup(); });
   };
   backups_->Read(0, kStoreTimeout, Lineage(), [this, decide](const BackupSurvey::Found& found) {
     if (!facts_.automatic_restore) return decide({{}, found.ends});

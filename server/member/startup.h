@@ -63,8 +63,8 @@ class Startup {
   void OnBootstrapped(const cluster::Bootstrap::Output& last);
   void DropBootstrap();
   cluster::BootstrapOptions MakeBootstrapOptions() const;
-  void BeginAnew();
-  void AskBackup();
+  void StartOver();
+  void PollBackup();
   void StageBackup(uint64_t cluster_id);
   void OpenData(const std::optional<raft::Members>& joined = {});
   void LogHalt();
@@ -80,7 +80,8 @@ class Startup {
   LogLimit wait_log_limit_;
   DiskFacts facts_;                // From the last inspection.
   std::optional<StartPlan> plan_;  // The plan that is being executed.
-  uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
+  uint64_t driver_generation_ =
+      0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
   // Posts peer RPCs to the loop. After Close, they fail with "the member is stopping".
   const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();

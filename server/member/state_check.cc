@@ -178,8 +178,8 @@ void StateCheck::Hash(Revision revision, Index index,
   auto hashed = [this, state,
                  done = std::move(done)](const absl::StatusOr<StateHash>& hash) mutable {
     if (!hash.ok()) return std::move(done)(hash.status());
-    hashed_ = state;
-    own_ = hash->SerializeAsString();
+    hashed_state_ = state;
+    last_hash_ = hash->SerializeAsString();
     std::move(done)(hash);
   };
   context_.work->Post(
@@ -219,7 +219,10 @@ Task<absl::Duration> StateCheck::Compare() {
     const auto own = co_await Await<absl::StatusOr<StateHash>>(
         [&](auto done) { Hash(0, index, std::move(done)); });
     const absl::Duration took = context_.runtime.Uptime() - begun;
-    if (absl::IsAborted(own.status()) && !std::exchange(busy_, true)) continue;
+    if (absl::IsAborted(own.status()) && !busy_) {
+      busy_ = true;
+      continue;
+    }
     if (!own.ok()) {
       context_.Warn(
           fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
@@ -246,8 +249,9 @@ Task<absl::Duration> StateCheck::Compare() {
       }
     }
     // If the log grew during a round without a command, decisive hashes may be missing.
-    const bool grew = replica_.Status().last.index != index;
-    if (!std::exchange(busy_, grew) && grew) continue;
+    const bool was_busy = busy_;
+    busy_ = replica_.Status().last.index != index;
+    if (busy_ && !was_busy) continue;
     if (!Evaluate(round)) co_return kPauseFactor* took;
     co_await context_.Sleep(retry_pause_);
   }
@@ -288,7 +292,7 @@ bool StateCheck::Evaluate(const Round& round) {
                       member, round.revision));
       // Record the mismatch first, because an outvoted leader can propose nothing.
       Propose(/*mismatch=*/true,
-              [=, this](const auto&) { Tell(round, member, Verdict::kOutvoted); });
+              [=, this](const auto&) { SendVerdict(round, member, Verdict::kOutvoted); });
     } else {
       differed_[member] = false;
       context_.Warn(fmt::format(
@@ -310,12 +314,12 @@ void StateCheck::ConfirmSources(const Round& round) {
   for (const auto& [member, answer] : round.answers) {
     const Support support = SupportOf(answer, deciding);
     if (!answer.sources().empty() && (support.witnessed || support.members == all))
-      Tell(round, member, Verdict::kConfirmed);
+      SendVerdict(round, member, Verdict::kConfirmed);
   }
 }
 
 // If the call fails, a later check repeats it.
-void StateCheck::Tell(const Round& round, MemberId member, Verdict verdict) {
+void StateCheck::SendVerdict(const Round& round, MemberId member, Verdict verdict) {
   if (member == replica_.id()) return OnVerdict(round.answers.at(member), verdict);
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(member);
@@ -357,8 +361,11 @@ void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeo
 }
 
 void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
-  if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.backend().database()) return;
-  if (verdict == Verdict::kConfirmed) return machine_.backend().ForgetSources(hashed_.lock().get());
+  if (hash.SerializeAsString() != last_hash_ ||
+      hashed_state_.lock() != machine_.backend().database())
+    return;
+  if (verdict == Verdict::kConfirmed)
+    return machine_.backend().ForgetSources(hashed_state_.lock().get());
   COVER("state_check.member_is_outvoted");
   machine_.options().corruption->Report(
       StateCorruption::Kind::kDiverged,

@@ -76,7 +76,7 @@ class StateCheck {
   bool Evaluate(const Round& round);  // Returns true if the comparison must be repeated.
   void ConfirmSources(const Round& round);
   enum class Verdict { kOutvoted, kConfirmed };
-  void Tell(const Round& round, MemberId member, Verdict verdict);
+  void SendVerdict(const Round& round, MemberId member, Verdict verdict);
   void VerifyVerdict(const std::string& claimed);
   void ServeVerdict(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   void OnVerdict(const StateHash& hash, Verdict verdict);
@@ -88,11 +88,11 @@ class StateCheck {
   absl::Duration interval_;
   absl::Duration retry_pause_;
   const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Cancels value checks on reset.
-  std::optional<std::string> own_;        // The last hash that this member has computed, encoded.
-  std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
+  std::optional<std::string> last_hash_;  // The last hash that this member has computed, encoded.
+  std::weak_ptr<const Database> hashed_state_;  // The state from which `last_hash_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.
   std::map<MemberId, bool> differed_;
-  std::map<MemberId, std::string> verdicts_;  // The last request that Tell sent to each member.
+  std::map<MemberId, std::string> verdicts_;  // The last verdict sent to each member.
   bool busy_ = false;                         // The log grew during the last round.
 };
 

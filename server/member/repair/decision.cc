@@ -15,44 +15,46 @@ namespace {
 using Action = Decision::Action;
 
 // What the other members can contribute to repairing this member.
-struct Help {
-  bool sound_copy = false;
-  bool sound_voter = false;  // A healthy voter is running.
-  bool sound_leader = false;
+struct PeerHealth {
+  bool healthy_copy = false;
+  bool healthy_voter = false;  // A healthy voter is running.
+  bool healthy_leader = false;
   bool quorum = false;         // The other members with intact logs form a quorum.
-  bool all_answer = false;     // All members responded, so no intact copy is overlooked.
+  bool all_responded = false;  // All members responded, so no intact copy is overlooked.
   uint64_t other_cluster = 0;  // Another cluster that responds at a member's address, or 0.
-  MemberId sound_learner = 0;
+  MemberId healthy_learner = 0;
 };
 
-Help FindHelp(const Facts& facts) {
-  Help help;
-  std::set<MemberId> answering = {facts.self.member_id()};
+PeerHealth SummarizePeers(const Facts& facts) {
+  PeerHealth peers;
+  std::set<MemberId> responded = {facts.self.member_id()};
   std::set<MemberId> voting;
   for (const cluster::NodeStatus* other : DisksAmong(facts.others)) {
-    if (other->cluster_id() != facts.self.cluster_id()) help.other_cluster = other->cluster_id();
-    if (other->cluster_id() != facts.self.cluster_id() ||
-        !answering.insert(other->member_id()).second)
+    if (other->cluster_id() != facts.self.cluster_id()) {
+      peers.other_cluster = other->cluster_id();
       continue;
-    const bool sound =
+    }
+    const bool is_new = responded.insert(other->member_id()).second;
+    if (!is_new) continue;
+    const bool healthy =
         !other->holds().state_corrupt() && cluster::LastOf(*other) != cluster::kBootstrapPosition;
-    help.sound_copy |= sound;
+    peers.healthy_copy |= healthy;
     if (cluster::StateOf(*other) != cluster::State::kMember) continue;
     if (other->holds().log_corrupt()) continue;
-    if (sound && other->leader_id() != 0 &&
+    if (healthy && other->leader_id() != 0 &&
         cluster::MembersOf(*other).IsLearner(other->member_id())) {
-      help.sound_learner = other->member_id();
+      peers.healthy_learner = other->member_id();
     }
-    help.sound_voter |= sound && cluster::MembersOf(*other).IsVoter(other->member_id());
+    peers.healthy_voter |= healthy && cluster::MembersOf(*other).IsVoter(other->member_id());
     voting.insert(other->member_id());
-    help.sound_leader |= sound && other->leader_id() == other->member_id();
+    peers.healthy_leader |= healthy && other->leader_id() == other->member_id();
   }
   const raft::Members members = cluster::MembersOf(facts.self);
-  if (members.voters.empty()) return help;
-  help.quorum = raft::IsQuorum(members, [&](MemberId id) { return voting.contains(id); });
-  help.all_answer =
-      std::ranges::all_of(members.All(), [&](MemberId id) { return answering.contains(id); });
-  return help;
+  if (members.voters.empty()) return peers;
+  peers.quorum = raft::IsQuorum(members, [&](MemberId id) { return voting.contains(id); });
+  peers.all_responded =
+      std::ranges::all_of(members.All(), [&](MemberId id) { return responded.contains(id); });
+  return peers;
 }
 
 std::string HowToReplace(const Facts& facts) {
@@ -97,37 +99,38 @@ Decision Rejoin() {
   return Automatic("The member joins the cluster again by itself, with a new id.");
 }
 
-Decision DecideForRunningLog(const Help& help) {
-  if (help.quorum && help.sound_voter) {
+Decision DecideForRunningLog(const PeerHealth& peers) {
+  if (peers.quorum && peers.healthy_voter) {
     return Automatic("The member gives up its id as soon as a sound member leads.",
-                     help.sound_leader ? Action::kGiveUpId : Action::kWait);
+                     peers.healthy_leader ? Action::kGiveUpId : Action::kWait);
   }
   return Manual(
       fmt::format("The cluster needs this member, so it goes on, but may fail to start again. {}",
-                  help.all_answer ? "Save its data now with `kvctl snapshot save FILE`."
-                                  : "Start the members that are down."),
+                  peers.all_responded ? "Save its data now with `kvctl snapshot save FILE`."
+                                      : "Start the members that are down."),
       Action::kRewrite);
 }
 
-Decision DecideForCorruption(const Facts& facts, const Help& help) {
+Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
   const bool log_corrupt = !facts.history.log_corruption.empty();
-  const bool is_last = help.all_answer && !help.sound_copy;
+  const bool is_last_copy = peers.all_responded && !peers.healthy_copy;
   const bool can_copy_state = facts.history.state_corruption.empty();
-  if (log_corrupt && facts.votes && (can_copy_state || !is_last)) return DecideForRunningLog(help);
-  if (log_corrupt && help.other_cluster != 0 && !help.sound_leader) {
+  if (log_corrupt && facts.votes && (can_copy_state || !is_last_copy))
+    return DecideForRunningLog(peers);
+  if (log_corrupt && peers.other_cluster != 0 && !peers.healthy_leader) {
     return Manual(
         fmt::format("The history may have forked: other members belong to cluster {:x}, which may "
                     "lack writes of this disk. "
                     "Keep a copy of {}. `kvctl recover plan` prints the choices.",
-                    help.other_cluster, facts.data_dir));
+                    peers.other_cluster, facts.data_dir));
   }
-  if (help.sound_learner != 0 && !help.sound_voter && facts.votes) {
+  if (peers.healthy_learner != 0 && !peers.healthy_voter && facts.votes) {
     return Manual(
         fmt::format("Only a learner has a sound copy. Run `kvctl member promote {:x}`, so that it "
                     "can lead and repair this member.",
-                    help.sound_learner));
+                    peers.healthy_learner));
   }
-  if (is_last) {
+  if (is_last_copy) {
     return Manual("No other member has a sound copy, so nothing is deleted. " +
                   HowToSaveData(facts));
   }
@@ -137,12 +140,12 @@ Decision DecideForCorruption(const Facts& facts, const Help& help) {
                     "the member stays out. "
                     "To allow another repair, stop the member, delete {}/repairs, and start it. {}",
                     facts.data_dir,
-                    help.sound_leader && (help.quorum || !facts.votes)
+                    peers.healthy_leader && (peers.quorum || !facts.votes)
                         ? "To replace the disk instead, " + HowToReplace(facts)
                         : "Do not replace the disk yet, because the others cannot do without it."));
   }
-  if (!help.sound_leader) {
-    if (help.quorum && help.sound_voter)
+  if (!peers.healthy_leader) {
+    if (peers.quorum && peers.healthy_voter)
       return Automatic("The member waits until a sound member leads.");
     return Manual(
         "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
@@ -162,13 +165,13 @@ Decision DecideForCorruption(const Facts& facts, const Help& help) {
   return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));
 }
 
-Decision DecideForOutage(const Facts& facts, const Help& help) {
+Decision DecideForOutage(const Facts& facts, const PeerHealth& peers) {
   return Manual(fmt::format(
       "New files can't be written or read back either ({}), so this looks like a disk outage "
       "rather than corruption. The member keeps its ID and its files, and resumes automatically "
       "when the disk works again. Check the disk and its mount. {}",
       facts.outage,
-      help.sound_leader && help.quorum
+      peers.healthy_leader && peers.quorum
           ? "If the disk has failed permanently, " + HowToReplace(facts)
           : "Do not replace the disk yet, because the others cannot do without it."));
 }
@@ -178,12 +181,13 @@ Decision DecideForOutage(const Facts& facts, const Help& help) {
 Decision DecideRepair(const Facts& facts) {
   constexpr std::string_view kRetries =
       "The member reads its files again, and goes on by itself if the error passes.";
-  const bool is_blank =
+  const bool is_empty =
       facts.self.cluster_id() == 0 && cluster::StateOf(facts.self) != cluster::State::kHalted;
-  if (is_blank) return Rejoin();
-  if (!facts.confirmed && !facts.outage.empty()) return DecideForOutage(facts, FindHelp(facts));
+  if (is_empty) return Rejoin();
+  if (!facts.confirmed && !facts.outage.empty())
+    return DecideForOutage(facts, SummarizePeers(facts));
   if (!facts.confirmed) return Automatic(kRetries);
-  Decision decision = DecideForCorruption(facts, FindHelp(facts));
+  Decision decision = DecideForCorruption(facts, SummarizePeers(facts));
   if (!facts.history.unreadable()) return decision;
   // With a static member list, only an operator can replace an ID, so keep it on transient errors.
   if (decision.action == Action::kGiveUpId && !facts.discovers &&

@@ -21,7 +21,10 @@ constexpr char kDivergedText[] = "its data differs from that of a majority of th
 
 }  // namespace
 
-void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
+void History::CountRepair(absl::Time now) {
+  repair_before = last_repair;
+  last_repair = now;
+}
 
 void History::UpdateSuspect(absl::Time now) {
   // Use the absolute difference, because the clock may have gone back.

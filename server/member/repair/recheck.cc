@@ -76,10 +76,11 @@ void Recheck::Schedule(Loop::Task read) {
 absl::Duration Recheck::Record(const DiskErrorReport& finding) {
   const absl::Duration now = runtime_.Uptime();
   const bool was_scheduled = read_begun_.has_value();
-  const absl::Duration begun = std::exchange(read_begun_, std::nullopt).value_or(now);
+  const absl::Duration begun = read_begun_.value_or(now);
+  read_begun_.reset();
   read_took_ = now - begun;
-  const DiskErrorReport& known = measured_.finding;
-  if (finding.empty() || known.empty() || finding.transient() != known.transient())
+  const DiskErrorReport& previous = measured_.finding;
+  if (finding.empty() || previous.empty() || finding.transient() != previous.transient())
     measured_ = {.finding = finding, .found_at = now};
   if (finding.empty()) return absl::ZeroDuration();
   if (!finding.transient()) {

@@ -21,8 +21,7 @@ class BootstrapDriver {
  public:
   using Bootstrap = cluster::Bootstrap;
   // Called once, with the final output. The node is now a member, unless the output has an error in
-  // `halt` or asks to start over or restore a backup. With discovery, only disk failures are
-  // errors.
+  // `halt` or asks to start over or restore a backup. With discovery, only disk errors halt.
   using Done = std::function<void(const Bootstrap::Output& last)>;
   BootstrapDriver(NodeContext& context, DataDirectory& disk, cluster::BootstrapOptions options,
                   Done done);

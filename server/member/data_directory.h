@@ -2,16 +2,15 @@
 // and opens the log and the state, and records when the member is retired. The startup decisions
 // are in start_plan.h. All functions run on the node's loop and may block on disk I/O.
 //
-//   <data>/LOCK        held while the process lives
-//   <data>/identity    the member and cluster IDs (server/member/cluster/identity.h)
-//   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
-//   <data>/restore/    a backup to bootstrap a cluster from
-//   (storage/snapshot/restore.h) <data>/removed-*/  data of the disk's former member, until the new
-//   one votes <data>/superseded-*/  data of a cluster that was given up; only an operator deletes
-//   it <data>/repairs     corruption findings and recent repairs (repair::RepairRecord)
-//   (server/member/repair/history.h) <data>/damaged/    the files that the last repair has
-//   replaced, while there is space <data>/refused-orders  --force-new-cluster values that must
-//   never take effect
+//   LOCK            held for the lifetime of the process
+//   identity        the member and cluster IDs (server/member/cluster/identity.h)
+//   member/         log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
+//   restore/        a backup to bootstrap a cluster from (storage/snapshot/restore.h)
+//   removed-*/      the former member's data, kept until the new member is a voter
+//   superseded-*/   the data of an abandoned cluster, which only an operator deletes
+//   repairs         corruption findings and recent repairs (repair::RepairRecord)
+//   damaged/        the files replaced by the last repair, kept while there is space
+//   refused-orders  --force-new-cluster values that must never take effect
 #pragma once
 
 #include <functional>
@@ -42,8 +41,7 @@ class DataDirectory {
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
 
-  // Creates the directory if it is missing. Converts an etcd data directory to a backup in
-  // restore/.
+  // Creates the directory if needed, and converts any etcd data to a backup in restore/.
   absl::Status Create();
   // Returns false if another process holds the lock. Creates nothing but the empty file LOCK.
   absl::StatusOr<bool> TryLock();

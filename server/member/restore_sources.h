@@ -44,13 +44,10 @@ class BackupSource {
  public:
   virtual ~BackupSource() = default;
 
-  // Downloads a backup into `data_dir`, as AddRestore does, and blocks until done. `from` is the
-  // value of --restore-from. If it is empty, the backup of `options.cluster_id` under --backup-url
-  // is used.
+  // Each survey reads independently of the others. `context` must outlive the survey.
   virtual std::unique_ptr<BackupSurvey> NewSurvey(NodeContext& context) const = 0;
-  // Fetches a backup into `data_dir`, as AddRestore does, and blocks until it is there. `from` is
-  // the value of --restore-from. If it is empty, the backup is that of `options.cluster_id` under
-  // --backup-url.
+  // Downloads a backup into `data_dir`, as AddRestore does, and blocks until done. `from` is the
+  // value of --restore-from, or empty for the backup of `options.cluster_id` under --backup-url.
   virtual absl::StatusOr<SnapshotInfo> Restore(const NodeContext& context, const std::string& from,
                                                const std::string& data_dir,
                                                RestoreOptions options) const = 0;
@@ -73,15 +70,14 @@ class EtcdLayout {
 
 inline constexpr std::string_view kRestoreFromKvctl = "-";
 
-// What blank disks do if the marker or the continuous backup shows that there was a cluster. The
-// default is to halt, except that pods with neither persistent volumes nor a backup start empty.
+// What empty nodes do if the bootstrap marker or the continuous backup shows that a cluster
+// existed. They halt by default, but pods with neither persistent volumes nor a backup start empty.
 enum class OnTotalLoss { kDefault, kHalt, kRestore };
 
 // When an empty node restores a backup, and which one.
 struct RestoreSettings {
-  // The snapshot file or backup URL from which a single initial member restores under discovery, if
-  // any. With kRestoreFromKvctl, the initial member waits until kvctl has restored into its data
-  // directory.
+  // With discovery, the snapshot file or backup URL that a single initial member restores, if any.
+  // kRestoreFromKvctl makes that member wait until kvctl has restored into its data directory.
   std::string from;
   uint64_t from_cluster_id = 0;  // --restore-cluster-id
   RestoreOptions options;

@@ -88,15 +88,14 @@ void SelfRepair::OnChange() {
   if (history.corrupt()) Survey();
 }
 
-// Reads the files of the findings again, on another thread.
+// Rereads the files that were reported as corrupt, on another thread.
 void SelfRepair::RecheckFiles() {
   if (closed_) return;
   if (!IsRunning()) return Survey();
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
   auto done = OnLoop(context_.handle, [this, change = changes_, history = disk_.history()](
                                           bool log_intact, bool state_intact) {
-    // If a recheck can detect this corruption, a later one can be trusted to see that it is
-    // gone.
+    // If a recheck can detect this corruption, a later one can also tell when it is gone.
     trusts_files_ |=
         !state_intact && !history.state_corruption.empty() && !history.state_corruption.transient();
     const bool is_outdated = change != changes_ || history != disk_.history();

@@ -136,8 +136,7 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
   const cluster::InitialMember& initial_member = identity.record->initial_members(0);
   const bool renamed = initial_member.name() != config.member.name;
   if (config.member.discovery) {
-    // If there is no data yet and the name is unchanged, assume that --join bootstrapped this
-    // cluster.
+    // Without data and with an unchanged name, assume that --join bootstrapped this cluster.
     return !config.member.discovery->counts_slots() && (identity.initialized || renamed);
   }
   if (config.member.initial_cluster.size() < 2) return false;

@@ -78,10 +78,9 @@ class Startup {
   const AddRunningStatus add_running_status_;
   const Done done_;
   LogLimit wait_log_limit_;
-  DiskFacts facts_;                // From the last inspection.
-  std::optional<StartPlan> plan_;  // The plan that is being executed.
-  uint64_t driver_generation_ =
-      0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
+  DiskFacts facts_;                 // From the last inspection.
+  std::optional<StartPlan> plan_;   // The plan that is being executed.
+  uint64_t driver_generation_ = 0;  // DropBootstrap increments it to cancel the tasks of Later.
   bool ports_open_ = false;
   // Posts peer RPCs to the loop. After Close, they fail with "the member is stopping".
   const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();

@@ -168,7 +168,7 @@ void StateCheck::Hash(Revision revision, Index index,
     hash.set_hash(of_keys + of_rest);
     hash.set_version(version);
     hash.set_index(index);
-    // Hash a wrong compacted revision too, so that it can't exempt a member from the check.
+    // The hash covers the compacted revision, so a wrong one must not exempt a member.
     const Revision compacted = view->applied_state().compacted;
     if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");

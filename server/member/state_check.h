@@ -10,8 +10,8 @@
 //
 // Checks are at least one interval apart, and further if needed to keep hashing below 5% of a
 // thread. Members hash one at a time so that a quorum is always unaffected, and are skipped if they
-// lag, are corrupt or have compacted in the meantime. Runs on the node's loop, but hashes on its
-// pool.
+// lag, are corrupt or have compacted in the meantime. It runs on the node's loop, and reads the
+// keys on the node's thread pool.
 #pragma once
 
 #include <cstdint>
@@ -87,7 +87,7 @@ class StateCheck {
   KvMachine& machine_;
   absl::Duration interval_;
   absl::Duration retry_pause_;
-  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Cancels value checks on reset.
+  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Value checks stop once it dies.
   std::optional<std::string> last_hash_;  // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_state_;  // The state from which `last_hash_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.

@@ -34,8 +34,7 @@ struct History {
   void CountRepair(absl::Time now);
   void UpdateSuspect(absl::Time now);  // Call it whenever a finding changes.
 
-  // I/O errors are returned rather than ignored, so that a member can't forget that it has
-  // diverged.
+  // Fails on I/O errors, so that a member can't accidentally forget that it has diverged.
   static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
   friend bool operator==(const History&, const History&) = default;

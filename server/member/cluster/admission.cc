@@ -61,8 +61,8 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
   return absl::OkStatus();
 }
 
-// The answer to a process that collides with a connected member, which must not be removed. The
-// process asks again, because that member may have just died.
+// The response to a process that conflicts with a connected member, which must not be removed. The
+// process retries, because that member may have just died.
 JoinDecision RetryBesideConnected(const raft::Members& members, MemberId id) {
   return Retry(fmt::format(
       "{} is still connected, and has the same name, address or disk as this process; if both keep "
@@ -70,8 +70,8 @@ JoinDecision RetryBesideConnected(const raft::Members& members, MemberId id) {
       NameOf(members, id)));
 }
 
-// Grants `id` again to a blank disk that repeats its join request. Refuses if that member is a
-// voter or has acknowledged entries, because then the disk has lost data.
+// Grants `id` again to a process that repeats its join request. Rejects it if that member is a
+// voter or has acknowledged entries, because the process must then have lost data.
 JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
                         const JoinFacts& facts) {
   const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
@@ -118,7 +118,7 @@ absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& requ
   return absl::OkStatus();
 }
 
-// Fails unless `holder`, the member in the slot, is lost and can be replaced now.
+// Fails unless `holder`, the current member with this name, is lost and can be replaced now.
 absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Members& members,
                               MemberId holder, const JoinFacts& facts) {
   const MemberActivity& activity = ActivityOf(facts.activities, holder);
@@ -177,7 +177,7 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
   return absl::OkStatus();
 }
 
-// Admits a disk under discovery: adds it as a learner with a new id, or tells it to retry.
+// With discovery, adds the process as a learner with a new ID, or tells it to retry.
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
   const std::vector<MemberId> holders = SlotHolders(members, request.name());

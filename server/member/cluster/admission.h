@@ -1,16 +1,16 @@
-// Decides whether a blank disk may join the cluster, and as which member. The leader calls it for
-// each request `join` (join.h). Pure.
+// Decides whether a process with an empty data directory may join the cluster, and as which member.
+// The leader calls these pure functions for each "join" request (join.h).
 //
-// A disk joins as a learner; reconciler.h promotes it. It gets a member's record in one of two
-// ways:
-// - An operator has created the record with `member add`. The first disk that asks with its peer
-//   URL is bound to it. After that, no other disk can have the record.
-// - Under discovery, the leader creates a record for the disk's slot, and manages that member.
+// A process joins as a learner, which reconciler.h promotes later. Its member record comes from one
+// of two places:
+// - `member add` created it. The first process that asks with the record's peer URL is bound to the
+//   record permanently.
+// - With discovery, the leader creates a record for the process's name and manages that member.
 //
-// Guarantees: without discovery, only members that were added are admitted. A slot has one member,
-// except while a replacement for a lost member catches up. A member that still answers, or that an
-// operator added, is never replaced. A disk that lost acknowledged data never gets its old member
-// id back.
+// Without discovery, only members that an operator added can join. Each name has one member, except
+// while the replacement for a lost member catches up. A member that still responds, or that an
+// operator added, is never replaced. A process that lost acknowledged data never gets its old
+// member ID back.
 #pragma once
 
 #include <optional>
@@ -24,7 +24,7 @@
 namespace kv::cluster {
 
 struct JoinFacts {
-  uint32_t cluster_version = 1;  // The machine version that all members support.
+  uint32_t cluster_version = 1;  // The version that all members support.
   std::string token_hash;
   bool counted = false;                 // Whether the platform defines a desired member count.
   std::optional<DesiredCount> desired;  // The last known count.
@@ -36,15 +36,15 @@ struct JoinFacts {
 
 struct JoinDecision {
   JoinAnswer::Kind kind = JoinAnswer::RETRY;
-  std::string reason;                        // Why the disk is not admitted.
-  MemberId member_id = 0;                    // The member id of an admitted disk.
-  std::optional<raft::MemberChange> change;  // The change that must commit before the admission.
+  std::string reason;                        // Why the request was not granted.
+  MemberId member_id = 0;                    // Set if the request is granted.
+  std::optional<raft::MemberChange> change;  // Must commit before the response is sent.
 };
 JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts);
 
-// The members that the new disk would replace. Before DecideAdmission, the caller sends each of
-// them a Hello, to see whether it still answers (JoinFacts::answering).
+// Returns the members that the joining process would replace. Before DecideJoin, the caller sends
+// each of them a Hello to see whether it is still alive (JoinFacts::answering).
 std::vector<MemberRecord> HoldersToReplace(const raft::Members& members,
                                            const JoinRequest& request);
 

@@ -20,7 +20,7 @@ constexpr uint64_t kRoundsKept = 4;
 
 std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 
-// Compares founders without their member ids, because each proposal has new random ids.
+// Compares initial members, ignoring their IDs because each proposal generates new ones.
 bool SameInitialMembers(const InitialMembers& left, const InitialMembers& right) {
   return std::ranges::equal(left, right, [](const InitialMember& a, const InitialMember& b) {
     return a.name() == b.name() && a.node_uuid() == b.node_uuid() &&
@@ -109,7 +109,7 @@ void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t initial_m
   required_ = std::move(required);
   initial_members_ = initial_members;
   config_hash_ = std::move(config_hash);
-  // Rebuild `peers_`. Keep Peer::member, but drop responses checked against the old slots.
+  // Rebuild `peers_`. Keep Peer::member, but drop responses that were checked against the old list.
   std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
   for (const ListedMember& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
@@ -232,7 +232,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     return output;
   }
   if (identity_.state == State::kStale) {
-    // The leader has admitted this disk as `next_uuid`. Make the disk blank, then join again.
+    // The leader has accepted this disk as `next_uuid`. Reset the data directory and join again.
     output.begin_anew = true;
     return output;
   }
@@ -241,7 +241,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
   return output;
 }
 
-// Founding: collecting the responses to Hello.
+// Bootstrapping: collecting the responses to Hello.
 
 Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t round,
                                              const absl::StatusOr<NodeStatus>& response) {
@@ -422,7 +422,7 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
   return std::nullopt;
 }
 
-// Founding: backups.
+// Bootstrapping: backups.
 
 Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   Output output;
@@ -501,7 +501,7 @@ absl::Status Bootstrap::CheckBackupsEqual() const {
       fmt::join(held, "; "));
 }
 
-// Founding: the coordinator.
+// Bootstrapping: the coordinator.
 
 void Bootstrap::ContinueBootstrap(Output& output) {
   if (!proposal_) return ProposeIfAllAnswered(output);
@@ -570,7 +570,7 @@ Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
   if (!verdict.ok()) {
     at->second.reason = Message(verdict);
     if (!absl::IsFailedPrecondition(verdict)) return output;
-    // The founder refused, so its Hello responses are outdated. Drop them and the proposal.
+    // The peer rejected the record, so its Hello responses are outdated. Start over without them.
     at->second.answers.clear();
     proposal_.reset();
     return output;
@@ -596,7 +596,7 @@ void Bootstrap::BecomeInitialMember(const BootstrapRecord& record, Output& outpu
   proposal_.reset();
 }
 
-// Founding: the other founders.
+// Bootstrapping: the other initial members.
 
 Bootstrap::Output Bootstrap::OnPrepareRequest(const BootstrapRecord& record) {
   Output output;
@@ -675,7 +675,7 @@ bool Bootstrap::HasExpectedInitialMembers(const BootstrapRecord& record) const {
 absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
   if (identity_.state != State::kPromised) return absl::OkStatus();
   const InitialMember& promised = identity_.record->initial_members(0);
-  // A proposer may replace or abandon its own record, because it knows that it never committed.
+  // A proposer may replace or abandon its own record, because it knows the record is uncommitted.
   if (promised.node_uuid() == proposer_uuid || promised.node_uuid() == identity_.node_uuid)
     return absl::OkStatus();
   return FailedPrecondition(

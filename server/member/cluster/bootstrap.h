@@ -1,37 +1,36 @@
-// Bootstrap decides how a disk becomes a member: it founds a cluster, or it joins a running one.
+// Bootstrap decides how a process becomes a member: by creating a cluster or by joining one.
 //
-// Pure: each input returns one Output, which BootstrapDriver carries out. It has no clock, disk,
-// network or source of randomness (the seed is a parameter). It only reads the identity, so its
-// owner must store Output::persist before the next input. Owned by the node's loop.
+// It is a pure state machine, owned by the node's loop: each input returns an Output for
+// BootstrapDriver to execute. It has no clock, disk or network, and its random seed is a parameter.
+// It never modifies the identity, so the owner must store Output::persist before the next input.
 //
-// The settings choose one of three ways:
-//   found      --initial-cluster: all listed members found one cluster together. A blank disk that
+// The settings select one of three modes:
+//   static     --initial-cluster: all listed members bootstrap together. An empty process that
 //              meets a member of a running cluster stops with an error.
-//   added      --initial-cluster with --initial-cluster-state=existing: the disk asks the listed
-//              members to admit it as the member that `member add` created for its peer URLs.
+//   added      --initial-cluster with --initial-cluster-state=existing: the process asks the listed
+//              members to accept it as the member that `member add` created for its peer URLs.
 //   discovery  --join, or a StatefulSet: see discovery_bootstrap.cc.
 //
-// Founding is a unanimous agreement in two phases. The first founder is the coordinator. It waits
-// until every listed process has answered two rounds of Hello in a row: none is a member, all have
-// the same configuration, all disks are different. Then it draws a record F of random ids and asks
-// every founder to promise it (Prepare). A promise is durable before it is answered. After all
-// promises the coordinator becomes a member of F and sends a Hello to the other founders. A
-// founder becomes a member as soon as any Hello or response shows it a member of F.
+// Bootstrapping is a unanimous two-phase agreement, coordinated by the first initial member. The
+// coordinator waits for two consecutive rounds of Hello in which every listed process responds,
+// none is a member, all have the same configuration and all disk UUIDs differ. It then generates a
+// bootstrap record F with random IDs and asks every initial member to promise it (Prepare). Each
+// promise is synced before it is sent. Once all have promised, the coordinator becomes a member of
+// F and sends a Hello to the others, which become members as soon as they see any member of F.
 //
-// Invariant: at most one F ever gains a member, unless all its founders' disks are emptied. A
-// member of F exists only after F's coordinator became one on its own disk, durably. So as long as
-// that disk still says PROMISED, F has no member and the coordinator may propose another record,
-// with a higher attempt. A founder that promised F therefore accepts another record only from the
-// disk that proposed F.
+// Invariant: at most one F ever gains a member, unless all of its initial members lose their data.
+// The coordinator is always the first durable member of F, so while its disk still says PROMISED, F
+// has no member and the coordinator may safely propose another record with a higher attempt number.
+// A process that promised F therefore accepts a different record only from F's proposer.
 //
-// A disk may hold a restored backup. It takes part in the same agreement, with these rules:
-// - All backups must be equal. Otherwise nothing is founded.
-// - Every disk with the backup is a founder. Only such disks begin as voters, up to the maximum
-//   number of founders, so no leader lacks the data. The other founders begin as learners. Those
-//   without the backup get a snapshot from the leader.
-// - A disk with a backup does not join a running cluster, because that would discard the backup.
-//   The exception is a disk that --join does not list, if the cluster began with the same backup.
-// - As long as such an unlisted disk sends Hellos, no cluster is created without its backup.
+// Processes with a restored backup take part in the same agreement, with these additional rules:
+// - All backups must be identical, or no cluster is created.
+// - Every process with the backup is an initial member. Only these start as voters (up to
+//   max_initial_members), so that every possible leader has the data. The other initial members
+//   start as learners, and receive a snapshot if they lack the backup.
+// - A process with a backup does not join a running cluster, which would discard the backup, unless
+//   --join does not list the process and the cluster started from the same backup.
+// - While such an unlisted process keeps sending Hellos, no cluster is created without its backup.
 #pragma once
 
 #include <cstdint>
@@ -53,24 +52,24 @@
 
 namespace kv::cluster {
 
-// Settings of discovery: slots instead of a list of members. A slot is a name that one process at a
-// time has, for example a pod of a StatefulSet.
+// Settings for discovery. The candidates for membership are the --join entries or the pods of a
+// StatefulSet. Each has a name that only one process uses at a time.
 struct Discovery {
-  // The entries of --join, in their order. Only these processes can found a cluster. Empty in a
-  // StatefulSet, where slot n is named `<slot_prefix>-<n>` and the platform provides the count.
+  // The --join entries, in order. Only these processes can bootstrap a cluster. Empty in a
+  // StatefulSet, where pods are named `<pod_prefix>-<ordinal>` and the platform provides the count.
   std::vector<ListedMember> slots;
   std::string slot_prefix;
   std::function<std::vector<std::string>(const std::string& name)> slot_urls;
-  size_t max_initial_members = 3;  // How many slots bootstrap the cluster. The others join it.
+  size_t max_initial_members = 3;  // Any further processes join afterwards.
   bool has_marker = false;
-  // Lets a single slot found a cluster without a marker (--initial-cluster-state=new).
+  // Lets a single process bootstrap without a bootstrap marker (--initial-cluster-state=new).
   bool may_bootstrap_alone = false;
-  // Lets a new cluster replace a lost one without an operator, if Marker::ephemeral is set too.
+  // Lets a new cluster replace a lost one automatically, if BootstrapMarker::ephemeral is also set.
   bool replaces_ephemeral = false;
   VoterLimit limit{};  // Sent with each request to join.
 
   bool counts_slots() const { return slots.empty(); }
-  // Return one slot of a StatefulSet, or `count` slots that begin at number `first`.
+  // Return one pod of the StatefulSet, or `count` pods starting at ordinal `first`.
   ListedMember Slot(const std::string& name) const;
   std::vector<ListedMember> Slots(uint64_t first, uint64_t count) const;
 };
@@ -85,23 +84,23 @@ struct BootstrapOptions {
   std::string config_hash;  // The result of HashConfiguration. Empty under discovery.
   std::string version;
   uint32_t max_cluster_version = 1;
-  bool cluster_exists = false;  // --initial-cluster-state=existing
-  std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
-  bool log_corrupt = false;     // The disk is stale, but may have writes that no other disk has.
-  bool asks_backup = false;     // No empty cluster is founded before OnBackup allows it.
+  bool cluster_exists = false;     // --initial-cluster-state=existing
+  std::string backup{};            // See NodeStatus.backup. Overrides `cluster_exists`.
+  bool log_corrupt = false;        // The disk is stale, but may have writes that no other disk has.
+  bool asks_backup = false;        // Wait for OnBackup before creating an empty cluster.
   bool automatic_restore = false;  // `backup` may be used only while OnBackup says to restore.
-  bool needs_backup = false;       // --restore-from: no empty cluster is founded.
+  bool needs_backup = false;       // --restore-from: never create an empty cluster.
 };
 
-// What blank disks may do beside the continuous backup.
+// What a process without data may do, given the contents of the continuous backup.
 struct BackupVerdict {
-  std::string wait{};    // Why they must not found an empty cluster. Empty if they may.
+  std::string wait{};    // Why it must not create an empty cluster. Empty if it may.
   uint64_t restore = 0;  // The cluster that the coordinator restores once all have answered, or 0.
 };
 
 // Returns the part of a process's status that follows from its settings and its identity.
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
-// Describes the process of `status` as a founder at `peer_urls`, without a member id.
+// Describes the process of `status` as an initial member at `peer_urls`, without a member ID.
 InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
 
 class Bootstrap {
@@ -118,7 +117,7 @@ class Bootstrap {
   // The actions for the driver, in this order.
   struct Output {
     std::optional<Identity> persist;  // Must be durable before any action below.
-    // The response to a Prepare or Forget request. A refusal is FAILED_PRECONDITION.
+    // The response to a Prepare or Forget request. A rejection is FAILED_PRECONDITION.
     absl::Status verdict;
     std::vector<Request> requests;
     std::string warning;                 // A line to log, unless it is empty.
@@ -126,16 +125,16 @@ class Bootstrap {
     bool read_marker = false;            // Answered by OnMarkerRead.
     bool read_desired = false;           // Answered by OnDesiredCount.
     bool read_names = false;             // Answered by OnNames.
-    // The disk of a former member must become blank. If this is set, no other field is.
+    // A former member must reset its data directory. If this is set, no other field is.
     bool begin_anew = false;
-    // This disk must get a backup and begin again: that of this cluster under --backup-url, or that
-    // of --restore-from if the id is 0.
+    // The process must restore a backup and start over. The value is the ID of the cluster to
+    // restore from --backup-url, or 0 for --restore-from.
     std::optional<uint64_t> restore;
     // If this is an error, the process must exit with it. Always OK under discovery.
     absl::Status halt;
   };
 
-  // `identity` must outlive it.
+  // `identity` must outlive this object.
   Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed);
   Bootstrap(const Bootstrap&) = delete;
   Bootstrap& operator=(const Bootstrap&) = delete;
@@ -161,7 +160,7 @@ class Bootstrap {
   // The response to Hello.
   NodeStatus node_status() const;
   const Identity& identity() const { return identity_; }
-  // Whether this disk has founded or joined a cluster and has the member list to start Raft.
+  // Whether this process belongs to a cluster and has the member list that it needs to start Raft.
   bool IsMember() const;
   // The error that has halted this process, or OK.
   const absl::Status& halt_error() const { return halt_error_; }
@@ -176,21 +175,21 @@ class Bootstrap {
     return peers_.at(name).listed.peer_urls;
   }
 
-  // The processes and facts that this disk waits for, each with the reason, for example
-  // `m2 (http://10.0.0.2:2380): connection refused`.
+  // Lists what this process is waiting for and why, for example `m2 (http://10.0.0.2:2380):
+  // connection refused`.
   std::vector<std::string> Missing() const;
 
  private:
   struct Peer {
     ListedMember listed;
-    bool required = false;  // The peer is listed or wanted, so founding needs its response.
-    bool named = false;     // The platform knows the peer, so founding needs its response.
+    bool required = false;  // Listed or within the desired count, so it must respond.
+    bool named = false;     // Has a DNS record, so it must respond.
     std::map<uint64_t, NodeStatus> answers;  // The usable responses of recent rounds, by round.
     std::optional<NodeStatus> member;        // Set if the peer was a member in `member_round`.
     uint64_t member_round = 0;
     std::string reason = "no answer yet";  // Why the last response was unusable, if it was.
   };
-  // The coordinator's record, and the founders that have promised it.
+  // The coordinator's record, and the initial members that have promised it.
   struct Proposal {
     BootstrapRecord record;
     std::set<std::string> promised{};
@@ -204,23 +203,23 @@ class Bootstrap {
     std::string finish_update;  // See DesiredCount.
   };
 
-  // Called when this disk, which is no member yet, meets a member of a cluster.
+  // Called when this process, not yet a member, hears from a member of some cluster.
   void OnMemberMet(const NodeStatus& member, Output& output);
   bool JoinsAsAdded() const;  // Whether this disk joins as a member that an operator has added.
   void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
   // Whether this disk must not join the cluster of `member`, because it would lose its backup.
   bool KeepsBackupFrom(const NodeStatus& member) const;
-  // Makes `candidates` the peers. A cluster is founded only if all of `required` respond. The first
-  // `founders` entries of `required` become its members.
+  // Replaces the peers with `candidates`. Bootstrapping needs a response from all of `required`,
+  // whose first `initial_members` entries become the initial members.
   void SetRequired(std::vector<ListedMember> required, size_t initial_members,
                    std::string config_hash, const std::vector<ListedMember>& candidates);
   bool IsRequired(std::string_view name) const;
   bool IsCoordinator() const {
     return !required_.empty() && required_.front().name == options_.name;
   }
-  // Returns the founders if all required processes have sent usable responses in two consecutive
-  // rounds, and their backups are equal.
+  // Returns the initial members if all required processes have sent usable responses in two
+  // consecutive rounds, and their backups are identical.
   std::optional<InitialMembers> AnsweringInitialMembers() const;
   void ContinueBootstrap(Output& output);
   void BootstrapIfAllPromised(Output& output);
@@ -228,7 +227,7 @@ class Bootstrap {
   absl::Status ContradictionWith(const NodeStatus& member) const;
   // The source of names and addresses, for error messages.
   std::string_view Source() const;
-  // Fails if this disk cannot found a cluster with the peer.
+  // Fails if this process cannot bootstrap a cluster together with the peer.
   absl::Status CheckPeer(const Peer& peer, const NodeStatus& node_status) const;
   absl::Status CheckPeerConfig(const NodeStatus& node_status) const;
   // Fails if this disk must not promise `record`.
@@ -255,7 +254,7 @@ class Bootstrap {
   bool IsNamed(std::string_view name) const;
   bool MustKnowNames() const;
   std::vector<const NodeStatus*> Members() const;  // The members that have answered lately.
-  // Returns false if no member has answered. Otherwise asks one to admit this disk, or halts.
+  // Asks a member to add this process, or halts. Returns false if no member has responded.
   bool JoinMembers(Output& output);
   absl::Status CheckMembersAgree(const std::vector<const NodeStatus*>& members) const;
   // Fails if this disk must not ask to join the cluster of `member` now.
@@ -265,7 +264,7 @@ class Bootstrap {
   bool HasMarker() const { return discovery_ && discovery_->has_marker; }
   bool MayReplaceMarked() const;  // Whether a new cluster may replace the one in the marker.
   bool MarkerAllowsBootstrap() const;
-  // If so, the coordinator may ignore existing promises and propose a new record.
+  // Once a cluster has formed, the coordinator may ignore old promises and propose a new record.
   bool IsMarkedAsFormed() const { return marker_ && marker_->phase == Marker::Phase::kFormed; }
   bool IsTotalLoss();
   void OnAllPromised(Output& output);
@@ -278,16 +277,16 @@ class Bootstrap {
   const std::optional<Discovery>& discovery_ = options_.discovery;
   const Identity& identity_;
   uint64_t round_ = 0;
-  // The listed members, or the wanted slots in their order. Empty while the count is unknown.
+  // The listed members, or the desired pods by ordinal. Empty while the count is unknown.
   std::vector<ListedMember> required_;
-  size_t initial_members_ = 0;  // The number of founders at the front of `required_`.
+  size_t initial_members_ = 0;  // How many entries of `required_` are initial members.
   std::map<std::string, Peer, std::less<>> peers_;
   std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.
-  std::string join_wait_;             // Why no member has admitted this disk yet.
+  std::string join_wait_;             // Why the join request has not been granted yet.
   BackupVerdict backup_{options_.asks_backup ? "an answer from the store of --backup-url" : ""};
   absl::Status halt_error_;
-  bool lost_ = false;  // `halt_error_` says that all disks are lost. Reset if a member appears.
+  bool lost_ = false;  // `halt_error_` reports total data loss. Reset if a member appears.
   raft::SplitMix64 random_;
   std::string config_hash_;
   uint64_t join_requests_ = 0;

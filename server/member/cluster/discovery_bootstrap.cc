@@ -1,16 +1,15 @@
-// The part of Bootstrap that decides what a blank disk does when nobody lists the members: it joins
-// the cluster that it finds, or it founds one with the other blank disks.
+// The part of Bootstrap that implements discovery: a process without data joins the cluster that it
+// finds, or bootstraps one together with the other empty processes.
 //
-// It asks the process of every wanted slot. If any is a member, that member is asked to admit this
-// disk. If all are blank, the first few slots found a cluster by the protocol of bootstrap.h, and
-// the others join it. A slot that does not answer is waited for. A contradiction never ends the
-// process: it becomes HALTED, does nothing more, and says why.
+// It sends a Hello to every --join entry or desired pod. If one is a member, it asks that member to
+// add it. If all are empty, the first few run the protocol in bootstrap.h and the rest join later,
+// so bootstrapping waits until all have responded. On an inconsistency the process never exits, but
+// stays up as HALTED and reports the reason.
 //
-// A marker (platform.h), if there is one, survives the loss of all disks. The coordinator sets
-// it to "forming F" before it becomes a member of F. If it says "formed", no other cluster is
-// founded beside the one that it names. Without a marker, or if the marker is to be ignored, the
-// number of wanted slots could be too low to find every member. Then every process that has a name
-// at the platform must answer too, wanted or not.
+// The optional bootstrap marker (platform.h) survives the loss of all disks. The coordinator sets
+// it to "forming F" before becoming a member of F, and once it says "formed", no second cluster is
+// bootstrapped. If the marker is absent or ignored, the desired count could be too low to reveal
+// every member, so every pod with a DNS record must respond as well.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -30,8 +29,8 @@ constexpr uint64_t kPlatformRounds = 5;
 // A desired count above this limit must be a mistake.
 constexpr uint64_t kSlotsMax = raft::kMembersMax;
 
-// Drops the members of a cluster that was given up (force.h), because they will soon stop. If any
-// member has a leader, also drops the members that have none.
+// Drops the members of a replaced cluster (force.h), because they will soon stop. If any member has
+// a leader, also drops the members that have none.
 std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members) {
   std::erase_if(members, [all = members](const NodeStatus* member) {
     return std::ranges::any_of(
@@ -86,7 +85,7 @@ void Bootstrap::SetSlots(std::vector<ListedMember> required, std::vector<ListedM
 void Bootstrap::TickDiscovery(Output& output) {
   ReadPlatform(output);
   if (identity_.state == State::kRemoved) {
-    // Become blank and rejoin if the StatefulSet wants this slot again. --join needs an operator.
+    // Reset and rejoin if the StatefulSet wants this pod again. --join needs an operator.
     output.begin_anew = discovery_->counts_slots() && IsRequired(options_.name);
     return;
   }
@@ -96,7 +95,7 @@ void Bootstrap::TickDiscovery(Output& output) {
   }
 }
 
-// The platform: wanted slots, names, marker.
+// The platform: desired count, pod names and bootstrap marker.
 
 void Bootstrap::ReadPlatform(Output& output) {
   const bool due = (round_ - 1) % kPlatformRounds == 0;
@@ -122,8 +121,8 @@ bool Bootstrap::IsNamed(std::string_view name) const {
   return names_ && std::ranges::find(*names_, name) != names_->end();
 }
 
-// Whether founding must wait for the pod names from DNS. If the marker is absent or ignored, only
-// those names reveal members of an existing cluster in slots beyond the desired count.
+// Whether bootstrapping must wait for the pod names from DNS. If the marker is absent or ignored,
+// only those names reveal existing members beyond the desired count.
 bool Bootstrap::MustKnowNames() const {
   if (!discovery_->counts_slots() || !IsCoordinator()) return false;
   return !discovery_->has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
@@ -206,8 +205,8 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
         identity_.cluster_id, first.name(), first.cluster_id());
   }
   if (identity_.state != State::kPromised) return absl::OkStatus();
-  // This disk has promised to found a different cluster. It may join only if the proposer of that
-  // cluster is among `members`, because then the promised cluster can never form.
+  // This process has promised to bootstrap a different cluster. It may join only if that cluster's
+  // proposer is among `members`, because the promised cluster can then never form.
   const std::string& proposer = identity_.record->initial_members(0).node_uuid();
   const bool is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid() == proposer; });
@@ -234,14 +233,14 @@ absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
   return absl::OkStatus();
 }
 
-// Founding.
+// Bootstrapping.
 
 bool Bootstrap::MayPropose(const InitialMembers& initial_members) {
   if (!discovery_) return true;
   if (!halt_error_.ok() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
   if (discovery_->has_marker) return MarkerAllowsBootstrap();
-  // A single founder needs the operator's consent: --initial-cluster-state=new, or a backup.
+  // Bootstrapping alone needs the operator's consent: --initial-cluster-state=new, or a backup.
   if (initial_members_ > 1 || discovery_->may_bootstrap_alone || HoldsBackup(initial_members) ||
       backup_.restore != 0)
     return true;
@@ -263,7 +262,7 @@ bool Bootstrap::MarkerAllowsBootstrap() const {
   return !IsMarkedAsFormed() || MayReplaceMarked();
 }
 
-// Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
+// Halts the process if the marker names a cluster, but all desired pods respond as non-members.
 bool Bootstrap::IsTotalLoss() {
   if (!halt_error_.ok() && !lost_) return true;
   const std::optional<InitialMembers> initial_members = AnsweringInitialMembers();

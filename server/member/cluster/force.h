@@ -1,13 +1,13 @@
-// Decides whether a member may found a new cluster alone with its data, because an operator says
-// that the other members are lost (--force-new-cluster).
+// Pure functions that decide whether a member may start a new single-member cluster from its own
+// data, after an operator has declared the other members lost (--force-new-cluster).
 //
-// The operator names the cluster to give up. The new cluster has another id, so the setting has no
-// effect after that and may stay. It is refused if the other members have a leader or could elect
-// one, and if another disk or the backup has newer data. It has no effect if the cluster was
-// already given up: then this disk is an old copy.
+// The flag names the cluster to abandon. The new cluster gets a different ID, so the flag is
+// harmless if it stays set. The request is rejected if the other members have a leader or could
+// elect one, or if another disk or the backup has newer data. It is ignored if the cluster has
+// already been replaced, because this disk is then an outdated copy.
 //
-// After a fork (fork.h), the operator may name the successor of this disk's cluster instead. That
-// choice replaces the successor even while it runs. Pure.
+// After a fork (fork.h), the operator may instead name the successor of this disk's cluster, which
+// replaces the successor even if it is running.
 #pragma once
 
 #include <cstdint>
@@ -31,9 +31,10 @@ struct ForceOptions {
   std::string order;            // The flag's whole text.
 };
 
-// An order that was refused never acts. A new order differs from it by a last suffix such as ":2".
+// A rejected request never takes effect later. To retry, the operator appends a number such as ":2"
+// to the flag. Returns that number, if any.
 std::optional<uint16_t> NumberOfOrder(std::string_view order);
-// Returns a number that no order of `refused` has, or 0 if there are none.
+// Returns a number that none of the rejected requests used, or 0 if none was rejected.
 uint32_t NextOrder(const std::vector<std::string>& refused);
 
 struct ForceFacts {
@@ -47,7 +48,7 @@ struct ForceFacts {
 struct ForceDecision {
   enum class Kind {
     kForce,
-    kOver,     // The cluster was given up before.
+    kOver,     // The cluster has already been replaced.
     kRefused,  // The cluster is not lost, or newer data exists.
   };
   Kind kind = Kind::kForce;

@@ -1,8 +1,8 @@
-// Recognizes forks: two clusters that continue one history in different ways. Pure.
+// Pure functions that detect forks: two clusters whose logs diverge after a common prefix.
 //
-// --force-new-cluster (force.h) makes a successor of a cluster from one disk. Other disks of that
-// ancestor may have further writes, for example because they were only cut off. No program can
-// merge the two histories. So these disks stop serving and wait for an operator.
+// --force-new-cluster (force.h) creates a successor cluster from one member's data. Other members
+//   of the old cluster, the ancestor, may have later writes, for example if they were only
+//   partitioned. The logs cannot be merged, so those members stop serving and wait for an operator.
 #pragma once
 
 #include <cstdint>
@@ -33,7 +33,7 @@ const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatu
 // Returns a cluster that has replaced `cluster_id` according to `seen`, or 0 if there is none.
 uint64_t SupersededBy(uint64_t cluster_id, const std::vector<PeerStatus>& seen);
 
-// A warning for the member `self` about each other cluster that shares a part of its history.
+// Returns a warning for each other cluster in `seen` that shares a log prefix with that of `self`.
 std::vector<std::string> DescribeForks(const NodeStatus& self, const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

@@ -1,6 +1,5 @@
-// Encoding of the calls with which processes find each other and found a cluster: "hello"
-// and "prepare" of proto/internal/peer.proto. Also the hashes that show whether two
-// processes have the same settings. Stateless.
+// Encodes the "hello" and "prepare" calls (proto/internal/peer.proto), which processes use to find
+// each other and bootstrap a cluster, and hashes the settings that they must agree on.
 #pragma once
 
 #include <string>
@@ -15,13 +14,13 @@ namespace kv::cluster {
 inline constexpr char kHelloCall[] = "hello";
 inline constexpr char kPrepareCall[] = "prepare";
 
-// Any process other than `to_name` responds with an error. A response is a Hello without a name.
+// A process not named `to_name` returns an error. The response is a Hello without `to_name`.
 using Hello = kvd::internal::HelloRequest;
 std::string EncodeHello(const NodeStatus& from, const std::string& to_name = "");
 absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
 absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 
-// Prepare sends a record, and gets a verdict. A refusal decodes as FAILED_PRECONDITION.
+// Prepare sends a bootstrap record and returns a status. Rejections decode as FAILED_PRECONDITION.
 std::string EncodeRecordRequest(const BootstrapRecord& record);
 absl::StatusOr<BootstrapRecord> DecodeRecordRequest(std::string_view bytes);
 std::string EncodeVerdict(const absl::Status& verdict);
@@ -32,9 +31,9 @@ std::string ListText(const std::vector<ListedMember>& list);
 
 // HMAC-SHA256 with the token as the key, because the token itself is never sent.
 std::string HashToken(std::string_view token);
-// Hashes what all founders must share: the token, the protocol version and --initial-cluster.
+// Hashes what all initial members must share: the token, protocol version and --initial-cluster.
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
-// Hashes the shared settings of discovery: the token, the slots and the number of founders.
+// The same for discovery: the token, the candidate processes and the number of initial members.
 std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
                       size_t initial_members);
 

@@ -1,17 +1,17 @@
-// Identity says who a disk is: its uuid, and the member that it is. It is the one file, `identity`,
-// that every start reads first.
+// Identity records the UUID of a data directory (a "disk") and the member that it belongs to. It is
+// stored in the file `identity`, which is read first at every startup.
 //
 //   BLANK --prepare--> PROMISED(F) --commit--> MEMBER --removed--> REMOVED
 //      \---------------- join granted --------------^ \                |
 //      ^               acknowledged data is missing --> STALE          |
 //      ^------------------ under discovery: with another uuid --/------/
 //
-// A disk gets a random uuid at its first start and keeps it. Cluster id and member id come with the
-// membership; they are random and never used twice. So an emptied disk is another disk, and cannot
-// come back under its old member id. Every change is written to a new file, synced and renamed
-// before anything that depends on it is sent or done. Format: storage/README.md.
+// A disk gets a random UUID at its first start, and a cluster ID and member ID when it becomes a
+// member. IDs are random and never reused, so a wiped disk counts as a new one and cannot return
+// under its old member ID. Every change is written to a new file, synced and renamed before
+// anything that depends on it is sent or done. storage/README.md describes the format.
 //
-// In a process, DataDirectory owns the identity, and everything else refers to that copy.
+// DataDirectory owns the only in-memory copy, and everything else refers to it.
 #pragma once
 
 #include <concepts>
@@ -41,8 +41,8 @@ namespace kv::cluster {
 
 // Where the log of every new member begins (raft::StoredState). A log that ends here has no data.
 inline constexpr Position kBootstrapPosition{.index = 1, .term = 1};
-// Where the log of a restored member begins. It is after kBootstrapPosition, so that a blank member
-// gets a snapshot instead of keeping its empty state.
+// Where the log of a restored member begins. It is after kBootstrapPosition, so that a member
+// without data receives a snapshot instead of keeping its empty state.
 inline constexpr Position kRestoredPosition{.index = 2, .term = 1};
 
 enum class State {
@@ -50,10 +50,10 @@ enum class State {
   kPromised,
   kMember,
   kRemoved,
-  kHalted,  // The process has found a contradiction. This state is never stored on a disk.
-  // The disk's member must not vote again, because the disk lacks acknowledged data, or because its
-  // cluster was given up. Under discovery the disk asks to join as a blank one, and moves its data
-  // aside once a leader has admitted it.
+  kHalted,  // The process has detected an inconsistency. Never stored on disk.
+  // The member must never vote again, because it lost acknowledged data or its cluster was
+  // replaced. With discovery it rejoins as a new member, and moves its old data aside only after a
+  // leader has accepted it.
   kStale,
 };
 // NodeState has the same values in the same order, after its UNSPECIFIED.
@@ -62,9 +62,9 @@ constexpr kvd::internal::NodeState ToWire(State state) {
 }
 inline std::string_view ToString(State state) { return NodeState_Name(ToWire(state)); }
 
-using InitialMember = kvd::internal::InitialMember;  // One of the first members of a new cluster.
+using InitialMember = kvd::internal::InitialMember;
 using InitialMembers = google::protobuf::RepeatedPtrField<InitialMember>;
-using BootstrapRecord = kvd::internal::BootstrapRecord;  // The record F that all founders promise.
+using BootstrapRecord = kvd::internal::BootstrapRecord;  // The record F of bootstrap.h.
 bool HoldsBackup(const InitialMembers& initial_members);
 const InitialMember* FindInitialMember(const BootstrapRecord& record,
                                        std::string_view name);  // May be null.
@@ -79,16 +79,16 @@ struct Identity {
   // Whether the log and the state were created. If so, a missing log means lost data. If not, the
   // member has sent no Raft message, and the next start creates them.
   bool initialized = false;
-  std::optional<BootstrapRecord> record;  // Set if the disk has promised or founded a cluster.
-  // Whether the marker has confirmed this member's cluster, so that clients may be served.
+  std::optional<BootstrapRecord> record;  // Set if the disk took part in a bootstrap.
+  // Whether the bootstrap marker has confirmed this cluster, so that clients may be served.
   bool formed = false;
   // The lost cluster that this member's cluster replaces (force.h), or 0.
   uint64_t supersedes = 0;
   // The cluster that has replaced this disk's cluster, or 0. If the disk is still a MEMBER, it may
   // have writes that the successor lacks (fork.h).
   uint64_t superseded_by = 0;
-  // The uuid that a REMOVED or STALE disk gets when it becomes blank. It is written before any data
-  // is moved, so that a start after a crash uses the same uuid.
+  // The UUID that a REMOVED or STALE disk will have after its reset. It is stored before any data
+  // is moved, so that a restart after a crash uses the same UUID.
   std::string next_uuid;
   // The peer URLs that this member has last published. It publishes again only if its settings
   // change, so that it does not undo a `member update`.
@@ -97,17 +97,16 @@ struct Identity {
   // replaced, which this member does not dial (server/member/relocation.h).
   std::vector<std::string> listed_urls{};
   std::vector<std::string> replaced_urls{};
-  // The member has recently bootstrapped an empty cluster alone, so it may in fact be a member of
-  // another cluster that has lost its disk (server/member/probation.h).
+  // The member recently bootstrapped an empty cluster alone, so it might really be a member of
+  // another cluster whose data directory was lost (server/member/probation.h).
   bool on_probation = false;
-  // The cluster that has contacted it as one of its members during that time, or 0, and the member
-  // that it expected here. `claimed_as` is 0 if that member was added but has never started.
+  // The cluster that contacted this process as its own member during probation (or 0), and the
+  // member ID that it expected. `claimed_as` is 0 if that member was added but never started.
   uint64_t claimed_by = 0;
   MemberId claimed_as = 0;
   friend bool operator==(const Identity&, const Identity&) = default;
 
-  // The uuid that other processes see. A stale disk uses the one that it will have once it is
-  // blank.
+  // The UUID that other processes see. A stale disk already uses its next UUID.
   const std::string& uuid() const { return state == State::kStale ? next_uuid : node_uuid; }
 
   // The transitions of the diagram above. Each returns the next identity for the owner to store.

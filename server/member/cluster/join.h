@@ -1,10 +1,10 @@
 // The calls with which members join, leave and restart:
-//   join     a blank disk asks any member to admit it (admission.h)
-//   leave    a member whose slot is no longer wanted asks to be removed
+//   join     a process without data asks any member to add it (admission.h)
+//   leave    a member that was scaled down asks to be removed
 //   removed  a member asks the others whether it was removed
-//   permit   a member that is about to stop asks whether it may do so now
-// Each may be repeated without harm. The messages are those of proto/internal/peer.proto. Decoding
-// validates them: an error is a message for the log of the sender.
+//   permit   a member that is about to stop requests the restart lock
+// All are idempotent, and their messages are in proto/internal/peer.proto. The decoders validate
+// their input, and their errors are written for the sender's log.
 #pragma once
 
 #include <string>
@@ -29,7 +29,7 @@ using JoinAnswer = kvd::internal::JoinResponse;
 enum class PermitReason {
   kRestart,
   kUnknown,  // The platform did not say why the process is to stop.
-  kLeave,    // Its slot is no longer wanted, so it must be removed from the cluster first.
+  kLeave,    // The member was scaled down, so it must be removed from the cluster first.
 };
 
 absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes);

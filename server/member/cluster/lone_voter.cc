@@ -17,7 +17,7 @@ using LoneKind = LoneDecision::Kind;
 constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // Timeout for Others::doubtful.
 constexpr VoterLimit kOneVoter{.max_voters = 1, .standbys = true};
 
-// The limit also covers pods that are not standbys yet, or were removed while they were down.
+// With standbys, the wait limit also covers pods that are not standbys yet or were removed offline.
 bool RunsWithStandbys(const raft::Members& members) {
   return std::ranges::any_of(members.All(), [&members](MemberId id) {
     const VoterLimit limit = RecordOf(members, id).value_or(MemberRecord()).limit;

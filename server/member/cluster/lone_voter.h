@@ -1,20 +1,19 @@
-// Decides whether the only voter of a cluster may become leader right after a restart.
+// Pure functions that decide whether the only voter of a cluster may become leader after a restart.
 //
-// Its disk may be an old copy, from before other members joined. Those have a leader by now, and
-// nothing on the disk shows it. So, under discovery, the member first asks every process that could
-// be another member: those that are wanted, and those that have a name at the platform. The disk is
-// an old copy if one of them is a member of the same cluster that the disk does not know, or knows
-// of a later commit.
+// Its disk might be an old copy from before other members joined. Those members would have their
+// own leader by now, and nothing on the disk would show it. With discovery, the voter therefore
+// first asks every potential member: those within the desired count and those with a DNS record.
+// The disk is an old copy if one of them belongs to the same cluster but is unknown to the disk, or
+// has a later commit index.
 //
-// A process that does not answer is waited for: without limit if the platform knows a process of
-// that name, otherwise for two minutes. The same two minutes apply if the number of wanted members
-// is not known, because a process that restarts has no name for a while. Machines that start
-// together meet within that time, and a member whose peers never existed or are gone can still
-// start. A single voter with standbys never waits longer than two minutes for an answer, because a
-// dead standby must not stop it.
+// The voter waits indefinitely for a silent process that the platform says exists, and two minutes
+// for any other. It also waits two minutes if the desired count is unknown, because a restarting
+// pod briefly has no DNS record. That is long enough for machines that boot together, yet lets a
+// member start whose peers are gone or never existed. A voter with standbys never waits longer than
+// two minutes for a response, because a dead standby must not block it.
 //
-// Members that have not answered by then remain `Unconfirmed`. The leader exchanges no Raft
-// messages with them until they do, so their logs stay intact if the disk was old after all. Pure.
+// Members that are still silent remain `Unconfirmed`. The leader exchanges no Raft messages with
+// them until they respond, so their logs stay intact if its disk was an old copy after all.
 #pragma once
 
 #include <cstdint>

@@ -1,15 +1,15 @@
-// MarkerProtocol decides when a new member may serve clients: once the marker (platform.h) says
-// that its cluster is formed. The leader writes that after its first commit by a quorum.
+// MarkerProtocol keeps a new member from serving clients until the bootstrap marker (platform.h)
+// says that its cluster has formed. The leader records that after its first commit.
 //
-// Two clusters may be created with the same marker by mistake. Then only one of them can ever
-// acknowledge writes, because only one compare-and-swap from "forming" succeeds. The members
-// of the other cluster find another id in the marker and halt. After that, a member does not need
-// the marker any more. If it was deleted, the leader writes it again.
+// If two clusters are accidentally bootstrapped with the same marker, only one can ever acknowledge
+// writes, because only one compare-and-swap from "forming" succeeds. The members of the other see a
+// foreign cluster ID in the marker and halt. Once its cluster has formed, a member no longer
+// depends on the marker, and the leader recreates it if it is deleted.
 //
 // A cluster that replaces a lost one (force.h) takes over its marker. Members of the lost cluster
 // that come back read it and stop, even if they have a leader.
 //
-// Pure: each input returns one Output. Owned by the node's loop.
+// A pure state machine, owned by the node's loop: each input returns one Output.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,5 @@
-// NodeStatus is what a process says about itself in a Hello: who it is, whether its disk belongs to
-// a cluster, and what a running member holds. proto/internal/peer.proto describes its fields.
+// NodeStatus is how a process describes itself in a Hello: its identity, its cluster if it has one,
+// and a summary of its log. proto/internal/peer.proto documents the fields.
 #pragma once
 
 #include <string>
@@ -12,11 +12,11 @@
 namespace kv::cluster {
 
 using NodeStatus = kvd::internal::NodeStatus;
-using Holding = kvd::internal::Holding;      // A summary of a member's log and state.
-using Ancestors = kvd::internal::Ancestors;  // The clusters that were given up (fork.h).
+using Holding = kvd::internal::Holding;
+using Ancestors = kvd::internal::Ancestors;  // The clusters that this one replaced (fork.h).
 using Ancestor = Ancestors::Cluster;
 
-// Returns the status of a process that says nothing about itself. Every status begins as this one.
+// Returns a status with default values, from which every other status is built.
 NodeStatus BlankStatus();
 Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members);
 Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
@@ -49,7 +49,7 @@ inline ListedMember ListingOf(const NodeStatus& of) {
   return {of.name(), ToVector(of.peer_urls())};
 }
 
-// The members without `self`, with the addresses in their records.
+// Returns all members except `self`, with the peer URLs from their records.
 std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self);
 
 struct PeerStatus {

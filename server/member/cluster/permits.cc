@@ -14,8 +14,8 @@ constexpr absl::Duration kPermitRequestLifetime = absl::Seconds(10);
 
 }  // namespace
 
-// If every voter asks to stop and none knows the reason, it is a shutdown of the whole cluster.
-// Then all may stop at once, because nobody would be left to wait for.
+// If every voter asks to stop without knowing why, the whole cluster is shutting down. All may then
+// stop at once, because there is no availability left to protect.
 bool Permits::AllStopForUnknownReason(const Facts& facts) const {
   return std::ranges::all_of(facts.members.voters, [&](MemberId id) {
     if (facts.held && facts.held->member_id() == id) return facts.held->unknown_reason();

@@ -1,9 +1,9 @@
-// Decides which member may stop for a restart. A member that receives SIGTERM asks the leader for a
-// permit. The leader grants one at a time, and only if the other members still have a majority.
+// The restart lock makes members restart one at a time. A member that receives SIGTERM requests the
+// lock from the leader, which grants it only if the remaining voters still form a majority.
 //
-// The permit is an entry in the log, so the next leader knows it. A member returns its permit after
-// the restart, once it has caught up. The leader revokes a permit that it has seen for a minute, or
-// whose member was removed. Pure.
+// The lock is stored in the Raft log, so it survives a leader change. The member releases it once
+// it has restarted and caught up. The leader revokes a lock that it has seen held for a minute, or
+// whose holder was removed. This class only makes the decisions and performs no I/O.
 #pragma once
 
 #include <map>
@@ -23,12 +23,12 @@ class Permits {
     absl::Duration now;  // The uptime of the process.
     raft::Members members;
     MemberActivities activities;
-    std::optional<StopPermit> held;  // The current permit in the log.
+    std::optional<StopPermit> held;  // The current lock, according to the log.
   };
   enum class Verdict {
     kWait,
     kGranted,  // Granted without an entry in the log.
-    kRecord,   // Granted once the permit is committed to the log.
+    kRecord,   // Granted once the lock is committed to the log.
   };
   struct Decision {
     Verdict verdict = Verdict::kWait;
@@ -36,7 +36,7 @@ class Permits {
   };
 
   Decision DecidePermit(const StopPermit& wanted, const Facts& facts);
-  // Returns a permit that the leader must revoke. Called about once a second.
+  // Returns the lock if the leader must revoke it. Called about once a second.
   std::optional<StopPermit> Overdue(const Facts& facts);
 
  private:
@@ -53,7 +53,7 @@ class Permits {
   void Update(const Facts& facts);
 
   std::map<MemberId, Request> requests_;
-  std::optional<Tracked> tracked_;  // The permit in the log, and when this leader first saw it.
+  std::optional<Tracked> tracked_;  // The current lock, and when this leader first saw it.
 };
 
 }  // namespace kv::cluster

@@ -1,9 +1,9 @@
-// Interfaces to the platform that runs the processes: how many members are wanted, which processes
-// exist, and a marker that remembers the cluster when all disks are lost.
+// Interfaces to the platform that runs the processes. It provides the desired member count, the
+// names of the existing pods, and the bootstrap marker, which survives the loss of all disks.
 //
-// server/member/kube implements them for Kubernetes, tests/sim for the simulation. A call returns
-// at once. `done` is called once, from any thread, within the implementation's own time limit, and
-// never after the object is destroyed.
+// server/member/kube implements them for Kubernetes, and tests/sim for the simulation. Calls never
+// block. `done` is called once, on any thread, within the implementation's own timeout, and never
+// after the object is destroyed.
 #pragma once
 
 #include <algorithm>
@@ -19,23 +19,23 @@
 
 namespace kv::cluster {
 
-// The number of members that are wanted.
+// The desired number of members, such as a StatefulSet's replica count.
 struct DesiredCount {
   enum class Kind {
     kUnknown,  // The read has failed, and `reason` says why. Callers must change nothing.
     kDenied,   // The platform refuses access (401, 403). Before the first successful read this is a
                // misconfiguration, later perhaps an uninstall. `reason` has details.
-    kCount,   // The slots from `first` on are wanted. A count of 0 suspends, but removes no member.
-    kEnding,  // The platform deletes all members, or has done so.
+    kCount,    // Ordinals start at `first`. A count of 0 suspends the cluster but removes nobody.
+    kEnding,   // The platform deletes all members, or has done so.
   };
   Kind kind = Kind::kUnknown;
   uint64_t count = 0;
   uint64_t first = 0;
   std::string reason{};
-  // Not empty if the platform's update cannot continue, because no process is ready. It is the
-  // command that replaces the remaining old processes.
+  // Set if a rolling update is stuck because no pod is ready: the command that replaces the
+  // remaining old pods.
   std::string finish_update{};
-  // Whether `slot` is in [first, first + count). Requires `kind == kCount`.
+  // Whether `ordinal` is in [first, first + count). Requires `kind == kCount`.
   bool Wants(uint64_t slot) const { return slot >= first && slot - first < count; }
   friend bool operator==(const DesiredCount&, const DesiredCount&) = default;
 };
@@ -46,7 +46,7 @@ class DesiredSource {
   virtual void Read(absl::AnyInvocable<void(DesiredCount) &&> done) = 0;
 };
 
-// The names of the slots that have a process now, wanted or not.
+// Lists the pods that currently exist, including those beyond the desired count.
 class NamesSource {
  public:
   virtual ~NamesSource() = default;
@@ -64,14 +64,14 @@ void ReadNames(NamesSource* source, Done done) {
 struct Marker {
   enum class Phase {
     kNone,     // The marker names no cluster.
-    kForming,  // Founders have promised a cluster. Another one may still replace it.
-    kFormed,   // The cluster has committed an entry. If all disks are blank now, data is lost.
+    kForming,  // A cluster is being bootstrapped. Another one may still replace it.
+    kFormed,   // The cluster has committed an entry, so empty disks now mean data loss.
   };
   Phase phase = Phase::kNone;
   uint64_t cluster_id = 0;  // 0 if the phase is kNone.
   std::string version;      // The resource version. A write fails if it has changed.
-  // Clusters that were formed here and then given up for another one, the newest last. A member
-  // that still has their data must stop.
+  // Earlier clusters that formed here and were then replaced, oldest first. A member that still has
+  // their data must stop.
   std::vector<uint64_t> superseded{};
   // The platform has confirmed that it deletes each pod's data together with the pod, so no volume
   // of a lost cluster can turn up again. Not stored; only ReadForBootstrap sets it.

@@ -30,8 +30,8 @@ std::string Names(const raft::Members& members, const std::vector<MemberId>& ids
   return fmt::format("{}", fmt::join(names, ", "));
 }
 
-// A sort key that orders members by their claim to a vote: the leader first, weak members last, and
-// otherwise by slot number, so kvd-2 comes before kvd-10.
+// A sort key for choosing voters: the leader first, weak members last, and otherwise by ordinal, so
+// that kvd-2 comes before kvd-10.
 auto VoteRank(const ReconcilerOptions& options, const Reconciler::Facts& facts, MemberId id) {
   const std::string name = RecordOf(facts.members, id)->name;
   return std::tuple(id != facts.self, facts.weak.contains(id),
@@ -171,7 +171,7 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   return candidate;
 }
 
-// The learners to promote now: up to the maximum number of voters, lowest slots first.
+// Returns the learners to promote now, lowest ordinals first, up to the voter limit.
 std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
                                                           const std::vector<MemberId>& removable,
                                                           Output& output) const {
@@ -181,8 +181,8 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   }
   std::ranges::sort(ready, {},
                     [&](const Candidate& each) { return VoteRank(options_, facts, each.id); });
-  // A standby replaces a voter that is scaled down, because all voters may be. The leader first
-  // hands over, unless it is the only voter.
+  // Standbys replace voters that are scaled down, since a scale-down may include every voter. The
+  // leader transfers leadership first, unless it is the only voter.
   std::vector<MemberId> leaving = removable;
   std::erase_if(leaving, [&](MemberId id) {
     return !facts.members.IsVoter(id) || (id == facts.self && !facts.members.IsSoleVoter(id));
@@ -423,7 +423,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
 }
 
-// A disk that was admitted never uses its new id if its files turn out to be sound.
+// A stale disk that was granted a new ID never uses it if its files turn out to be intact.
 void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
   const auto votes = [&](MemberId id) {
     return facts.members.IsVoter(id) && ActivityOf(activities_, id).active;

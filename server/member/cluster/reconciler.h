@@ -1,15 +1,15 @@
-// Automatic membership changes by the leader: promotes learners that caught up or makes them
-// standbys, replaces lost members, removes surplus members after scaling down, and demotes surplus
-// voters after --max-voters was lowered.
+// Reconciler makes the leader's automatic membership changes. It promotes learners that have caught
+// up or makes them standbys, replaces lost members, removes surplus members after a scale-down, and
+// demotes surplus voters after --max-voters is lowered.
 //
-// Pure: each Tick gets the current facts and returns at most one change. Each leader creates a new
-// Reconciler when it is elected, which starts without memory. Not thread-safe.
+// It performs no I/O: each Tick takes the current facts and returns at most one change. Every newly
+// elected leader starts with a fresh Reconciler. Not thread-safe.
 //
 // Guarantees:
 // - A change never lowers the number of voters that may fail, unless the desired count fell or
 //   every managed member has published a lower voter limit.
 // - The published limits decide how many members vote (LimitFor in slots.h), not the leader's own.
-// - No slot loses its member while the desired count is unknown or 0, or the platform deletes all.
+// - Nobody is scaled down while the desired count is unknown or 0, or during an uninstall.
 // - A change leaves an active majority.
 // - A member that an operator added is never replaced or removed. It is promoted only if it was
 //   added as a voter (MemberRecord::joins_as_voter).
@@ -37,15 +37,15 @@ class Reconciler {
     bool settled = false;  // `members` are committed and not joint, and no change is in progress.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers;
-    MemberId permitted = 0;         // The member that has the permit to stop (permits.h), or 0.
-    std::set<MemberId> unfit = {};  // Members that should not vote, such as damaged ones.
-    std::set<MemberId> weak = {};   // Members that are slow or short of space. They vote last.
+    MemberId permitted = 0;         // The holder of the restart lock (permits.h), or 0.
+    std::set<MemberId> unfit = {};  // Members that should not vote, such as corrupt ones.
+    std::set<MemberId> weak = {};   // Slow or low on space, so chosen last as voters.
   };
   struct Output {
     std::optional<raft::MemberChange> change;
     std::string description;            // Log line for the change.
     std::vector<std::string> messages;  // Log lines about problems and delays.
-    // Set if the leader itself must go: the voters that may succeed it (Replica::AnnounceRemoval).
+    // If the leader itself must leave, the voters that may succeed it (Replica::AnnounceRemoval).
     std::set<MemberId> successors;
   };
 

@@ -1,6 +1,5 @@
-// RecoveryFacts say where the data of a cluster is: on the disks of processes, and in the
-// continuous backup. ToApi converts them to the Admin API's messages, which both kvctl and the
-// rules in proto/recovery_rules.h work on. Pure.
+// RecoveryFacts describes which copies of a cluster's data exist, on disks and in the continuous
+// backup. ToApi converts it to the Admin API messages that kvctl and proto/recovery_rules.h use.
 #pragma once
 
 #include <cstdint>
@@ -25,7 +24,7 @@ struct BackupEnd {
   bool complete = false;  // If objects are missing, a restore must name the revision.
   Ancestors ancestors{};
   bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
-  bool absent = false;   // The store answers, and has no backup. `error` says so.
+  bool absent = false;   // The store is reachable but has no backup. `error` is also set.
   // The next three fields come from the backup's `head` object, so they may be set despite `error`.
   uint64_t continued_by = 0;          // See backup::FindSuccessor.
   SourceCluster restored_from{};      // The revision is 0 if the cluster has recorded no restore.

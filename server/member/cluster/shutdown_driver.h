@@ -1,7 +1,7 @@
-// Runs a ShutdownPolicy: reads the desired number of members, sends its requests to the leader, and
-// tells the owner when to shut down.
+// Executes a ShutdownPolicy: reads the desired member count, sends the policy's requests to the
+// leader, and tells the owner when to shut down.
 //
-// It has its own loop. The owner may destroy it at any time; later answers are dropped.
+// It runs on its own loop. The owner may destroy it at any time, and later responses are dropped.
 #pragma once
 
 #include <functional>
@@ -27,7 +27,7 @@ class ShutdownDriver {
   // Dependencies, which must outlive the driver. Called on its loop; may respond on any thread.
   struct Parts {
     Runtime* runtime = nullptr;
-    DesiredSource* desired = nullptr;  // Null if ShutdownOptions::slot is empty.
+    DesiredSource* desired = nullptr;  // Null if ShutdownOptions::ordinal is unset.
     std::function<ShutdownPolicy::Facts()> facts;
     std::function<void(PermitReason reason, Answered done)> ask_permit;
     std::function<void(std::string_view line)> log;

@@ -1,14 +1,14 @@
-// The shutdown of a member after SIGTERM: decides whether it leaves the cluster, waits for the
-// leader's permit to restart, or stops at once.
+// ShutdownPolicy decides what a member does after SIGTERM: leave the cluster, wait for the restart
+// lock, or stop immediately.
 //
-// An orchestrator does not say why it stops a process. So the desired number of members decides. If
-// it excludes the slot of this member, the member was scaled down: it asks to be removed and votes
-// until then. Otherwise it is a restart, and the member stays in the cluster. If the number is
-// unknown, it counts as a restart, and the leader later removes a surplus member. The number is
-// read until the end, because it may change late.
+// An orchestrator does not say why it stops a process, so the policy infers the reason from the
+// desired member count. If the count excludes this member's ordinal, the member asks to be removed
+// and keeps voting until it is. Otherwise, or if the count is unknown, it assumes a restart, and
+// the leader removes any surplus member later. The count is polled until exit, as it may change
+// late.
 //
-// Pure: every input carries the time since SIGTERM. The owner calls Tick several times a second and
-// performs the outputs.
+// It is a pure state machine. Every input carries the time since SIGTERM, and the owner executes
+// the outputs.
 #pragma once
 
 #include <cstdint>
@@ -24,11 +24,11 @@
 namespace kv::cluster {
 
 struct ShutdownOptions {
-  // The slot of this member. Empty without a desired count, and then the member never leaves.
+  // This member's pod ordinal. Unset without a desired count, in which case it never leaves.
   std::optional<uint64_t> slot{};
   // How long to serve clients while reporting "not ready", so that they move to other members.
   absl::Duration delay{};
-  absl::Duration guard_max_wait{};  // The longest wait for the permit. Zero skips the permit.
+  absl::Duration guard_max_wait{};  // Timeout for the restart lock. Zero skips the lock.
   absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
   absl::Duration leaderless_max{};  // Stop at once after this long without a leader.
   // Whether the member has to wait for anything before it stops.
@@ -60,8 +60,9 @@ class ShutdownPolicy {
   // Call Tick several times a second. The other inputs may arrive late or never.
   Output Tick(absl::Duration now, const Facts& facts);
   Output DesiredRead(absl::Duration now, const DesiredCount& count);
-  // `answer` is the leader's response. OK means that the permit is granted, or that the member is
-  // removed. FAILED_PRECONDITION is a refusal. Any other error means that no leader responded.
+  // `answer` is the leader's response: OK if the lock was granted or the member was removed, and
+  // FAILED_PRECONDITION if the request was rejected. Any other error means that no leader
+  // responded.
   Output PermitAnswered(absl::Duration now, PermitReason asked, const absl::Status& answer);
   // Stops without further waits, after a second signal.
   Output SkipWaits();

@@ -1,6 +1,5 @@
-// Shared by the leader's automatic membership decisions (admission.h, permits.h, reconciler.h):
-// options, slots, and which members are reachable. A slot is a numbered place for one member, for
-// example the pod kvd-0. Pure.
+// Options and pure helper functions shared by the leader's automatic membership decisions
+// (admission.h, permits.h, reconciler.h).
 #pragma once
 
 #include <cstddef>
@@ -18,13 +17,13 @@
 
 namespace kv::cluster {
 
-// The limit for learners that joined automatically and still lag.
+// How many automatically joined learners may be catching up at the same time.
 inline constexpr size_t kCatchingUpMax = 2;
 
-// Options for members that joined through discovery (MemberRecord::managed). If `slot_prefix` is
-// set, their names must have the form `<slot_prefix>-<number>`.
+// Options for members that joined through discovery (MemberRecord::managed). If `pod_prefix` is
+// set, their names must have the form `<pod_prefix>-<ordinal>`.
 struct ReconcilerOptions {
-  std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty if slots have no numbers.
+  std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty outside a StatefulSet.
   // --membership-timeout: how long a member must be unreachable before an empty disk may replace
   // it. The leader also polls the desired count at this interval.
   absl::Duration membership_timeout = absl::Seconds(10);
@@ -41,7 +40,7 @@ struct ReconcilerOptions {
 // included.
 std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view name);
 
-// Whether the desired count includes the slot of this name. True for names without a number.
+// Whether the desired count includes this pod. True for names without an ordinal.
 bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired, std::string_view name);
 
 // The leader's current view of a member.
@@ -49,7 +48,7 @@ struct MemberActivity {
   bool active = false;        // It answers and replicates the log.
   bool acknowledged = false;  // It acknowledged log entries to this leader.
   bool caught_up = false;     // It has kept up with the leader for a few seconds.
-  bool stopping = false;      // It has the permit to stop, so it may stop at any moment.
+  bool stopping = false;      // It holds the restart lock, so it may stop at any moment.
   bool leaving = false;       // It asked to leave, and votes until it is removed.
   // Time since it was last active, or since this leader was elected.
   absl::Duration silent_for = absl::ZeroDuration();
@@ -61,7 +60,7 @@ const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id
 // Whether the two lists have a URL in common.
 bool ShareAny(const std::vector<std::string>& left, const std::vector<std::string>& right);
 std::string NameOf(const raft::Members& members, MemberId id);  // Like "kvd-3 (member 1f)".
-// Members of this name that joined automatically: usually one, or two while one replaces the other.
+// Returns the managed members with this name: usually one, or two while one replaces the other.
 std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name);
 
 // Returns the limit that decides whether a learner with this record gets a vote or becomes a
@@ -78,8 +77,8 @@ VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& membe
 raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
                                 const MemberRecord& record);
 
-// Describes the quorum for users, for example "2 of kvd-0, kvd-1, kvd-2". If slots have numbers,
-// the text also says how many pods the quorum needs.
+// Describes the quorum for users, for example "2 of kvd-0, kvd-1, kvd-2". In a StatefulSet, the
+// text also says how many pods the quorum needs.
 std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members);
 
 // The number of voters that are active and not about to stop.

@@ -608,10 +608,10 @@ Bootstrap::Output Bootstrap::OnPrepareRequest(const BootstrapRecord& record) {
 
 absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   if (identity_.cluster_id != 0) {
-    const std::string_view is = identity_.state == State::kMember    ? "a member"
-                                : identity_.state == State::kRemoved ? "a removed member"
-                                                                     : "on an old disk of a member";
-    return FailedPrecondition("\"{}\" is {} of cluster {}", options_.name, is,
+    std::string_view role = "on an old disk of a member";
+    if (identity_.state == State::kMember) role = "a member";
+    if (identity_.state == State::kRemoved) role = "a removed member";
+    return FailedPrecondition("\"{}\" is {} of cluster {}", options_.name, role,
                               Id(identity_.cluster_id));
   }
   if (!halt_error_.ok())
@@ -689,10 +689,12 @@ absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
 
 Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
   Output output;
-  output.verdict = IsMember()
-                       ? FailedPrecondition("\"{}\" is a member of cluster {} and holds its data",
-                                            options_.name, Id(identity_.cluster_id))
-                       : Forget(cluster_id, output);
+  if (IsMember()) {
+    output.verdict = FailedPrecondition("\"{}\" is a member of cluster {} and holds its data",
+                                        options_.name, Id(identity_.cluster_id));
+  } else {
+    output.verdict = Forget(cluster_id, output);
+  }
   return output;
 }
 

@@ -50,13 +50,11 @@ absl::Status CheckFields(const Identity& identity) {
   }
   switch (identity.state) {
     case State::kBlank:
-      return no_ids && !identity.record && !identity.initialized
-                 ? absl::OkStatus()
-                 : absl::DataLossError("a blank disk has no ids");
+      if (no_ids && !identity.record && !identity.initialized) return absl::OkStatus();
+      return absl::DataLossError("a blank disk has no ids");
     case State::kPromised:
-      return no_ids && identity.record && !identity.initialized
-                 ? absl::OkStatus()
-                 : absl::DataLossError("a promise without a record");
+      if (no_ids && identity.record && !identity.initialized) return absl::OkStatus();
+      return absl::DataLossError("a promise without a record");
     case State::kMember:
     case State::kRemoved:
     case State::kStale:
@@ -79,30 +77,30 @@ bool HoldsBackup(const InitialMembers& initial_members) {
                              [](const InitialMember& one) { return !one.backup().empty(); });
 }
 
-Identity Identity::Promised(const std::string& as, const BootstrapRecord& promise) const {
+Identity Identity::Promised(const std::string& member_name, const BootstrapRecord& promise) const {
   Identity next = *this;
   next.state = State::kPromised;
-  next.name = as;
+  next.name = member_name;
   next.record = promise;
   return next;
 }
 
-Identity Identity::Bootstrapped(const std::string& as,
+Identity Identity::Bootstrapped(const std::string& member_name,
                                 const BootstrapRecord& bootstrap_record) const {
-  const InitialMember* self = FindInitialMember(bootstrap_record, as);
+  const InitialMember* self = FindInitialMember(bootstrap_record, member_name);
   KV_CHECK(self != nullptr && self->node_uuid() == node_uuid);
-  Identity next = Joined(as, bootstrap_record.cluster_id(), self->member_id());
+  Identity next = Joined(member_name, bootstrap_record.cluster_id(), self->member_id());
   next.record = bootstrap_record;
   return next;
 }
 
-Identity Identity::Joined(const std::string& as, uint64_t cluster, MemberId member) const {
+Identity Identity::Joined(const std::string& member_name, uint64_t cluster, MemberId member) const {
   Identity next = *this;
   next.state = State::kMember;
   next.record.reset();
   next.cluster_id = cluster;
   next.member_id = member;
-  next.name = as;
+  next.name = member_name;
   return next;
 }
 

@@ -110,9 +110,10 @@ struct Identity {
   const std::string& uuid() const { return state == State::kStale ? next_uuid : node_uuid; }
 
   // The transitions of the diagram above. Each returns the next identity for the owner to store.
-  Identity Promised(const std::string& as, const BootstrapRecord& promise) const;
-  Identity Bootstrapped(const std::string& as, const BootstrapRecord& bootstrap_record) const;
-  Identity Joined(const std::string& as, uint64_t cluster, MemberId member) const;
+  Identity Promised(const std::string& member_name, const BootstrapRecord& promise) const;
+  Identity Bootstrapped(const std::string& member_name,
+                        const BootstrapRecord& bootstrap_record) const;
+  Identity Joined(const std::string& member_name, uint64_t cluster, MemberId member) const;
   Identity Retired(State end) const;  // `end` is kRemoved or kStale.
 };
 

@@ -26,7 +26,7 @@ bool RunsWithStandbys(const raft::Members& members) {
 }
 
 // Decides from one answer whether this disk is an old copy, or whether that is not known yet.
-LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
+LoneDecision DecideFromResponse(const LoneVoter& self, const NodeStatus& other) {
   const bool gone = StateOf(other) == State::kRemoved || self.members.IsRemoved(other.member_id());
   if (other.cluster_id() != self.cluster_id || gone) return {};
   const bool known = self.members.IsMember(other.member_id());
@@ -73,7 +73,7 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     if (!exists) others.doubtful.insert(listed.name);
   };
   if (!discovery.counts_slots()) {
-    for (const ListedMember& slot : discovery.slots) add(slot, false);
+    for (const ListedMember& candidate : discovery.slots) add(candidate, false);
     return others;
   }
   // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
@@ -84,8 +84,8 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     for (const std::string& each : *names) add(discovery.Slot(each), true);
   }
   if (counted) {
-    for (const ListedMember& slot : discovery.Slots(desired->first, desired->count))
-      add(slot, !named);
+    for (const ListedMember& candidate : discovery.Slots(desired->first, desired->count))
+      add(candidate, !named);
   }
   if (counted) return others;
   const std::string reason = desired && !desired->reason.empty() ? ": " + desired->reason : "";
@@ -109,7 +109,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
     if (node_status.ok() && node_status->unreadable() && node_status->cluster_id() == 0) {
       reason = "its disk cannot be read";
     } else if (node_status.ok()) {
-      LoneDecision heard = Hear(self, *node_status);
+      LoneDecision heard = DecideFromResponse(self, *node_status);
       if (heard.kind == LoneKind::kStale) {
         COVER("lone_voter.is_told");
         return heard;

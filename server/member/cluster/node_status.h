@@ -45,8 +45,8 @@ struct ListedMember {
   std::vector<std::string> peer_urls;
   friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
-inline ListedMember ListingOf(const NodeStatus& of) {
-  return {of.name(), ToVector(of.peer_urls())};
+inline ListedMember ListingOf(const NodeStatus& status) {
+  return {status.name(), ToVector(status.peer_urls())};
 }
 
 // Returns all members except `self`, with the peer URLs from their records.

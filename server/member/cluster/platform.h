@@ -36,7 +36,7 @@ struct DesiredCount {
   // remaining old pods.
   std::string finish_update{};
   // Whether `ordinal` is in [first, first + count). Requires `kind == kCount`.
-  bool Wants(uint64_t slot) const { return slot >= first && slot - first < count; }
+  bool Wants(uint64_t ordinal) const { return ordinal >= first && ordinal - first < count; }
   friend bool operator==(const DesiredCount&, const DesiredCount&) = default;
 };
 

@@ -147,7 +147,8 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   const std::optional<absl::Duration> keeps_up_since = tracked_.at(id).keeps_up_since;
   if (!keeps_up_since || facts.unfit.contains(id)) return std::nullopt;
   // Promote a member added as a voter without delay or limit: clients already see it as a voter.
-  if (std::exchange(record->joins_as_voter, false)) {
+  if (record->joins_as_voter) {
+    record->joins_as_voter = false;
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
   // A standby has caught up before, so a new leader need not watch it first.

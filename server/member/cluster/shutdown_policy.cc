@@ -160,8 +160,11 @@ ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now, Permit
   const bool leaves = asked == PermitReason::kLeave;
   if (step_ != (leaves ? Step::kLeave : Step::kPermit)) return output;
   if (answer.ok()) {
-    leaves ? Finish("it was removed from the cluster", output)
-           : BeginDelay(now, "the leader permits it; it remains a member", output);
+    if (leaves) {
+      Finish("it was removed from the cluster", output);
+    } else {
+      BeginDelay(now, "the leader permits it; it remains a member", output);
+    }
     return output;
   }
   if (leaves) refused_ = absl::IsFailedPrecondition(answer);

@@ -20,8 +20,8 @@ std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view nam
 
 bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired,
               std::string_view name) {
-  const std::optional<uint64_t> slot = SlotNumber(options.slot_prefix, name);
-  return !slot || desired.Wants(*slot);
+  const std::optional<uint64_t> ordinal = SlotNumber(options.slot_prefix, name);
+  return !ordinal || desired.Wants(*ordinal);
 }
 
 const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id) {
@@ -79,18 +79,18 @@ raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
 std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members) {
   const size_t quorum = members.voters.size() / 2 + 1;
   std::vector<std::string> names;
-  std::vector<uint64_t> slots;
+  std::vector<uint64_t> ordinals;
   for (const MemberId id : members.voters) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     names.push_back(record ? record->name : NameOf(members, id));
-    if (const auto slot = SlotNumber(slot_prefix, names.back())) slots.push_back(*slot);
+    if (const auto ordinal = SlotNumber(slot_prefix, names.back())) ordinals.push_back(*ordinal);
   }
   std::ranges::sort(names);
   std::string needs = fmt::format("{} of {}", quorum, fmt::join(names, ", "));
-  std::ranges::sort(slots);
-  if (slot_prefix.empty() || slots.size() < quorum) return needs;
+  std::ranges::sort(ordinals);
+  if (slot_prefix.empty() || ordinals.size() < quorum) return needs;
   return needs + fmt::format("; if the StatefulSet was scaled down, scale it to {} or more",
-                             slots[quorum - 1] + 1);
+                             ordinals[quorum - 1] + 1);
 }
 
 size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities) {

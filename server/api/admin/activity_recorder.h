@@ -12,7 +12,7 @@
 
 namespace kv::api {
 
-inline constexpr size_t kActivityNameBytesMax = 256;  // Longer keys and user names are cut.
+inline constexpr size_t kActivityNameBytesMax = 256;  // Longer keys and user names are truncated.
 
 inline kvd::v1::Client ToWire(const ClientName& client) {
   kvd::v1::Client wire;

@@ -79,7 +79,7 @@ HttpHandler AdminServer::OnRoutesThread(HttpHandler handler) {
   return [this, handler = std::move(handler), throttle = std::make_shared<Throttle>()](
              const HttpRequest& request, HttpRespond respond) {
     auto begin = [=, this, respond = std::move(respond)](Throttle::Ticket ticket) mutable {
-      if (ticket == nullptr) return;  // The client has left.
+      if (ticket == nullptr) return;  // The client has disconnected.
       // A pair destroys its second element first, so the throttle outlives the ticket.
       HttpRespond release = [held = std::pair(throttle, std::move(ticket)),
                              respond = std::move(respond)](HttpResponse response) mutable {
@@ -168,7 +168,7 @@ void AdminServer::AnswerHealth(const HttpRequest& request, HttpRespond respond) 
         return !((name == "NOSPACE" || name == "CORRUPT") && Excludes(request, name));
       },
       [metrics = metrics_, kind, respond = std::move(respond)](Probes::Answers answers) mutable {
-        // Older kubeadm uses this as its liveness probe, so like /livez it must not end a wait.
+        // Older kubeadm uses this for liveness, so like /livez it must pass during startup.
         if (kind == ProbeKind::kHealthSerializable)
           std::erase_if(answers, [](const auto& answer) { return answer.name == Probes::kClosed; });
         const auto bad = std::find_if(answers.begin(), answers.end(),

@@ -1,7 +1,7 @@
-// The admin port: /livez /readyz /startupz /health /version /metrics over HTTP/1, for probes,
-// Prometheus and people. The response bodies are etcd's. It also serves the console.
+// The admin port, an HTTP/1 server for /livez, /readyz, /startupz, /health, /version, /metrics and
+// the console. The response bodies are compatible with etcd's.
 //
-// It starts before the process is a member; then /readyz tells what the process waits for.
+// It starts before the process has joined a cluster, so /readyz can report what it is waiting for.
 #pragma once
 
 #include <atomic>
@@ -25,16 +25,16 @@ struct AdminOptions {
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   size_t connections_max = 256;           // At the limit, a new connection evicts another.
   absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
-  absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of probers.
+  absl::Duration probe_timeout = absl::Seconds(4);    // Shorter than a typical prober's.
   std::shared_ptr<MemoryBudget> budget = nullptr;     // See HttpOptions.
   // The functions below are optional, and run on any thread.
   //
-  // Whether the process waits for other founders, a leader or an operator. /startupz then succeeds,
-  // because a restart would not help.
+  // Whether the process is waiting for the other initial members, a leader or an operator. In that
+  // case /startupz succeeds, because a restart would not help.
   std::function<bool()> idle = {};
-  // What a process waits for before it serves, shown by /readyz.
+  // What the process is waiting for before it can serve clients. Shown by /readyz.
   std::function<std::string()> waits_for = {};
-  // Why a stopping process still waits, shown by /readyz?verbose. Empty if it does not wait.
+  // What is delaying the shutdown, or empty if nothing is. Shown by /readyz?verbose.
   std::function<std::string()> stopping = {};
   // Returns the console's routes below the URL path `folder`. Empty if the console is off.
   std::function<HttpRoutes(const std::string& folder)> console = {};
@@ -52,7 +52,7 @@ class AdminServer {
   // their own thread, because /metrics takes milliseconds and may wait for the disk.
   HttpRoutes RoutesForClientPort();
 
-  // Thread-safe. /startupz succeeds from now on: the storage is open and the ports listen.
+  // Makes /startupz succeed. Call it once the storage is open and the ports listen. Thread-safe.
   void SetStarted() { started_ = true; }
   Probes& probes() { return probes_; }
 
@@ -70,7 +70,7 @@ class AdminServer {
   std::atomic<bool> started_ = false;
   Probes probes_{options_.waits_for};
   const std::unique_ptr<Loop> routes_loop_ = runtime_->NewSequence("routes");
-  HttpServer server_;  // It is destroyed first, because its handlers use the other fields.
+  HttpServer server_;  // Destroyed first, because its handlers use the other fields.
 };
 
 }  // namespace kv::api

@@ -1,5 +1,5 @@
-// The interface through which the services ask about the whole cluster. server/ops/monitor
-// implements it.
+// The interface through which the services query cluster-wide status and activity. It is
+// implemented in server/ops/monitor.
 #pragma once
 
 #include <functional>
@@ -29,12 +29,12 @@ class ClusterMonitor {
 
   // `services` must stay valid until Stop returns.
   virtual void Start(MonitoredServices services) = 0;
-  virtual void Stop() = 0;  // Answers the callers that wait, and all later ones, with an error.
-  // Sends the event of this member's shutdown to the others. Call it once, right after Stop. The
-  // result becomes ready when all calls have ended. It has no value, so only wait for it.
+  virtual void Stop() = 0;  // Fails all pending and future queries.
+  // Notifies the other members of this member's shutdown. Call it once, right after Stop. The
+  // future becomes ready when all calls have finished; wait for it, but don't call get().
   virtual std::future<void> AnnounceStop() = 0;
 
-  // Only kWithClients names clients. It is in protobuf, for callers that may observe the load.
+  // kWithClients is protobuf that also identifies clients, so it is for root and observers only.
   enum class Encoding { kProtobuf, kWithClients, kJson };
   // Yields an encoded kvd.v1.ClusterStatusResponse.
   virtual void ClusterStatus(Encoding encoding, Done<std::string> done) = 0;

@@ -59,7 +59,7 @@ constexpr absl::Duration kSlowApply = absl::Milliseconds(100);
 constexpr std::array kRpcTypes = {"unary", "client_stream", "server_stream", "bidi_stream"};
 
 // The status codes as grpc-go's Prometheus library spells them, because alerting rules use them.
-// The last name is not a code of gRPC. It keeps a tenant at its quota from raising those alerts.
+// QuotaExceeded is not a gRPC code; it keeps a tenant at its quota from triggering those alerts.
 constexpr size_t kQuotaCode = 17;
 constexpr std::array<std::string_view, kQuotaCode + 1> kCodes = {
     "OK",       "Canceled",        "Unknown",          "InvalidArgument",   "DeadlineExceeded",
@@ -386,7 +386,7 @@ void AddDiskHealth(MetricsPage& page, const kvd::v1::DiskHealth& disk) {
                 disk.last_scrub_time());
 }
 
-// A counter or histogram for each peer, made when the peer is first met.
+// A counter or histogram per peer, created on first use.
 template <typename Metric>
 class PerPeer {
  public:

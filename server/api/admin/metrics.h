@@ -1,8 +1,8 @@
 // The Prometheus metrics of kvd. Metrics with the same meaning as in etcd have etcd's names.
 // The others begin with kvd_.
 //
-// Counters and histograms are updated by the functions below, from any thread. Gauges are read at
-// each scrape, from the function that Watch() sets.
+// Counters and histograms are updated through the methods below, from any thread. Gauges are
+// computed on each scrape by the callback passed to SetGaugeSource().
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@ namespace kv::api {
 
 struct QuotaReport {
   std::vector<kvd::v1::QuotaStatus> quotas = {};
-  bool public_prefixes = false;  // Whether callers without a login may see the prefixes.
+  bool public_prefixes = false;  // Whether unauthenticated clients may see the prefixes.
 };
 
 // The state of a member at the time of a scrape.
@@ -41,8 +41,8 @@ struct Gauges {
   uint64_t db_bytes = 0;       // The size of the data.
   uint64_t db_file_bytes = 0;  // The size of the files that hold the data.
   DatabaseMemory db_memory;
-  uint64_t client_bytes = 0;  // The memory that clients use.
-  int64_t db_bytes_max = 0;   // The limit of the data, or 0 if there is none.
+  uint64_t client_bytes = 0;  // Memory held for client requests and responses.
+  int64_t db_bytes_max = 0;   // The data size limit, or 0 if there is none.
   int64_t revision = 0;
   int64_t compact_revision = 0;
   WatchHub::Counts watch;
@@ -59,19 +59,19 @@ struct Gauges {
   QuotaReport quotas = {};
 };
 
-// Returns "disk", "processor" or "link", or "" if the member is not slow beyond the tolerance.
+// Returns "disk", "processor", "link" or "apply", or "" if the delay is within the tolerance.
 std::string ReportedCause(const Slowness& slow, absl::Duration tolerance);
 
-// The requests for keys and leases since the start of the process.
+// Totals for KV and lease requests since the process started.
 struct RequestTotals {
   double reads = 0;  // Operations, including those in transactions.
   double writes = 0;
   double failures = 0;  // Requests that failed through no fault of their client.
-  // A cumulative histogram: how many requests took at most each number of seconds, up to infinity.
+  // A cumulative latency histogram: request counts by upper bound in seconds, up to infinity.
   std::map<double, double> within = {};
 };
 
-uint64_t ResidentBytes();  // The memory of this process.
+uint64_t ResidentBytes();  // The resident set size of this process.
 
 class Metrics {
  public:
@@ -88,17 +88,17 @@ class Metrics {
   void PeerSendFailed(MemberId to);
   void PeerReceiveFailed(MemberId from);
   void PeerRoundTrip(MemberId to, absl::Duration took);
-  void PeerConnected(MemberId peer, bool connected);  // Call it at each change.
+  void PeerConnected(MemberId peer, bool connected);  // Call on every change.
 
   void SetCertificateExpiry(const std::string& port, absl::Duration left);
-  // Sets the function that each scrape calls for the disk health, even before the member serves.
+  // Sets the callback that reports disk health on each scrape, even before the member is serving.
   void WatchDisk(std::function<kvd::v1::DiskHealth()> read);
 
   // Returns the counters of one RPC method. They record latencies only if `timed` is true.
   RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type, bool timed);
 
-  // Sets the function that each scrape calls. An empty one removes it. The previous function is not
-  // called after Watch returns.
+  // Sets the callback that supplies the gauges on each scrape, or removes it if `gauges` is empty.
+  // The previous callback is never invoked after this returns.
   void Watch(std::function<Gauges()> gauges);
   // Operations that clients of this member requested, including those in transactions.
   void CountRange();

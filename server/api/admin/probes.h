@@ -29,15 +29,15 @@ enum class ProbeKind {
   kHealthSerializable,  // /health?serializable=true
 };
 
-// The probes of one member, in the order of their output. Closed before the member serves and after
-// it has stopped. Thread-safe.
+// A member's probes, in output order. The set is open only while the member is serving, and closed
+// during startup and shutdown. Thread-safe.
 class Probes {
  public:
   // `waits_for` returns what the process waits for before the first Open. Called from any thread.
   explicit Probes(std::function<std::string()> waits_for = {}) : waits_for_(std::move(waits_for)) {}
   using Set = std::vector<std::pair<ProbeKind, Probe>>;
   void Open(Set set);
-  // Starts no more probes. Ask then reports `reason`, or if that is empty, what `waits_for` says.
+  // Stops running probes. Ask then reports `reason` or, if it is empty, the result of `waits_for`.
   void Close(std::string_view reason);
   void AwaitIdle();  // Blocks until all probes that were started have answered.
 
@@ -47,8 +47,9 @@ class Probes {
   };
   using Answers = std::vector<Answer>;
   using Done = absl::AnyInvocable<void(Answers) &&>;
-  // Runs the probes of `kind` whose names `wanted` accepts, in parallel. `done` gets their answers
-  // in order. While closed, the only answer is a failure with the name kClosed and the reason.
+  // Runs the probes of `kind` that `wanted` selects, in parallel, and passes their results to
+  // `done` in order. While closed, the only result is a failure named kClosed that carries the
+  // reason.
   static constexpr std::string_view kClosed = "started";
   void Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wanted, Done done);
   bool Has(ProbeKind kind, std::string_view name) const;
@@ -62,7 +63,7 @@ class Probes {
   mutable Mutex mutex_;
   bool open_ ABSL_GUARDED_BY(mutex_) = false;
   std::string reason_ ABSL_GUARDED_BY(mutex_);  // The argument of Close.
-  int rounds_ ABSL_GUARDED_BY(mutex_) = 0;      // Calls of Ask that are not answered yet.
+  int rounds_ ABSL_GUARDED_BY(mutex_) = 0;      // Ask calls in progress.
   std::condition_variable idle_;
   Set set_ ABSL_GUARDED_BY(mutex_);
 };

@@ -14,7 +14,7 @@ using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of 
 
 // How often the cached disk usage, database size and membership are updated.
 constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
-// There may be more threads than processors, because they mostly wait for the disk.
+// There may be more threads than CPUs, because they mostly wait for the disk.
 constexpr int kPointReadThreads = 4;
 constexpr int kLongReadsRunning = 2;
 
@@ -203,7 +203,7 @@ void ServiceSet::FollowReplica() {
   if (context_.LeaderLost()) waiting_.EndWithoutLeader();
 }
 
-// Compacts as --auto-compaction-* demands. Does not retry, because the next compaction catches up.
+// Runs auto-compaction. A failure is not retried, because the next compaction covers it.
 void ServiceSet::Compact() {
   using Role = AutoCompactor::Role;
   const AppliedState state = parts_.store->applied_state();

@@ -1,5 +1,5 @@
-// Owns all services of a member, their shared dependencies, and the table of their RPC methods. It
-// opens no port: Services (services.h) or the simulation passes calls to the methods.
+// Owns a member's services, their shared dependencies and their RPC method table. It does no
+// networking itself: Services (services.h) or the simulator dispatches calls to the methods.
 #pragma once
 
 #include <atomic>

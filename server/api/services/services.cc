@@ -23,9 +23,9 @@ namespace {
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
 // The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
-// The longest that a shutdown waits for the peers to receive its event.
+// How long a shutdown waits for the peers to receive its notification.
 constexpr std::chrono::milliseconds kStopEventWait{250};
-constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
+constexpr Index kLagMax = 5000;  // The maximum apply lag of a ready member, in entries.
 
 constexpr absl::Duration kClockSkewMax = absl::Seconds(1);  // As in etcd and KvdClockSkew.
 
@@ -56,8 +56,8 @@ std::string DescribeClockSkew(absl::Duration skew, bool has_cluster_time) {
                        : "another member's, and no majority says which is right");
 }
 
-// Reduces /livez and /readyz to the checks that etcd has. Manifests written for etcd restart a
-// member that fails them, as kubeadm's startup probe does, which doesn't make it any faster.
+// Reduces /livez and /readyz to etcd's checks. Manifests written for etcd, such as kubeadm's,
+// restart a member that fails them, and a restart doesn't help a member that is merely slow.
 void KeepEtcdChecks(Probes::Set& set) {
   std::erase_if(set, [](const auto& entry) {
     const auto& [kind, probe] = entry;
@@ -186,7 +186,7 @@ class Services::Running {
     if (!snapshot.empty()) status.add_warnings(snapshot);
   }
 
-  // Metrics and problems need no login, so they hide the prefixes of a store that needs one.
+  // Metrics and diagnostics are unauthenticated, so they hide prefixes if authentication is in use.
   bool HasPublicPrefixes() const {
     return options_.public_quota_prefixes ||
            !(parts_.store->users()->enabled || context_.users_required() ||
@@ -266,7 +266,7 @@ class Services::Running {
       RETURN_IF_ERROR(context_.CheckNotSteppedAside());
       return no_alarm(etcdserverpb::CORRUPT, "alarm activated: CORRUPT")();
     });
-    // kHealthSerializable ignores damage: it is a liveness probe, and a restart repairs nothing.
+    // kHealthSerializable ignores corruption: it is a liveness probe, and a restart won't help.
     add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckNotSteppedAside(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
       add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
@@ -302,7 +302,7 @@ class Services::Running {
     return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
   }
 
-  // A standby raises no alarm, so it would refuse writes that all other members accept.
+  // A standby raises no alarm, so it would reject writes that all other members accept.
   absl::Status CheckStandbyHasRoom() {
     if (!services_.space().IsFullStandby()) return absl::OkStatus();
     return absl::UnavailableError("the data has reached this standby's --quota-backend-bytes");

@@ -1,8 +1,8 @@
-// The services of a member (service_set.h) on the client port, with their probes and gauges.
+// Runs a member's services (service_set.h) on the client port, along with their probes and gauges.
 //
-// A service checks the limits of a request (validate.h), calls the Replica or the KvStore, and
-// responds. Services have no persistent state. Call Start() when the process has become a member,
-// and Stop() before the Replica stops, because running calls still need it.
+// A service validates a request (common/validate.h), calls the Replica or the KvStore, and
+// responds. Services have no persistent state. Call Start() once the process has become a member,
+// and Stop() before the Replica stops, because calls in flight still need it.
 #pragma once
 
 #include <cstddef>
@@ -77,14 +77,14 @@ struct Options {
   size_t range_bytes_max = size_t{256} << 20;
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;
-  // The same for a large deletion (deletions.h). The machine's available memory limits it too.
+  // The same limit for a large deletion, which is also capped by the host's available memory.
   uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
   SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
   EtcdExporter export_to_etcd = {};                       // Required for SnapshotFormat::kEtcd.
-  bool etcd_probes = false;  // /readyz makes only etcd's checks, as tools for etcd expect.
+  bool etcd_probes = false;  // Limits /livez and /readyz to etcd's checks, for etcd tooling.
   auth::Settings auth = {};
   bool certificates_name_users = false;                   // --client-cert-auth
-  uint64_t processors = 1;                                // The processors that kvd may use.
+  uint64_t processors = 1;                                // The number of CPUs kvd may use.
   absl::Duration slow_request = absl::Milliseconds(300);  // --warning-unary-request-duration
   absl::Duration slow_tolerance = {};                     // --slow-member-tolerance
   AuditFile audit = {};
@@ -107,11 +107,11 @@ class Services {
     ActivityRecorder* activity = nullptr;
     ClusterMonitor* monitor = nullptr;  // May be null for a ServiceSet without a client port.
     AdminHandlers admin = {};
-    // These two verifiers of tokens are null unless Options::auth enables them.
+    // These two token verifiers are null unless Options::auth enables them.
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
-    Network* network = nullptr;                     // The UserKeeper queries other members with it.
+    Network* network = nullptr;                     // For the UserReconciler's peer queries.
     SpanSink* spans = nullptr;                      // Null if distributed tracing is off.
     std::function<bool(Index)> journal_keeps = {};  // Optional. See backup::Journal::Keeps.
   };

@@ -63,7 +63,7 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
         is_root ? "wrong password" : "this process is not a member and knows only root");
     std::move(done)(ToStatus(is_root ? Error::kAuthFailed : Error::kPermissionDenied));
   };
-  // Without a hash the check fails, but it makes each guess as slow as a login at a member.
+  // Run bcrypt even for a plaintext password, so that guessing is as slow here as on a member.
   passwords_->Verify(call, kRoot, given.second, root->is_hash ? root->text : "", std::move(hashed));
 }
 

@@ -1,10 +1,10 @@
-// The client port of a process that is not yet a member, or no longer one. It serves
-// kvd.v1.Admin. All other calls fail with Unavailable and the reason, so that clients try another
-// endpoint and operators see what the process waits for.
+// The client port of a process that has not joined a cluster yet, or has left it. It serves only
+// kvd.v1.Admin. All other calls fail with Unavailable and a reason, so that clients try another
+// endpoint and operators see what the process is waiting for.
 //
-// Such a process knows no users. With --auth-root-password-file, a method that needs root needs the
-// metadata `authorization: Basic base64(root:PASSWORD)` (RFC 7617). The port issues no tokens,
-// because clients with several endpoints would take them to members that refuse them.
+// Such a process has no user database. With --auth-root-password-file, root-only methods require
+// the metadata `authorization: Basic base64(root:PASSWORD)` (RFC 7617). The port issues no tokens,
+// because clients with several endpoints would present them to members, which would reject them.
 //
 // Start and Stop must be called on the same thread. Nothing runs after Stop.
 #pragma once
@@ -43,7 +43,7 @@ class WaitingPort {
 
  private:
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method);
-  // Checks the call's Basic credentials against root's password. `done` runs once, on any thread.
+  // Checks the call's Basic credentials against the root password. `done` runs once, on any thread.
   void CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done);
 
   Runtime* const runtime_;

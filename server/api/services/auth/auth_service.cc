@@ -43,7 +43,7 @@ std::pair<std::string_view, std::string_view> UserAndRoleOf(const Request& reque
   return {};
 }
 
-// Fills the responses of the methods that only read.
+// Builds the responses of the read-only methods.
 struct AuthReader {
   const Users& state;
   const Principal& principal;
@@ -147,8 +147,8 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
       }));
 }
 
-// The member may only be busy, or may not know yet that the quorum is lost. So it waits once more.
-// It leaves the client about half of its time, to try another member.
+// Makes a second attempt to catch up, because the member may just be busy, or may not have noticed
+// a quorum loss yet. About half of the client's timeout is left for trying another member.
 void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest request,
                                     LoggedIn done) {
   auto decide = [this, call, request = std::move(request),
@@ -196,8 +196,8 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
 void AuthService::IssueToken(const Principal& principal, bool has_quorum, LoggedIn done) {
   absl::StatusOr<std::string> token = parts_.tokens.Issue(principal, parts_.tokens.Now());
   if (!token.ok()) return std::move(done)(token.status());
-  // Delay the response until the token is recorded in the Raft log. Other members would refuse an
-  // unrecorded token after the next rotation of the signing key.
+  // Delay the response until the token is recorded in the Raft log. Other members would reject an
+  // unrecorded token after the next signing key rotation.
   const bool waits = has_quorum && parts_.tokens.NeedsRecord(*token);
   pb::AuthenticateResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
@@ -325,8 +325,8 @@ void AuthService::RecordTokens() {
       if (!unrecorded_.empty()) RecordTokens();
     });
   };
-  // The command drops the tokens that have expired by this member's time, which may still be that
-  // of a wrong wall clock while there is no leader.
+  // The command drops tokens that have expired according to this member's clock. Without a leader
+  // that may still be an incorrect wall clock, so skip the command.
   if (parts_.replica.leader() == 0) return proposed({});
   std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.tokens.Now());
   if (!command) return proposed({});
@@ -337,8 +337,8 @@ void AuthService::RecordTokens() {
       });
 }
 
-// Polls --auth-root-password-file and updates root's password. Once authentication is enabled, only
-// the leader updates it, because the members' files differ during a password change.
+// Polls --auth-root-password-file and updates the root password. Once authentication is enabled,
+// only the leader updates it, because the members' files differ during a password change.
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = parts_.store.users();
   const absl::StatusOr<auth::PasswordFile> password =
@@ -371,7 +371,7 @@ void AuthService::KeepRootPassword() {
   passwords_.Verify({}, kRoot, password->text, hash, OnLoop(handle_, compared));
 }
 
-// The status needs no login, so it gets only this verdict. A digest would allow offline guessing.
+// Unauthenticated clients can see this result, so it has no digest to guess against offline.
 absl::Status AuthService::CheckRootPasswordFile() const {
   if (!root_file_differs_) return absl::OkStatus();
   return absl::FailedPreconditionError(

@@ -1,8 +1,8 @@
-// The service etcdserverpb.Auth: logins, users and roles. Thread-safe.
+// Implements etcdserverpb.Auth: password logins and user and role management. Thread-safe.
 //
-// A password is hashed before its command is proposed, so it never reaches the log. A login waits
-// until its token is recorded in the log. Without a quorum it skips that wait, so that an operator
-// can still log in.
+// Passwords are hashed before they are proposed, so plaintext never reaches the Raft log. A login
+// returns only after its token has been recorded in the log. Without a quorum that step is skipped,
+// so that an operator can still log in.
 #pragma once
 
 #include <atomic>
@@ -41,18 +41,18 @@ class AuthService {
   explicit AuthService(const Parts& parts);
   ~AuthService() { Stop(); }
 
-  // Registers the methods, and starts to follow --auth-root-password-file and --auth-users-file.
+  // Registers the methods and starts polling --auth-root-password-file and --auth-users-file.
   void Start(RpcService& rpcs);
-  // Starts periodic work that runs until authentication is disabled: it records the use of tokens,
-  // and the leader rotates the signing key.
+  // Starts a periodic task that records token use and, on the leader, rotates the signing key. It
+  // runs until authentication is disabled.
   void StartKeepingTokens();
   void Stop();  // Must be called after the last request has ended.
-  // Returns an error if --auth-root-password-file does not contain root's current password.
+  // Returns an error if --auth-root-password-file does not contain the current root password.
   absl::Status CheckRootPasswordFile() const;
   const UserKeeper& user_keeper() const { return user_keeper_; }
 
  private:
-  // The responses to all changes have only a header, so one type serves for all.
+  // Every mutating method responds with just a header, so they can share one response type.
   using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
   using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
 
@@ -84,9 +84,9 @@ class AuthService {
   Throttle throttle_;
 
   // Only `loop_` uses these five fields.
-  bool keeping_tokens_ = false;  // KeepTokens will run again.
+  bool keeping_tokens_ = false;  // KeepTokens is scheduled.
   bool recording_ = false;       // RecordTokens is waiting for its command, or pausing after it.
-  std::vector<Loop::Task> unrecorded_;  // The responses to logins that wait for RecordTokens.
+  std::vector<Loop::Task> unrecorded_;  // Login responses waiting for RecordTokens.
   absl::Status root_file_error_;        // KeepRootPassword's last read error, to log it once.
   std::string last_compared_;  // The hash and the password that `root_file_differs_` describes.
 

@@ -22,7 +22,7 @@ using kvd::internal::UsersCheckResponse;
 
 constexpr char kUsersCheckCall[] = "users-check";
 constexpr absl::Duration kUsersFilePoll = absl::Seconds(1);
-// The longest that a member is unready for its users. A wrong file must not stop a rollout.
+// The longest that readiness waits for declared users, so that a bad file can't block a rollout.
 constexpr absl::Duration kUsersWaitMax = absl::Seconds(15);
 
 LocalIdentity IdentityOf(const Replica& replica) {
@@ -120,7 +120,7 @@ std::vector<std::string> UserKeeper::Warnings() const {
 
 void UserKeeper::Poll() {
   loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
-  // Read the state first, because the file is this member's vote.
+  // Read the state before the file: the file is this member's vote, so it must not be older.
   const std::shared_ptr<const Users> state = parts_.store.users();
   const auto file =
       std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
@@ -144,7 +144,7 @@ void UserKeeper::Poll() {
   });
 }
 
-// The response has no digest, so that a stranger on an open peer port cannot guess offline.
+// The response omits the digest, which would allow offline password guessing on an open peer port.
 void UserKeeper::Serve(const std::string& request, absl::Duration, PeerCompletion caller) const {
   const auto check = ParseForward<UsersCheckRequest>(request, IdentityOf(parts_.replica));
   if (!check) return caller.Answer(NotServed());
@@ -170,7 +170,7 @@ Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr
       CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
                           co_await HashFor(user.name(), password->second.text, stored));
     } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
-      continue;  // A new declaration waits for its password. A declared user keeps its old one.
+      continue;  // Don't create a user without its password. Declared users keep their old one.
     }
     *wanted.add_users() = std::move(user);
   }
@@ -208,8 +208,8 @@ Task<bool> UserKeeper::QuorumHas(const std::string& digest) {
   co_return raft::IsQuorum(members, [&same](MemberId id) { return same.contains(id); });
 }
 
-// Returns `stored` if it matches the password, because a new hash would end the user's tokens and
-// watches. The keeper has one job at a time in the bcrypt queue, so logins do not wait for long.
+// Returns `stored` if it matches the password, because a new hash would invalidate the user's
+// tokens and watches. Only one bcrypt job is queued at a time, so logins are barely delayed.
 Task<std::string> UserKeeper::HashFor(const std::string& user, const std::string& password,
                                       const std::string& stored) {
   Verified& known = verified_[user];

@@ -1,9 +1,9 @@
-// Keeps the declared users equal to --auth-users-file. Thread-safe.
+// Reconciles the cluster's declared users with --auth-users-file. Thread-safe.
 //
-// Every member polls the file. The leader proposes the differences from the state as one command,
-// but only if a quorum of voters has the same users and passwords. It reads the state before it
-// asks them, and the command fails if that state has changed. Any two quorums share a voter, so the
-// state never returns to an older file.
+// Every member polls the file. The leader proposes the difference from the replicated state as one
+// command, but only if a quorum of voters has the same users and passwords in their files. It reads
+// the state before polling the voters, and the command fails if the state has changed since.
+// Because any two quorums overlap, the state can never revert to an older file.
 #pragma once
 
 #include <map>
@@ -23,7 +23,7 @@ namespace kv::api {
 
 class UserKeeper {
  public:
-  struct Parts {  // They must outlive the keeper.
+  struct Parts {  // All must outlive this object.
     const Options& options;
     Runtime& runtime;
     Replica& replica;
@@ -39,11 +39,11 @@ class UserKeeper {
   void Start();  // Does nothing without --auth-users-file.
   void Stop();
 
-  // Refuses a client's change of a declared user or role, if this member has a valid file.
+  // Rejects a client's change to a declared user or role, provided this member has a valid file.
   absl::Status CheckChange(std::string_view user, std::string_view role) const;
-  // Fails after the start until the users of the file exist, but only for a few seconds.
+  // A readiness check that fails until the file's users exist, for at most 15 s after startup.
   absl::Status CheckReady() const;
-  // The warnings for the status. They name no user, because the status needs no login.
+  // Returns status warnings. They omit user names, since unauthenticated clients can see them.
   std::vector<std::string> Warnings() const;
 
  private:
@@ -67,12 +67,12 @@ class UserKeeper {
   // Only `loop_` uses these four fields.
   bool reconciling_ = false;
   absl::Status file_error_, reconcile_error_;  // The last errors, to log each once.
-  std::map<std::string, Verified> verified_;   // By user. So bcrypt runs only after a change.
+  std::map<std::string, Verified> verified_;   // By user; avoids rerunning bcrypt.
 
   mutable Mutex mutex_;
   std::shared_ptr<const File> file_ ABSL_GUARDED_BY(mutex_) =
       std::make_shared<File>(absl::NotFoundError(""));
-  std::vector<std::string> differing_ ABSL_GUARDED_BY(mutex_);  // The members with other files.
+  std::vector<std::string> differing_ ABSL_GUARDED_BY(mutex_);  // Members whose file differs.
   absl::Duration ready_at_ ABSL_GUARDED_BY(mutex_);             // CheckReady passes from then on.
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();

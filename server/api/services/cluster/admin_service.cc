@@ -19,15 +19,15 @@ Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
 
 void HideLongNumbers(std::string& key) {
   constexpr char kDigits[] = "0123456789abcdefABCDEF";
-  constexpr size_t kDigitsMin = 12;  // Only one of 500 000 random IDs is shorter.
+  constexpr size_t kDigitsMin = 12;  // Only 1 in 500,000 random IDs is shorter.
   for (size_t at = 0; at < key.size(); ++at) {
     const size_t digits = std::min(key.find_first_not_of(kDigits, at), key.size()) - at;
     if (digits >= kDigitsMin) key.replace(at, digits, 1, '*');
   }
 }
 
-// Replaces each run of 12 or more hexadecimal digits in the keys with "*". The key of a lock has
-// the ID of its lease, and whoever knows that ID can revoke the lease once it has no keys.
+// Replaces each run of 12 or more hexadecimal digits in the keys with "*". A lock's key contains
+// its lease ID, and anyone who knows that ID can revoke the lease once it has no keys.
 void HideLeaseIds(kvd::v1::ActivityResponse& response) {
   for (auto& row : *response.mutable_prefixes()) HideLongNumbers(*row.mutable_prefix());
   for (auto& row : *response.mutable_clients()) HideLongNumbers(*row.mutable_busiest_prefix());
@@ -70,7 +70,7 @@ void AdminService::RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsR
   handlers_.recovery_facts(call, std::move(done));
 }
 
-// kvctl 0.3.0 prints this error. Later ones recognize its code, and then call RecoveryFacts.
+// kvctl 0.3.0 prints this error. Later versions recognize its code and call RecoveryFacts instead.
 void AdminService::RecoverPlan(const Call&, const kvd::v1::RecoverPlanRequest&,
                                Done<kvd::v1::RecoverPlanResponse> done) {
   std::move(done)(

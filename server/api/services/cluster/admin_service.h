@@ -1,4 +1,4 @@
-// The service kvd.v1.Admin: checks requests and passes them to the handlers of this process.
+// Implements kvd.v1.Admin by validating requests and delegating them to AdminHandlers.
 #pragma once
 
 #include <cstdint>
@@ -19,14 +19,14 @@ struct AdminHandlers {
   std::function<kvd::v1::Memory()> memory = {};  // Optional. Reports the memory usage.
   std::function<void(const Call&, Done<kvd::v1::RecoveryFactsResponse>)> recovery_facts;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
-  // Adds the backup, the certificates and the warnings of a member. Optional.
+  // Optional. Adds backup state, certificates and warnings to a member's status.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
   // These two are required with `monitor`. See ServiceContext::CheckObserver.
   std::function<void(const Principal&, absl::AnyInvocable<void(absl::Status) &&>)> check_observer =
       {};
   std::function<bool(const Principal&)> is_root = {};
-  // If null, the methods about the whole cluster are not served.
+  // If null, the cluster-wide methods are not registered.
   ClusterMonitor* monitor = nullptr;
 };
 

@@ -14,7 +14,7 @@
 namespace kv::api {
 namespace {
 
-// The delay before a retry if another change of the members is in progress.
+// The retry delay while another membership change is in progress.
 constexpr absl::Duration kRetryDelay = absl::Milliseconds(20);
 
 void Fill(const ShownMember& shown, etcdserverpb::Member* member) {

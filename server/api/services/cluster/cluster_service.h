@@ -1,4 +1,6 @@
-// The service etcdserverpb.Cluster: lists and changes the members.
+// Implements etcdserverpb.Cluster, the membership API. Any member accepts a membership change and
+// forwards it to the leader, which applies it using joint consensus. The client gets its response
+// once the change is complete.
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"

@@ -20,7 +20,7 @@ const ShownMember* Find(const std::vector<ShownMember>& members, MemberId id) {
   return at == members.end() ? nullptr : &*at;
 }
 
-// Whether a member other than `but` has one of the URLs.
+// Whether a member other than `excluded` has one of the URLs.
 bool IsTaken(const std::vector<ShownMember>& members, MemberId but,
              const std::vector<std::string>& urls) {
   return std::ranges::any_of(members, [&](const ShownMember& member) {

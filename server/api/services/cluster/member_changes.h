@@ -1,8 +1,8 @@
-// Plans changes of the members, by etcd's rules and with its error texts.
+// Validates and plans membership changes, following etcd's rules and error messages.
 //
-// The functions are pure. A plan is valid only for the members in MemberChange::from, so two
-// concurrent requests cannot both pass a rule that allows only one. A member that was added as a
-// voter counts as a voter in every rule, although it has no vote until it has caught up.
+// The functions are pure. A plan is valid only against the membership in MemberChange::from, so two
+// concurrent requests cannot both pass a check that allows only one. A member that was added as a
+// voter counts as one in every check, even though it remains a Raft learner until it catches up.
 #pragma once
 
 #include <cstddef>
@@ -15,7 +15,7 @@
 
 namespace kv::api {
 
-// A member as the API shows it.
+// A member as clients see it. One that was added as a voter is never reported as a learner.
 struct ShownMember {
   MemberId id = 0;
   bool learner = false;

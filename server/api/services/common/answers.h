@@ -22,7 +22,7 @@ absl::StatusOr<Encoded<Response>> EncodeAnswer(const ServiceContext& context,
   return Encoded<Response>{response->SerializeAsString()};
 }
 
-// The form of ReadScheduler::Run for coroutines.
+// The coroutine version of ReadScheduler::Run.
 template <typename Read>
 auto RunRead(ReadScheduler& reads, const ReadScheduler::Request& request, Read&& read) {
   return Await<std::invoke_result_t<Read, ShouldContinue>>(
@@ -42,7 +42,7 @@ Received<Message> Receive(Message message) {
   return {.message = std::move(message), .bytes = std::move(bytes)};
 }
 
-// Returns a callback that passes an error to `done` as it is, and a value through `convert`.
+// Returns a callback that forwards errors to `done` unchanged and maps values through `convert`.
 template <typename From, typename To, typename Convert>
 Done<From> Mapped(Done<To> done, Convert convert) {
   return [done = std::move(done), convert = std::move(convert)](absl::StatusOr<From> from) mutable {

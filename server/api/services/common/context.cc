@@ -13,14 +13,13 @@ namespace {
 
 constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many election timeouts.
 
-// When a write needs a ticket of `writes_`, and what the ticket costs.
+// Parameters of the write throttle, `writes_`.
 struct WriteShare {
-  uint64_t
-      light_bytes;  // No ticket if the unanswered writes, with this one, have at most this size.
+  uint64_t light_bytes;  // Writes bypass the throttle up to this many bytes in flight.
   uint64_t write_cost;
   uint64_t bytes_at_a_time;
 };
-// A member has about 8 MiB of writes under way. So the leader has room for those of all members.
+// About 8 MiB in flight per member, so that the leader has room for the writes of all members.
 constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 20};
 // In a cluster with quotas, users other than root get 128 small writes at a time, or 512 KiB.
 constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
@@ -45,7 +44,7 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool fo
   if (served_by == ServedBy::kProcess) return absl::OkStatus();
   if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
-  // Refuse a stream only after LeaderLost(), not during a normal election. Watchers of a crashed
+  // Reject a stream only after LeaderLost(), not during a normal election. Watchers of a crashed
   // leader reconnect during the election, and etcd's client does not retry after kNoLeader.
   if (call.require_leader && (for_stream ? LeaderLost() : replica_.leader() == 0)) {
     return ToStatus(Error::kNoLeader);
@@ -75,9 +74,9 @@ void ServiceContext::CatchUp(Then then) const {
   Read(call, std::move(then));
 }
 
-// While there is a leader, the cluster may have changed the user or extended its token. It cannot
-// delete root, and root must log in at a member that is stuck, to get its status and to plan a
-// recovery.
+// While there is a leader, the cluster may have changed the user or extended its token. Root is
+// exempt: it cannot be deleted, and must be able to log in to a stuck member to get its status and
+// plan a disaster recovery.
 bool ServiceContext::MustCatchUp(std::string_view user) const {
   return user != kRoot && replica_.leader() != 0 && store_.users()->enabled;
 }
@@ -152,7 +151,7 @@ void ServiceContext::WithTicket(
     const absl::Duration waited = runtime_.Uptime() - began;
     call.timeout -= waited;
     absl::Status status;
-    // Without a leader, each round of tickets would take a full timeout. So fail the whole queue.
+    // Without a leader, each batch of queued writes would wait a full timeout, so fail them all.
     if (waited >= RequestTimeout(options_) && LeaderLost()) status = ToStatus(Error::kNoLeader);
     if (call.timeout <= absl::ZeroDuration()) status = ToStatus(Error::kTimeout);
     if (ticket == nullptr) status = CanceledError();

@@ -1,5 +1,5 @@
-// The steps that the requests of all services share: admission, permissions, timeouts, linearizable
-// reads, proposals and headers. A service gets everything else through its own constructor.
+// Request handling that all services share: admission, permissions, timeouts, linearizable reads,
+// proposals and response headers. Other dependencies are passed to each service's constructor.
 #pragma once
 
 #include <atomic>
@@ -35,12 +35,13 @@ class ServiceContext {
   ServiceContext(const Options& options, Runtime& runtime, Replica& replica, const KvStore& store,
                  Executor& pool);
 
-  // Refuses a call, as etcd does, if this member is a learner that may not serve it, the client's
-  // API version is invalid, or a required leader is missing. A call `for_stream` opens a stream of
-  // requests, or prepares that. It is admitted during an election.
+  // Rejects a call, as etcd does, if this member is a learner that may not serve it, the client's
+  // API version is invalid, or the call requires a leader and there is none. `for_stream` marks
+  // calls that open a client stream or log in for one; these are still admitted during an election.
   absl::Status Admit(const Call& call, ServedBy served_by, bool for_stream) const;
 
-  // Returns the principal's permissions in the applied state. They skip the keys of leases.
+  // Returns the principal's permissions in the applied state. Keys attached to leases are not
+  // checked; use KvStore::PermissionsWithLeases for that.
   Permissions PermissionsOf(const Principal& principal) const;
   bool HasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
   bool users_required() const { return !options_.auth.root_password_file.empty(); }
@@ -50,19 +51,18 @@ class ServiceContext {
   // Returns the client's timeout or the server's request timeout, whichever is shorter.
   absl::Duration TimeFor(const Call& call) const;
 
-  // Sets cluster_id, member_id and raft_term, and keeps the revision.
+  // Sets cluster_id, member_id and raft_term, leaving the revision unchanged.
   void FillHeader(etcdserverpb::ResponseHeader* header) const;
   // Like FillHeader, but also sets the current revision.
   void FillCurrentHeader(etcdserverpb::ResponseHeader* header) const;
-  // Applies FillHeader to an encoded reply of the machine, whose first field must be the header.
+  // Applies FillHeader to an encoded state machine reply, whose first field must be the header.
   std::string WithHeader(std::string response) const;
 
-  // The size limit of an unpaged response. Halved, because message and encoding are both in memory.
+  // The size limit of an unpaged response, halved since it is in memory both parsed and encoded.
   size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
 
-  // Proposes the command as the client's user. The machine's reply becomes the response. If many
-  // writes are under way, the command first waits for its turn, at most until the client's
-  // deadline.
+  // Proposes the command on behalf of the client's user and responds with the state machine's
+  // reply. Under heavy write load the command is queued first, at most until the client's deadline.
   template <typename Response>
   void Propose(const Call& call, std::string command, Done<Encoded<Response>> done) {
     Submit(call, WithPrincipal(command, call.principal), Respond(call, std::move(done)));
@@ -74,7 +74,7 @@ class ServiceContext {
         [&](auto done) { Propose<Response>(call, std::move(command), std::move(done)); });
   }
 
-  // Proposes the command once `throttle` has given it a ticket. A command of cost 0 needs none.
+  // Like Propose, but first acquires a ticket from `throttle`, unless `cost` is 0.
   template <typename Response>
   void ProposeThrottled(Throttle& throttle, const Call& call, uint64_t cost, std::string command,
                         Done<Encoded<Response>> done) {
@@ -86,21 +86,21 @@ class ServiceContext {
                });
   }
 
-  // Prepares a linearizable read. `then` runs on any thread: with OK when this member has applied
-  // everything that the read must see, or with etcd's error.
+  // The barrier for a linearizable read. Calls `then` on any thread, with OK once this member has
+  // applied up to the read index, or with an etcd error.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
   void Read(const Call& call, Then then) const;
-  // The form of Read for coroutines. It also checks the caller's login again, because the call may
-  // have been admitted with outdated users. A method that needs the root role passes Need::kRoot.
+  // The coroutine version of Read. It also re-authenticates the caller, who may have been accepted
+  // against stale auth state. Methods that require the root role pass Need::kRoot.
   Task<> ReadIndex(const Call& call, Need need = Need::kLogin) const;
-  // Like Read, but fails soon without a quorum. Call it before you refuse a request for lack of a
-  // permission, because the permission may just have been granted.
+  // Like Read, but fails fast without a quorum. Call it before denying a request, because the
+  // missing permission may have just been granted.
   void CatchUp(Then then) const;
-  // Whether this member must not judge the password or token of `user` after CatchUp has failed.
+  // After CatchUp has failed: whether this member may be too stale to authenticate `user`.
   bool MustCatchUp(std::string_view user) const;
-  // Checks that the principal may observe the load. This member fetches it from the others even
-  // while its own users are outdated, so it catches up first. The user root is exempt, because it
-  // can't lose its role and must be able to diagnose a cluster that is stuck.
+  // Checks that the principal may see client activity. Catches up first, because activity is
+  // fetched from other members even while the local auth state is stale. The root user is exempt,
+  // because it can't lose its role and must be able to diagnose a stuck cluster.
   void CheckObserver(const Principal& principal, Then then) const;
   // Runs `task` on the thread pool after `delay`. The task may block on the disk only briefly.
   void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
@@ -109,14 +109,14 @@ class ServiceContext {
   void BeginStop() { stopping_ = true; }
   bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
 
-  // Whether this member is a learner in its applied state, and no standby. It then refuses most
-  // requests. On other members, this only reads an atomic.
+  // Whether the applied state lists this member as a learner other than a standby, in which case it
+  // rejects most requests. On other members this costs only an atomic load.
   bool learner() const;
   bool added_as_voter() const;  // True if it joined as a voter, even while still a learner.
-  // True after three election timeouts without a leader, or if disk damage keeps this member from
-  // applying entries. Streams with etcd's `hasleader` metadata must then end.
+  // True after three election timeouts without a leader, or if disk corruption prevents this member
+  // from applying entries. Streams with etcd's `hasleader` metadata must then be closed.
   bool LeaderLost() const;
-  // Returns Unavailable if this member's state is untrusted, or is damaged while others can serve.
+  // Returns Unavailable if this member's state is untrusted, or is corrupt while others can serve.
   absl::Status CheckNotSteppedAside() const;
   // Updates the caches behind learner() and Propose. Call it about once a second.
   void Refresh();
@@ -131,10 +131,10 @@ class ServiceContext {
       std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
     };
   }
-  // Passes the command to the replica. Under load, clients take turns, because the log is first
-  // come, first served.
+  // Passes the command to the replica. Under load it first goes through a queue that is fair
+  // between clients, because the log itself is first come, first served.
   void Submit(const Call& call, std::string command, Replica::ProposalDone done);
-  // Calls `propose` once `throttle` has given a ticket, which lasts until the result.
+  // Acquires a ticket from `throttle`, calls `propose`, and holds the ticket until the result.
   void WithTicket(Throttle& throttle, const Call& call, uint64_t cost, Replica::ProposalDone done,
                   absl::AnyInvocable<void(const Call&, Replica::ProposalDone) &&> propose);
 
@@ -144,9 +144,9 @@ class ServiceContext {
   const KvStore& store_;
   Executor& pool_;
   Throttle writes_;
-  std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.
+  std::atomic<bool> had_quotas_ = false;  // Whether any quota existed at the last Refresh.
   std::atomic<bool> stopping_ = false;
-  std::atomic<bool> was_learner_ = false;  // The result of learner() at Refresh.
+  std::atomic<bool> was_learner_ = false;  // The value of learner() at the last Refresh.
 };
 
 }  // namespace kv::api

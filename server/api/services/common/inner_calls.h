@@ -1,5 +1,5 @@
-// Requests that the lock and election services make to the KV and lease services of this member.
-// Clients could send the same requests.
+// An in-process client of this member's KV and lease services, on which locks and elections are
+// built. It sends only requests that an external client could send too.
 //
 // A failed request returns its original error message with the code Unknown, as in etcd.
 // Thread-safe; never blocks.

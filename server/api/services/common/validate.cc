@@ -38,7 +38,7 @@ class Ranges {
       AddHalfOpen(std::string(key), std::string(range_end));
     }
     // A range_end of "\0" (all keys >= `key`) adds nothing, so such a delete conflicts with no put.
-    // This copies a bug of etcd.
+    // This reproduces an etcd bug.
   }
 
   void Add(Ranges other) {

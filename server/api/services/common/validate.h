@@ -33,7 +33,7 @@ absl::Status CheckTxn(const etcdserverpb::TxnRequest& request, size_t ops_max);
 size_t EntryBytes(size_t request_bytes);
 absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max);
 
-// Applies --max-key-bytes to all puts. Longer keys that exist can be read and deleted.
+// Applies --max-key-bytes to all puts. Existing longer keys can still be read and deleted.
 absl::Status CheckKeyBytes(const etcdserverpb::PutRequest& request, size_t bytes_max);
 absl::Status CheckKeyBytes(const etcdserverpb::TxnRequest& request, size_t bytes_max);
 
@@ -47,7 +47,7 @@ absl::StatusOr<std::string> DowngradeTarget(std::string_view version);
 int64_t QuotaCost(const etcdserverpb::PutRequest& request);
 int64_t QuotaCost(const etcdserverpb::TxnRequest& request);
 
-// Whether all operations are reads, also the nested ones. Then the transaction skips the log.
+// Whether all operations, including nested ones, are reads. Such a transaction bypasses the log.
 bool OnlyReads(const etcdserverpb::TxnRequest& request);
 // Whether all operations are serializable reads.
 bool OnlySerializable(const etcdserverpb::TxnRequest& request);

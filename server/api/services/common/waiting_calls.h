@@ -1,4 +1,5 @@
-// Calls that wait without a time limit, such as locks and watches. A shutdown ends them.
+// Tracks calls that can wait indefinitely, such as locks and watches, so that they can be ended on
+// shutdown or when the leader is lost.
 #pragma once
 
 #include <cstdint>

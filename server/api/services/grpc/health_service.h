@@ -1,4 +1,5 @@
-// The service grpc.health.v1.Health: whether this member serves clients.
+// Implements grpc.health.v1.Health, which reports whether this member is serving clients. All of a
+// member's services share one status. Thread-safe.
 #pragma once
 
 #include <memory>

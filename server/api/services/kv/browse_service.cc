@@ -46,7 +46,7 @@ KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
           a.unbounded() || b.unbounded() ? std::max(a.end, b.end) : std::min(a.end, b.end)};
 }
 
-// Serves one request on a reading thread.
+// Serves one request on a ReadScheduler thread.
 class Browser {
  public:
   Browser(const KvStore& store, const Principal& principal, const ShouldContinue& wanted)
@@ -104,7 +104,7 @@ class Browser {
     response.set_mod_revision(record->mod);
     response.set_version(record->version);
     response.set_lease(record->lease);
-    // The lease of an old version may have ended, and another user may have its ID now.
+    // An old version's lease may have expired, and another user may have reused its ID.
     if (view.revision() == view_.revision() && response.delete_revision() == 0)
       response.set_lease_owner(Describe(record->lease).owner());
     response.set_format(decoded.format);
@@ -112,8 +112,8 @@ class Browser {
     return response;
   }
 
-  // A page ends only at a lease that the user may see, however many others the read must pass. Any
-  // other cursor would tell a hidden ID, at least to a user who searches with many requests.
+  // The page cursor is always a lease that the user may see, however many others must be skipped.
+  // Any other cursor would leak a hidden ID, at least to a user who probes with many requests.
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
     constexpr size_t kCopiedLeases = 1000;  // Writes wait while the store copies them.
     RETURN_IF_ERROR(permissions_.CheckLogin());
@@ -155,8 +155,8 @@ class Browser {
     return response;
   }
 
-  // Returns pairs of Lease::granted and ID. If the IDs decided which leases are left out, a user
-  // could search for a hidden ID with leases of its own.
+  // Returns (Lease::granted, ID) pairs. The cutoff is by age, because a cutoff by ID would let a
+  // user discover a hidden ID by granting leases of their own.
   std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
     std::vector<std::pair<uint64_t, int64_t>> oldest;
     for (int64_t from = INT64_MIN;;) {
@@ -292,7 +292,7 @@ class Browser {
         info.add_keys(std::string(key.substr(0, kShownBytesMax)));
     };
     RETURN_IF_ERROR(VisitKeys(lease.id, add).status());
-    // Hide others' leases without keys, because any user who knows the ID can revoke them.
+    // Hide other users' empty leases, because anyone who knows the ID can revoke them.
     if (info.key_count() > 0 || own) *response.add_leases() = std::move(info);
     return absl::OkStatus();
   }

@@ -1,5 +1,6 @@
-// The service kvd.v1.Browse: views of keys, leases and locks for the console. browse.proto has its
-// guarantees. Thread-safe. All its methods are long reads (limits/read_scheduler.h).
+// Implements kvd.v1.Browse, the console's read-only views of keys, leases and locks. The guarantees
+// are in proto/kvd/v1/browse.proto. All methods run as long reads on the ReadScheduler.
+// Thread-safe.
 #pragma once
 
 #include "base/runtime/task.h"

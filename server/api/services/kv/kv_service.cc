@@ -64,7 +64,7 @@ bool IsPointRead(const TxnRequest& txn) {
          std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
 }
 
-// Whether the read is long. Knowing that at its start spares the short reads its first time slice.
+// Detects a long read up front, so that its first time slice doesn't delay short reads.
 bool SurelyReadsMany(const KvStore& store, const RangeRequest& request) {
   constexpr int64_t kManyKeys = 2000;
   const bool is_limited = request.limit() > 0 && request.limit() < kManyKeys;
@@ -130,18 +130,18 @@ absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                  response_bytes_max, wanted);
 }
 
-// Whether the clients' memory has room for a response to the read of one key.
+// Whether the client memory budget has room for the response to a single-key read.
 bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& response) {
   const size_t bytes = response.kvs().empty() ? 0 : response.kvs(0).value().size();
   return bytes <= kBurstAtOnceBytesMax || HeldMemory(memory).MayRespond(bytes);
 }
 
-// Answers a read, after a read index unless it is serializable. `answer` may run on the raft loop,
-// so it serves only small cached results and passes other reads to the ReadScheduler. Permissions
-// are checked before a disk read, and again after it to catch a revocation.
+// Serves a read, after waiting for a read index unless it is serializable. The callback may run on
+// the Raft loop, so it serves only small cached results and passes other reads to the
+// ReadScheduler. Permissions are checked before a disk read, and again after it to catch a
+// revocation.
 //
-// When one read index releases many reads (a burst), it serves only very small results. This
-// protects the raft loop.
+// When one read index releases a burst of reads, the size limit is lowered to protect the loop.
 template <typename Request, typename Response>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
@@ -208,7 +208,7 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
                                  std::move(done));
 }
 
-// Tries a write on a reading thread. Returns its response if it needs no entry of the log.
+// Dry-runs a write on a ReadScheduler thread. Returns the response if the write changes nothing.
 template <typename Response, typename Request>
 absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
     const KvService::Parts& parts, const Call& call, const Request& request,
@@ -280,7 +280,7 @@ void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t byt
   parts.space.RejectWrite(bytes, parts.context.TimeFor(call), std::move(done));
 }
 
-// Counts the operations in the metrics. Returns their number, with that of the comparisons.
+// Records the operations in the metrics. Returns the number of operations plus comparisons.
 size_t CountOps(Metrics& metrics, const TxnRequest& request) {
   auto count = static_cast<size_t>(request.compare_size());
   for (const auto* ops : {&request.success(), &request.failure()}) {

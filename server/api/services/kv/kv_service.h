@@ -1,8 +1,8 @@
-// The service etcdserverpb.KV: reads and writes keys.
+// Implements etcdserverpb.KV, which reads and writes keys.
 //
-// A write is validated, and its encoded request is proposed unchanged. The machine's reply is the
-// response. A linearizable read first waits for a read index. If the result is cached, the current
-// thread responds; otherwise a thread of the ReadScheduler does.
+// A write is validated and then proposed in its original encoding, and the state machine's reply
+// becomes the response. A linearizable read first waits for a read index. Small cached results are
+// returned on the current thread, and all other reads go to the ReadScheduler.
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
@@ -30,7 +30,7 @@ class KvService {
     SpaceGuard& space;
     QuotaReporter& quotas;
     WaitingCalls& waiting;
-    ClusterMonitor* monitor;  // If null, large deletions are refused.
+    ClusterMonitor* monitor;  // If null, large deletions are rejected.
   };
   explicit KvService(const Parts& parts) : parts_(parts) {}
 
@@ -52,8 +52,8 @@ class KvService {
                    Writer<Response>* writer);
 
  private:
-  // Handles a write that failed the permission check, perhaps on a stale state. Catches up with the
-  // leader and checks again. Then refuses the write without proposing it, or calls `method`.
+  // Handles a write that failed the permission check, possibly against stale state. Catches up with
+  // the leader and checks again, then either rejects the write or retries it through `method`.
   template <typename Request, typename Response>
   void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
                       const Call& call, Received<Request> request, Done<Response> done);

@@ -26,7 +26,7 @@ absl::StatusOr<kvd::v1::SearchResponse> SearchNames(const View& view, std::vecto
     }
     work += key.size() + (request.deleted() ? kSeekWork : kStepWork);
     const std::string name = absl::AsciiStrToLower(std::string(key));
-    // Unlike find(), memmem takes linear time also for a hostile text.
+    // Unlike find(), memmem runs in linear time even on adversarial input.
     if (memmem(name.data(), name.size(), text.data(), text.size()) == nullptr) return true;
     if (request.deleted()) {
       KeyIterator live = view.NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);

@@ -1,4 +1,4 @@
-// Browse.Search: finds existing or deleted keys by a part of their name.
+// Implements Browse.Search, a substring search over the names of existing or deleted keys.
 #pragma once
 
 #include <vector>

@@ -1,5 +1,5 @@
-// The service kvd.v1.KV, a smaller API for programs without an etcd client. Each request is
-// translated into one of etcd's, so that both APIs follow the same rules.
+// Implements kvd.v1.KV, a smaller API for programs without an etcd client. Each request is
+// translated into an etcd request, so both APIs have the same semantics.
 #pragma once
 
 #include "proto/kvd/v1/kv.pb.h"

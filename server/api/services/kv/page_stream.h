@@ -1,6 +1,6 @@
-// Streams the result of a range in pages. A reading thread reads the next page when the client has
-// taken the previous one. So a client that stops reading only holds one page in memory, and the
-// files that its view needs. A sorted result is kept whole, and counts as the client's memory.
+// Streams a range result in pages. The next page is read only after the client has received the
+// previous one, so a stalled client pins just one page of memory and the files of its view. A
+// sorted result is kept in memory in full, and is charged to the client's memory budget.
 #pragma once
 
 #include <memory>
@@ -16,15 +16,15 @@
 
 namespace kv::api {
 
-// `shape(page, revision, last)` makes the message of a page. All pages are read at one revision.
-// Only the last page has a header. The caller finishes the stream with the result.
+// `shape(page, revision, last)` builds the message for a page. All pages are read at one revision,
+// and only the last has a header. The caller must finish the stream with the returned status.
 template <typename Response, typename Shape>
 Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
                             Writer<Response>* writer) {
   parts_.metrics.CountRange();
   if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   HeldMemory held(call.memory);
-  const ShouldContinue* wanted = nullptr;  // `read` below sets it anew for each page.
+  const ShouldContinue* wanted = nullptr;  // Updated by `read` for each page.
   std::unique_ptr<RangePages> pages;
   ReadScheduler::Request from = ReadScheduler::Long(call);
   const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {

@@ -1,4 +1,4 @@
-// The service kvd.v1.Quotas: sets, removes and lists the quotas of prefixes.
+// Implements kvd.v1.Quotas, which sets, removes and lists per-prefix quotas.
 #pragma once
 
 #include "proto/kvd/v1/quota.pb.h"

@@ -23,12 +23,12 @@
 namespace kv::api {
 namespace {
 
-// The most leases of a user without any write permission. Every user may grant leases, as in etcd,
-// but read-only users must not exhaust leases or the quota.
+// The lease limit for a user without any write permission. As in etcd, every user may grant leases,
+// but read-only users must not be able to exhaust the leases or the quota.
 constexpr int64_t kLeasesForReadersMax = 10'000;
 // The bytes that a lease counts against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
-// A keep-alive stream reads no further request while this many have no response.
+// A keep-alive stream stops reading while this many requests are pending.
 constexpr size_t kPendingRenewalsMax = 4096;
 // The memory of a pending renewal, in its stream and in the LeaseManager.
 constexpr size_t kPendingRenewalBytes = 128;
@@ -36,8 +36,8 @@ constexpr size_t kPendingRenewalBytes = 128;
 constexpr size_t kPermissionChecksMax = 256;
 constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
 
-// One LeaseKeepAlive stream. Responses and errors have the order of the requests. The client, an
-// error, the loss of the leader, or a shutdown ends it.
+// One LeaseKeepAlive stream. Responses and errors are sent in request order. The stream ends when
+// the client closes it, on an error, when the leader is lost, or on shutdown.
 //
 // A client may renew thousands of leases on one stream, and a renewal takes a round trip between
 // members. So requests that arrive during one round trip are batched into the next.
@@ -268,7 +268,7 @@ std::string RevokeCommand(const etcdserverpb::LeaseRevokeRequest& request, bool 
          EncodeContinuesRevoke();
 }
 
-// Fails if the user may get no further lease.
+// Fails if the user has reached a lease limit.
 absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal& principal) {
   const Permissions permissions = parts.context.PermissionsOf(principal);
   if (permissions.unlimited()) return absl::OkStatus();
@@ -279,7 +279,7 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
       owned + parts.store.mvcc()->CountLeasesOf("") >= kLeasesForReadersMax) {
     return ToStatus(Error::kTooManyRequests);
   }
-  // The machine checks the share too. This check keeps a flood out of the log.
+  // The state machine enforces this limit too. Checking here keeps a flood out of the log.
   return CheckLeaseShare(principal.user, owned, parts.store.mvcc()->lease_count());
 }
 
@@ -325,7 +325,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
   if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
-    // A user who may write no key gets only requests into the log that will probably succeed.
+    // Read-only users must not fill the log, so propose only what is likely to succeed.
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckUser());
     if (parts_.store.mvcc()->FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
@@ -346,7 +346,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
 
 Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
     const Call& call, etcdserverpb::LeaseRevokeRequest request) {
-  // Keep a failing request out of the log, because the leader refuses renewals from its commit on.
+  // Don't propose a revoke that will fail, because the leader rejects renewals once it commits.
   if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
@@ -433,7 +433,7 @@ Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
   const auto ids = co_await Await<std::vector<int64_t>>(
       [&](auto done) { parts_.leases.InOrder(std::move(done)); });
   const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
-  // The ticket lasts until the response, so that a crowd does not wait with a copy of the ids each.
+  // Hold the ticket until the response, so that concurrent calls don't each keep a copy of the IDs.
   const auto list =
       [&](const ShouldContinue&) -> absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> {
     // The user may have lost the role root while the call waited.

@@ -1,7 +1,7 @@
-// The service etcdserverpb.Lease.
+// Implements etcdserverpb.Lease.
 //
-// Grant and revoke are commands of the log. Only the leader knows the remaining TTL of a lease;
-// LeaseManager asks it.
+// Grants and revocations go through the Raft log. Only the leader tracks remaining TTLs, so
+// LeaseManager forwards renewals and TTL queries to it.
 #pragma once
 
 #include <cstdint>
@@ -46,7 +46,7 @@ class LeaseService {
                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
   Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> TimeToLive(
       const Call& call, etcdserverpb::LeaseTimeToLiveRequest request);
-  // Lists all leases for root. Any other user sees no lease of another owner.
+  // Lists all leases for root. Other users never see leases that someone else owns.
   Task<Encoded<etcdserverpb::LeaseLeasesResponse>> Leases(const Call& call,
                                                           etcdserverpb::LeaseLeasesRequest request);
 

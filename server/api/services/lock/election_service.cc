@@ -29,7 +29,7 @@ using v3electionpb::ResignResponse;
 
 namespace {
 
-// Memory of an Observe stream with its watch, besides the copies of the name.
+// The memory used by an Observe stream and its watch, excluding copies of the name.
 constexpr size_t kObserverBytes = 3 << 10;
 
 absl::Status NoLeaderKey() { return absl::UnknownError("\"leader\" field must be provided"); }

@@ -1,5 +1,5 @@
-// The service v3electionpb.Election. The first client in the election's queue (lock_queue.h) is the
-// leader. Its key holds the value that it proclaims.
+// Implements v3electionpb.Election. The client at the head of the election's queue (lock_queue.h)
+// is the leader, and its key holds the proclaimed value. Thread-safe.
 #pragma once
 
 #include "proto/etcd/election.pb.h"

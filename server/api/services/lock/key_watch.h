@@ -1,4 +1,4 @@
-// Watches one range of keys, for services of this member that wait for a change.
+// An in-process watch on a key range, for services that need to wait for a change.
 #pragma once
 
 #include <memory>

@@ -19,7 +19,7 @@ using etcdserverpb::TxnResponse;
 
 namespace {
 
-// Memory of a waiter with its coroutines and its watch, besides the copies of the name.
+// The memory used by a waiter, its coroutines and its watch, excluding copies of the name.
 constexpr size_t kWaiterBytes = 4 << 10;
 
 // Calls `done` at the first event, or when the watch is lost.
@@ -58,8 +58,9 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     if (!own.ok() && is_lock()) End(own.status());
     CO_RETURN_IF_ERROR(own.status());
     if (own->kvs().empty() || own->kvs(0).create_revision() != place_.revision) co_return Lost();
-    // Another attempt has claimed the key since, although its client may have given it up earlier.
-    // claimed_at_ stays, because that attempt may also have won.
+    // Another attempt has claimed the key since, possibly one that the client has already
+    // abandoned, so reclaim it. claimed_at_ is not updated, because that attempt may also have
+    // succeeded.
     if (own->kvs(0).mod_revision() != claimed_at_) {
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
                           co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
@@ -95,14 +96,14 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       place_.revision = own.create_revision();
       const bool keeps_value = is_lock() || own.value() == request_.value;
       if (keeps_value && IsFirst(created)) {
-        // No attempt deletes a key that has never waited. So it stays unchanged, as in etcd.
+        // A key that never had to wait is never cleaned up, so leave it unchanged, as etcd does.
         RangeRequest at_creation = NewestBefore(prefix_, place_.revision);
         at_creation.set_revision(place_.revision);
         const auto older = co_await parts_.inner.Range(call_, std::move(at_creation));
         if (older.ok() && older->kvs().empty()) co_return true;
       }
       if (ended()) break;
-      // The claim outlasts the call, because from its commit on only this attempt can clean up.
+      // The claim must not be canceled: once it commits, only this attempt can delete the key.
       const Call detached = Detached();
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
                           co_await parts_.inner.Txn(detached, Claim(keeps_value)));

@@ -1,11 +1,11 @@
-// Queues for locks and elections. Each waiting client has a key under the queue's name, attached to
-// a lease. The client with the oldest key is the first in the queue: it holds the lock or is the
-// leader. Every other client watches the next older key only, so that a deleted key wakes one
-// client, not all.
+// The wait queue behind locks and elections. Each waiting client has a key under the queue's name,
+// attached to a lease. The client with the oldest key is at the head of the queue, and holds the
+// lock or is the leader. Every other client watches only its predecessor's key, so a deletion wakes
+// one client rather than all of them.
 //
-// A client may repeat its request at another member, so several attempts can share one key. Each
-// attempt claims the key with a put. An attempt that is given up deletes the key only if its own
-// put is still the newest. etcd lacks this rule, and can then give a lock to two clients.
+// A client may retry its request on another member, so several attempts can share one key. Each
+// attempt claims the key with a put, and an abandoned attempt deletes the key only if its own put
+// is still the latest. etcd lacks this rule, which lets it grant a lock to two clients.
 #pragma once
 
 #include <cstdint>
@@ -36,7 +36,7 @@ struct Place {
   etcdserverpb::ResponseHeader header;
 };
 
-// What locks and elections depend on. It must outlive every call.
+// The dependencies of locks and elections. They must outlive every call.
 struct LockParts {
   ServiceContext& context;
   WaitingCalls& waiting;
@@ -47,9 +47,9 @@ struct LockParts {
 // See Writer::OnCancel.
 using OnClientGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;
 
-// Responds when the client is first in the queue. A lease has at most one place per queue. If the
-// client disconnects while it waits, its key is deleted. If this member shuts down, the key
-// stays, so that the client can keep its place and wait on another member. Thread-safe.
+// Enqueues the client and calls `done` when it reaches the head of the queue. A lease has at most
+// one entry per queue. If the client disconnects while waiting, its key is deleted. If this member
+// shuts down, the key stays, so the client keeps its position on another member. Thread-safe.
 void AcquirePlace(const LockParts& parts, const Call& call, PlaceRequest request,
                   const OnClientGone& on_gone, Done<Place> done);
 

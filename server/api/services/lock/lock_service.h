@@ -1,5 +1,5 @@
-// The service v3lockpb.Lock. The first client in the lock's queue (lock_queue.h) holds the lock,
-// and releases it by deleting its key.
+// Implements v3lockpb.Lock. The client at the head of the lock's queue (lock_queue.h) holds the
+// lock, and releases it by deleting its key. Thread-safe.
 #pragma once
 
 #include "proto/etcd/lock.pb.h"

@@ -1,7 +1,7 @@
 // Decides when the leader compacts automatically, and at which revision (--auto-compaction-*).
 //
-// The decision depends only on the given times and revisions. Every member samples them, so that a
-// new leader knows the history as well as its predecessor.
+// The decision depends only on the times and revisions passed in. Every member samples them, so a
+// new leader can continue where its predecessor left off.
 #pragma once
 
 #include <cstdint>
@@ -14,7 +14,7 @@ namespace kv::api {
 
 // At most one field may be set. If neither is, nothing is compacted automatically.
 struct AutoCompaction {
-  // The retention time of the history. A compaction runs every min(period, 1 hour).
+  // How long history is retained. A compaction runs every min(period, 1 hour).
   absl::Duration period = absl::ZeroDuration();
   // Keeps this many revisions. Compacts every five minutes.
   int64_t revisions = 0;

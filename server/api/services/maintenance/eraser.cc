@@ -11,7 +11,7 @@ namespace kv::api {
 
 using kvd::v1::EraseResponse;
 
-// One call. Its functions that return a Step run on the loop, and may block.
+// One Erase call. The methods that return a Step run on the loop and may block.
 class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
  public:
   Erasure(Eraser& eraser, Call call, Writer<EraseResponse>* writer)
@@ -52,7 +52,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     co_return absl::OkStatus();
   }
 
-  // Takes one step, and tells the client its result.
+  // Runs one step of `phase` and reports its progress to the client.
   Task<> Take(Phase phase) {
     const auto post = [&](auto done) {
       eraser_.loop_->PostAfter(last_.awaited.empty() ? absl::ZeroDuration() : kPoll,
@@ -111,13 +111,13 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     return pass_->Step(disk ? disk->spare() : UINT64_MAX);
   }
 
-  // Later copies come from the purged state. node/data_directory.h describes the directories.
+  // Lists the existing copies of the state. Any made later will come from the purged state.
   Step ListFiles() {
     const std::string& member = parts_.backend.data_dir();
     const std::vector<std::string> temporary = {member + "/outgoing", member + "/incoming"};
     std::vector<std::string> folders = {temporary[0], temporary[1], member,
                                         ParentDirectory(member)};
-    // After a conversion, the directory of etcd is beside that of kvd.
+    // After a migration from etcd, kvd's directory is next to etcd's.
     if (folders.back().ends_with("member/kvd")) folders.push_back(ParentDirectory(folders.back()));
     for (const std::string& folder : folders) {
       ASSIGN_OR_RETURN(const auto names, ListDirectory(parts_.backend.env(), folder));

@@ -1,8 +1,9 @@
-// Serves Admin.Erase: removes all compacted values from the files that this member uses.
+// Implements Admin.Erase, which physically removes compacted values from this member's live files.
 //
-// It purges the log and the state (PurgePass), and waits until the member has deleted its temporary
-// copies. It never drops what the state, another member or the backup still needs; it waits for
-// them, and tells the client why. One erasure runs at a time. It ends when its client leaves.
+// An erasure purges the log and the state (see PurgePass), then waits until the member's temporary
+// copies are deleted. If the state, another member or the backup still needs some data, it waits
+// and reports the reason to the client. Only one erasure runs at a time, and it is canceled when
+// its client disconnects. Thread-safe.
 #pragma once
 
 #include <functional>

@@ -42,8 +42,8 @@ absl::Status CheckAlarmAction(const etcdserverpb::AlarmRequest& request) {
 
 using OpenedFile = absl::StatusOr<std::unique_ptr<SnapshotFileSource>>;
 
-// Fails before the temporary files of an export, with `more_bytes`, would make the SpaceGuard
-// refuse writes.
+// Fails if `more_bytes` of temporary export files would bring the disk close to the point where the
+// SpaceGuard rejects writes.
 absl::Status CheckRoomToExport(DiskSpace disk, uint64_t backlog_bytes, uint64_t more_bytes) {
   constexpr uint64_t kMarginBytes = uint64_t{128} << 20;
   const uint64_t needed = disk.used + 2 * more_bytes + kMarginBytes;
@@ -104,7 +104,7 @@ MaintenanceService::MaintenanceService(const Parts& parts)
 
 std::string MaintenanceService::SnapshotWarning() const {
   constexpr uint64_t kSortedInMemory = uint64_t{2} << 20;
-  // The sorted copy has no large value. A quarter more gives the operator time to act.
+  // The sorted copy omits large values. A 25% margin gives the operator time to act.
   const auto keys = static_cast<uint64_t>(parts_.store.applied_state().keys);
   const DiskSpace disk = parts_.space.disk();
   const uint64_t bytes =
@@ -210,7 +210,7 @@ void MaintenanceService::Snapshot(const Call& call, etcdserverpb::SnapshotReques
 Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
     const Call& call, etcdserverpb::MoveLeaderRequest request) {
   // Unlike in etcd, a follower forwards the request, because a client may reach only one member.
-  // The leader doesn't learn who asked, so the caller must be checked against current users here.
+  // The leader doesn't learn who asked, so authorize the caller here, against current auth state.
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
   const MemberId target = request.targetid();
   if (!parts_.store.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);

@@ -1,4 +1,4 @@
-// The service etcdserverpb.Maintenance: status, alarms, hashes, snapshot files and leadership.
+// Implements etcdserverpb.Maintenance: status, alarms, hashes, snapshots and leadership transfer.
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
@@ -24,7 +24,7 @@ class MaintenanceService {
   };
   explicit MaintenanceService(const Parts& parts);
   void Stop() { snapshot_streams_.Stop(); }  // Ends all Snapshot streams.
-  // Returns a warning if the disk will soon lack the room for a Snapshot call, or else nothing.
+  // Returns a warning if the disk will soon be too full for a Snapshot call, and otherwise "".
   std::string SnapshotWarning() const;
 
   void Status(const Call& call, etcdserverpb::StatusRequest request,
@@ -43,7 +43,7 @@ class MaintenanceService {
   // the format of Options::snapshot_format, with etcd's framing and final checksum.
   void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
                 Writer<etcdserverpb::SnapshotResponse>* writer);
-  // A follower forwards it to the leader. Responds when the target has become leader.
+  // Transfers leadership and responds once the target is the leader. Also works on a follower.
   Task<etcdserverpb::MoveLeaderResponse> MoveLeader(const Call& call,
                                                     etcdserverpb::MoveLeaderRequest request);
   // Checks and records a downgrade as etcd does. It has no other effect in kvd.

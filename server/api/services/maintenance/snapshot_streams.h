@@ -1,9 +1,8 @@
 // Streams snapshot files to clients. Each call copies the state, sends the copy, and deletes it.
 //
-// One loop makes the copies, and another one sends them, because a copy in etcd's format takes
-// long. At most kStreamsMax calls run at a time; further calls wait. A call whose client
-// takes no data for kIdleTimeout is ended, because its copy takes disk space. The time to make the
-// copy does not count.
+// Copying and sending run on separate loops, because a copy in etcd's format is slow to make. At
+// most kStreamsMax calls run at a time, and the rest wait. Since a copy occupies disk space, a call
+// is canceled if its client reads nothing for kIdleTimeout after the copy is ready. Thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -30,15 +29,15 @@ class SnapshotStreams {
 
   // Fails if the call must end, for example because the client has lost its permission.
   using Check = std::function<absl::Status()>;
-  // Takes a snapshot of the state and opens it for streaming. May block on the disk. If it takes
-  // long, it calls the Check now and then, and returns its error.
+  // Creates a snapshot of the state and opens it for streaming. May block on the disk. A slow
+  // implementation calls the Check periodically, and aborts with its error.
   using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>(const Check&)>;
   SnapshotStreams(Runtime* runtime, Open open);
   ~SnapshotStreams();
 
   // Streams a snapshot to `writer`. `check` also runs after the snapshot is taken.
   void Send(const Call& call, Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
-  // Ends all streams and refuses new ones. Waits for a running Open. May be called twice.
+  // Ends all streams and rejects new ones. Waits for a running Open. Idempotent.
   void Stop();
 
  private:

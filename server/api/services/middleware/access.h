@@ -1,5 +1,6 @@
-// The permissions that each method needs while authentication is enabled, as in etcd 3.7, and the
-// members that serve it. Registering a method that is not in kAccessRules fails to compile.
+// The access control table: the permissions that each method requires while authentication is
+// enabled (as in etcd 3.7), and which members serve it. Registering a method that is not in
+// kAccessRules fails to compile.
 #pragma once
 
 #include <algorithm>
@@ -11,11 +12,11 @@ namespace kv::api {
 
 enum class Need {
   kNothing,
-  kLogin,  // Any user may call the method.
+  kLogin,  // Any authenticated user may call the method.
   // The service checks the keys or names in the request (server/kv/permissions.h).
   kPermissions,
   kUser,                       // Like kPermissions. Unlike in etcd, a certificate must name a user.
-  kPermissionsForEachMessage,  // Like kPermissions, but the stream itself is never refused.
+  kPermissionsForEachMessage,  // Like kPermissions, but the stream itself is never rejected.
   kObserver,                   // The user must have the role root or kvd:observer.
   kRoot,                       // The user must have the role root.
 };
@@ -113,7 +114,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Auth/RoleRevokePermission", Need::kRoot,
      "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
-    // A non-member has no users, so it checks only kRoot, against a file (waiting_port.h).
+    // A non-member has no users, so it enforces only kRoot, using the root password file.
     {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
     {"Admin/RecoveryFacts", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
@@ -128,8 +129,8 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"ServerReflection/ServerReflectionInfo", Need::kNothing, {}, ServedBy::kProcess},
 });
 
-// Unary methods that take long by nature: they wait for other clients or for members that may be
-// down, or they read many keys. Like streams, they never count as slow.
+// Unary methods that are expected to take long, because they wait for other clients or for members
+// that may be down, or read many keys. Like streams, they are never reported as slow.
 inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Lock/Lock",
     "Election/Campaign",

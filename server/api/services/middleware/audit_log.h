@@ -1,11 +1,11 @@
-// Records who did what, in two places. Thread-safe, and never waits for a disk.
+// The audit log, which has two destinations. Thread-safe, and never blocks on the disk.
 //
 //  - The process's log gets a line that begins with "audit:" for each administrative change and
 //    each failed login.
 //  - The file of --audit-log gets a JSON line for these, for every other call that needs root, for
 //    each write, and for each read below an --audit-prefix.
 //
-// A call that may have changed something is always logged. Lines for refused calls are short and
+// A call that may have changed something is always logged. Lines for rejected calls are short and
 // rate-limited, because any client can cause them. Client strings are escaped and truncated.
 #pragma once
 
@@ -44,7 +44,7 @@ class AuditLog {
     std::string text;
     std::string fields;
     std::string keys;
-    std::string first_keys;  // Replaces a long list of `keys` if the call is refused.
+    std::string first_keys;  // Logged instead of a long `keys` list if the call is rejected.
   };
   // Prepares the audit lines of a call for Finish. Returns null if the call is not audited.
   std::unique_ptr<Entry> Begin(const ClientName& client, const Method& method,
@@ -58,7 +58,7 @@ class AuditLog {
   };
   void Finish(const Entry& entry, const absl::Status& status, const Response& response);
 
-  // Logs a call that was refused before its request was read, for example for lack of a login.
+  // Logs a call that was rejected before its request was read, such as an unauthenticated one.
   void Refused(const Call& call, const Method& method, const absl::Status& status);
   void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
   // Logs a change that this leader has proposed because of --auth-users-file.

@@ -24,7 +24,7 @@ struct AcceptedToken {
 thread_local AcceptedToken last_accepted;
 
 uint64_t ClientOf(const std::string& user) {
-  // With these bits, the number would be an IPv6 multicast network. No client connects from one.
+  // Setting these bits yields an IPv6 multicast network, which can't collide with a client address.
   constexpr uint64_t kNoAddress = 0xff00'0000'0000'00ff;
   return std::hash<std::string>()(user) | kNoAddress;
 }
@@ -33,7 +33,7 @@ void SetClientOfConnection(const Call& call, uint64_t client) {
   if (const auto memory = call.memory.lock()) memory->connection->SetClient(client);
 }
 
-// Makes the call and its connection count for the call's user in all budgets and queues.
+// Attributes the call and its connection to the call's user in all budgets and queues.
 void CountForUser(Call& call) {
   const uint64_t user = ClientOf(call.principal.user);
   if (std::exchange(call.connection.client, user) != user) SetClientOfConnection(call, user);
@@ -105,7 +105,7 @@ bool Authenticator::MayHaveMissedToken(const Call& call) const {
   return !user.empty() && parts_.context.MustCatchUp(user);
 }
 
-// The final verdict, after the member has tried to catch up with the result `caught_up`.
+// Authenticates the call again after an attempt to catch up, whose result is `caught_up`.
 absl::Status Authenticator::IdentifyAgain(Call& call, Need need,
                                           const absl::Status& caught_up) const {
   const auto [status, behind, undecided] = Identify(call, need);

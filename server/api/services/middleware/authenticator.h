@@ -1,7 +1,7 @@
-// Authenticates a call before its service sees it, and enforces access.h. Thread-safe.
+// Authenticates each call before it reaches its service, and enforces access.h. Thread-safe.
 //
-// This member may not have applied a change of the users that the client already knows of. So it
-// catches up before it refuses a call, and before it accepts a token that is newer than its state.
+// The client may know of an auth change that this member has not applied yet. The member therefore
+// catches up before it rejects a call, and before it accepts a token newer than its own state.
 #pragma once
 
 #include <functional>
@@ -18,7 +18,7 @@
 
 namespace kv::api {
 
-// Makes the connection of a successful login count for `user`, so that it is no longer anonymous.
+// After a successful login, attributes the connection to `user` so that it is no longer anonymous.
 void OnLoggedIn(const Call& call, const std::string& user);
 
 class Authenticator {
@@ -37,8 +37,8 @@ class Authenticator {
   // unless the client has the permissions of `rule` and ServiceContext::Admit accepts it.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
-  // Returns a function that tells a stream whether its token has expired. Unless
-  // Principal::expires_with_token is set, that function always returns false.
+  // Returns a predicate with which a stream checks whether its token has expired. It always returns
+  // false unless Principal::expires_with_token is set.
   std::function<bool()> TokenEnded(const Call& call) const;
 
  private:

@@ -10,8 +10,8 @@
 
 namespace kv::api {
 
-// Returns the field `name`, or `name`_base64 if the bytes are not printable UTF-8. Only the first
-// 1024 bytes are shown. If there are more, the field `name`_bytes has the whole length.
+// Returns the field `name`, or `name`_base64 if the bytes are not printable UTF-8. A value over
+// 1024 bytes is truncated, and its full length is added as `name`_bytes.
 std::string BytesField(std::string_view name, std::string_view bytes);
 std::string ClientFields(const ClientName& client, std::string_view method);
 std::string OperationsField(const Operations& operations);

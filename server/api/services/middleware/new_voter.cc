@@ -48,7 +48,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   }
 
   // Restarts the method if this member is now a voter. Otherwise polls for up to `wait` if a
-  // promotion is expected, and then refuses the call.
+  // promotion is expected, and then rejects the call.
   void Decide(absl::Duration wait) {
     const bool wanted = call_.client_waits() && !context_->stopping();
     if (wanted && !context_->learner()) return method_->start(client_, std::move(message_));
@@ -59,7 +59,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
         self->DecideOnLoop(wait - kVoteCheckInterval);
       });
     }
-    // etcd's client repeats a refused request elsewhere, but resumes a stream only at UNAVAILABLE.
+    // etcd's client retries a rejected request elsewhere, but resumes a stream only on UNAVAILABLE.
     const bool resumes = votes_soon && method_->takes_stream;
     client_->Send(OnlyStatus(resumes ? absl::UnavailableError(Refusal().message()) : Refusal()));
   }

@@ -1,9 +1,9 @@
-// Serves requests on a member that has just become a voter, and does not know it yet.
+// Avoids spurious rejections on a learner that has just been promoted but doesn't know it yet.
 //
-// A learner refuses most requests. But `member promote` returns before the promoted member has
-// applied the change. So a member catches up with the leader before it sends that refusal. If it
-// is a voter then, it serves the request. A member that joins to become a voter starts as a
-// learner, too. Once it has caught up, its requests wait a few seconds for its promotion.
+// A learner rejects most requests, but `member promote` returns before the promoted member has
+// applied the change. A learner therefore catches up with the leader before rejecting a request,
+// and serves it if it turns out to be a voter. A member that was added as a voter also starts as a
+// learner; once it has caught up, its requests wait a few seconds for the promotion.
 #pragma once
 
 #include "server/api/services/common/context.h"
@@ -11,7 +11,7 @@
 
 namespace kv::api {
 
-// Wraps `method` so that a learner catches up, and retries as a voter, before it refuses a call.
+// Wraps `method` so that a learner catches up, and retries as a voter, before it rejects a call.
 RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method);
 
 }  // namespace kv::api

@@ -21,7 +21,7 @@
 
 namespace kv::api {
 
-// The facts about a method that its traces need.
+// Per-method metadata for tracing.
 struct TracedMethod {
   Method method;
   ListOperations list_operations;

@@ -1,5 +1,5 @@
-// Registers the gRPC methods of a service in the table of the client port, by name. It replaces the
-// service classes that gRPC would generate.
+// Registers a service's gRPC methods by name in the client port's dispatch table. This takes the
+// place of the service classes that gRPC would generate.
 #pragma once
 
 #include <google/protobuf/descriptor.h>
@@ -22,7 +22,7 @@ namespace kv::api {
 
 // Wraps a method, so that it starts only for clients with the required permissions.
 using AccessGuard = std::function<RpcMethod(const Method&, RpcMetrics*, RpcMethod)>;
-// Ends a call that an AccessGuard has refused.
+// Ends a call that an AccessGuard has rejected, and counts it in `metrics`.
 void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
 
 // One protobuf service. Adds its methods to `methods`.

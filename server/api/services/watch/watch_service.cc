@@ -31,15 +31,15 @@ constexpr size_t kFullBytes = size_t{64} << 10;
 constexpr size_t kResumeBytes = size_t{16} << 10;
 // The queue's size is charged to the memory budget in multiples of this, to make updates rare.
 constexpr size_t kCountedBytes = size_t{4} << 10;
-// Memory of a watcher in the hub, besides two copies of its range.
+// The memory used by a watcher in the hub, excluding two copies of its range.
 constexpr size_t kWatcherBytes = 512;
 // A fragment may exceed the maximum request size by this much, as in etcd.
 constexpr size_t kFragmentOverhead = size_t{512} << 10;
-constexpr size_t kSharedBytesMin = size_t{16} << 10;  // To copy fewer bytes is cheaper.
+constexpr size_t kSharedBytesMin = size_t{16} << 10;  // Smaller batches are cheaper to copy.
 constexpr int64_t kNoId = -1;
 constexpr double kReportJitter = 0.1;
 
-// An error as Go's gRPC library prints it. Clients of etcd compare these texts.
+// Formats an error as Go's gRPC library does, because etcd clients compare these strings.
 std::string GoErrorText(std::string_view code, EtcdError error) {
   return fmt::format("rpc error: code = {} desc = {}", code, error.text);
 }
@@ -122,7 +122,7 @@ class WatchService::Stream final : public WaitingCall,
     ReadNext();
   }
 
-  // Ends the stream, unless it has ended. Nothing is written or read afterwards.
+  // Ends the stream. Idempotent; nothing is written or read afterwards.
   void End(absl::Status status) override {
     {
       const MutexLock lock(mutex_);

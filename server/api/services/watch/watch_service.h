@@ -1,10 +1,9 @@
-// The service etcdserverpb.Watch: clients create watches on a stream and receive events on it.
+// Implements etcdserverpb.Watch, where clients create watches and receive events on a stream.
 //
-// WatchHub selects the events for each watch; this service encodes and sends them. Each stream
-// queues a limited number of bytes for its client. When the queue is full, the hub sends it no more
-// events and the stream reads no more requests. Watchers that get the same large events
-// share their encoding. If the clients' memory has no room for a response, its watcher falls
-// behind.
+// WatchHub selects the events for each watch, and this service encodes and sends them. Each stream
+// has a bounded send queue for backpressure: while it is full, the hub delivers no events and the
+// stream reads no requests. Watchers that receive the same large events share one encoded copy. If
+// the client memory budget has no room for a response, its watcher falls behind.
 #pragma once
 
 #include <array>
@@ -47,8 +46,8 @@ class WatchService {
 
  private:
   class Stream;
-  // The last large batch of events that was encoded. The hub serves the watchers of a range in a
-  // row.
+  // The most recently encoded large batch of events. One entry is enough, because the hub serves
+  // the watchers of a range consecutively.
   struct LastBatch {
     std::vector<std::pair<Revision, uint32_t>> changes;  // The revision and number of each event.
     std::weak_ptr<const std::string> encoded;
@@ -58,7 +57,7 @@ class WatchService {
   absl::Duration ProgressInterval() const;
 
   const Parts parts_;
-  // Without and with previous values. Only the hub's loop uses them.
+  // Indexed by prev_kv. Only the hub's loop uses them.
   std::array<LastBatch, 2> last_batches_;
 };
 

@@ -40,14 +40,14 @@ using prometheus::MetricType;
 
 using Buckets = Histogram::BucketBoundaries;
 
-Buckets Doubling(double first, int count) {
+Buckets ExponentialBuckets(double first, int count) {
   Buckets buckets;
   for (int i = 0; i < count; ++i, first *= 2) buckets.push_back(first);
   return buckets;
 }
 // The same buckets as in etcd, so that its dashboards work.
-Buckets DiskBuckets() { return Doubling(0.001, 14); }
-Buckets RoundTripBuckets() { return Doubling(0.0001, 16); }
+Buckets DiskBuckets() { return ExponentialBuckets(0.001, 14); }
+Buckets RoundTripBuckets() { return ExponentialBuckets(0.0001, 16); }
 // Buckets from 0.1 ms. etcd's begin at 5 ms, which is longer than most of kvd's requests take.
 Buckets RpcBuckets() {
   return {.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10};
@@ -68,7 +68,7 @@ constexpr std::array<std::string_view, kQuotaCode + 1> kCodes = {
     "DataLoss", "Unauthenticated", "QuotaExceeded"};
 
 // The errors that kvd_requests_refused_total counts, each with its `reason` label.
-constexpr auto kRefusals = std::to_array<std::pair<EtcdError, const char*>>({
+constexpr auto kRejections = std::to_array<std::pair<EtcdError, const char*>>({
     {Error::kNoLeader, "no_leader"},
     {Error::kNoSpace, "no_space"},
     {Error::kCorrupt, "corrupt"},
@@ -81,7 +81,7 @@ constexpr auto kRefusals = std::to_array<std::pair<EtcdError, const char*>>({
     {Error::kPermissionDenied, "permission"},
     {Error::kNotSupportedForLearner, "learner"},
 });
-using RefusalCounts = std::array<std::atomic<uint64_t>, kRefusals.size()>;
+using RejectionCounts = std::array<std::atomic<uint64_t>, kRejections.size()>;
 
 std::string Hex(uint64_t id) { return fmt::format("{:x}", id); }
 
@@ -306,12 +306,12 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
                 backup.verify_interval_seconds());
 }
 
-void AddClients(const HttpStats& port, const RefusalCounts& refusals, MetricsPage& page) {
+void AddClients(const HttpStats& port, const RejectionCounts& refusals, MetricsPage& page) {
   page.AddGauge("kvd_client_connections", "Open connections of the client port.",
                 port.connections.load());
   std::map<std::string, uint64_t> reasons = {{"memory", port.shed.load()},
                                              {"too_large", port.too_large.load()}};
-  for (size_t i = 0; i < kRefusals.size(); ++i) reasons[kRefusals[i].second] += refusals[i];
+  for (size_t i = 0; i < kRejections.size(); ++i) reasons[kRejections[i].second] += refusals[i];
   for (const auto& [reason, count] : reasons) {
     page.AddCounter("kvd_requests_refused_total", "Requests that this member has refused.", count,
                     {{"reason", reason}});
@@ -468,10 +468,10 @@ struct Metrics::State {
       NewCounter("etcd_server_leader_changes_seen_total", "Leader changes seen by this member.");
   Histogram& snapshot_sent =
       NewHistogram("kvd_snapshot_send_duration_seconds",
-                   "Duration of sending a snapshot to a follower.", Doubling(0.1, 14));
-  Histogram& snapshot_installed =
-      NewHistogram("kvd_snapshot_install_duration_seconds",
-                   "Duration of installing a snapshot from the leader.", Doubling(0.1, 14));
+                   "Duration of sending a snapshot to a follower.", ExponentialBuckets(0.1, 14));
+  Histogram& snapshot_installed = NewHistogram("kvd_snapshot_install_duration_seconds",
+                                               "Duration of installing a snapshot from the leader.",
+                                               ExponentialBuckets(0.1, 14));
 
   PerPeer<Counter> peer_sent{
       "To", CounterFamily("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.")};
@@ -514,8 +514,9 @@ struct Metrics::State {
                                        "Leases renewed by this member as the leader.");
   Counter& leases_expired = NewCounter("etcd_debugging_server_lease_expired_total",
                                        "Leases expired while this member was the leader.");
-  Histogram& lease_ttl = NewHistogram("etcd_debugging_lease_ttl_total",
-                                      "TTL of granted leases in seconds.", Doubling(1, 24));
+  Histogram& lease_ttl =
+      NewHistogram("etcd_debugging_lease_ttl_total", "TTL of granted leases in seconds.",
+                   ExponentialBuckets(1, 24));
 
   Family<Counter>& probes =
       CounterFamily("etcd_server_healthchecks_total", "Results of probes, by name and status.");
@@ -523,7 +524,7 @@ struct Metrics::State {
   Counter& health_bad = NewCounter("etcd_server_health_failures", "Failed /health requests.");
 
   const std::shared_ptr<HttpStats> client_port = std::make_shared<HttpStats>();
-  RefusalCounts refusals{};
+  RejectionCounts refusals{};
 
   Mutex rpcs_mutex;
   std::map<std::string, std::unique_ptr<CountedRpc>> rpcs ABSL_GUARDED_BY(rpcs_mutex);
@@ -553,8 +554,8 @@ class Metrics::CountedRpc final : public RpcMetrics {
   void Handled(const absl::Status& status, absl::Duration took) override {
     const bool by_quota = !status.ok() && kQuotaExceededTag.IsOn(status);
     (by_quota ? HandledAt(kQuotaCode) : HandledWith(status.code())).Increment();
-    for (size_t i = 0; !status.ok() && i < kRefusals.size(); ++i) {
-      if (Message(status) == kRefusals[i].first.text) ++state_->refusals[i];
+    for (size_t i = 0; !status.ok() && i < kRejections.size(); ++i) {
+      if (Message(status) == kRejections[i].first.text) ++state_->refusals[i];
     }
     if (!timed_) return;
     Histogram* histogram = took_.load(std::memory_order_acquire);
@@ -592,7 +593,8 @@ class Metrics::CountedRpc final : public RpcMetrics {
 
  private:
   Counter& HandledWith(absl::StatusCode code) {
-    return HandledAt(static_cast<size_t>(code) < kQuotaCode ? static_cast<size_t>(code) : 2);
+    const bool is_grpc_code = static_cast<size_t>(code) < kQuotaCode;
+    return HandledAt(static_cast<size_t>(is_grpc_code ? code : absl::StatusCode::kUnknown));
   }
   Counter& HandledAt(size_t index) {
     Counter* counter = handled_[index].load(std::memory_order_acquire);
@@ -738,7 +740,10 @@ void Metrics::CountProbe(std::string_view type, std::string_view name, bool ok) 
       .Increment();
 }
 
-void Metrics::CountHealth(bool ok) { (ok ? state_->health_good : state_->health_bad).Increment(); }
+void Metrics::CountHealth(bool ok) {
+  Counter& counter = ok ? state_->health_good : state_->health_bad;
+  counter.Increment();
+}
 
 RequestTotals Metrics::Totals() {
   RequestTotals totals{.reads = state_->ranges.Value(),

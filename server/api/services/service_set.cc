@@ -60,12 +60,12 @@ RpcMethods ServiceSet::TakeMethods() {
 void ServiceSet::Start() {
   handle_->Open(loop_.get());
   loop_->Post([this] { Refresh(); });
-  parts_.replica->NotifyWhenActive(OnLoop(handle_, [this] { FollowReplica(); }));
+  parts_.replica->NotifyWhenActive(OnLoop(handle_, [this] { SyncWithReplica(); }));
 }
 
 void ServiceSet::Drain() {
   draining_ = true;
-  handle_->Post([this] { FollowReplica(); });
+  handle_->Post([this] { SyncWithReplica(); });
 }
 
 void ServiceSet::BeginStop() {
@@ -104,11 +104,11 @@ void ServiceSet::AddStoreServices() {
   kv.AddUnary("KV/Compact", &kv_, &KvService::Compact);
   kv.AddServerStream("KV/RangeStream", &kv_, &KvService::RangeStream);
 
-  RpcService small = Add("kvd.v1.KV");
-  small.AddUnary("KV/Put", &native_kv_, &NativeKvService::Put);
-  small.AddUnary("KV/Get", &native_kv_, &NativeKvService::Get);
-  small.AddUnary("KV/Delete", &native_kv_, &NativeKvService::Delete);
-  small.AddServerStream("KV/Scan", &native_kv_, &NativeKvService::Scan);
+  RpcService native = Add("kvd.v1.KV");
+  native.AddUnary("KV/Put", &native_kv_, &NativeKvService::Put);
+  native.AddUnary("KV/Get", &native_kv_, &NativeKvService::Get);
+  native.AddUnary("KV/Delete", &native_kv_, &NativeKvService::Delete);
+  native.AddServerStream("KV/Scan", &native_kv_, &NativeKvService::Scan);
 
   RpcService lease = Add("etcdserverpb.Lease");
   lease.AddUnary("Lease/LeaseGrant", &lease_, &LeaseService::Grant);
@@ -183,13 +183,13 @@ void ServiceSet::Refresh() {
   audit_.ReportDropped();
   Compact();
   quota_keeper_.Tick();
-  FollowReplica();
+  SyncWithReplica();
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }
 
 // Updates the NOSPACE alarm, watch permissions and gRPC health, and ends calls that need a lost
 // leader. Runs on the services loop.
-void ServiceSet::FollowReplica() {
+void ServiceSet::SyncWithReplica() {
   space_.UpdateAlarm();
   if (auto users = parts_.store->users(); users != users_) {
     users_ = std::move(users);

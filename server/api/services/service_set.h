@@ -55,7 +55,7 @@ class ServiceSet {
   void AddStoreServices();
   void AddOperatorServices();
   void Refresh();
-  void FollowReplica();
+  void SyncWithReplica();
   void Compact();
 
   const Options options_;
@@ -75,7 +75,7 @@ class ServiceSet {
   ServiceContext context_;
   WatchHub hub_;
   AutoCompactor compactor_;             // Only the services loop uses it.
-  std::shared_ptr<const Users> users_;  // The users that FollowReplica saw last.
+  std::shared_ptr<const Users> users_;  // The users that SyncWithReplica saw last.
   auth::TokenProvider tokens_{options_.auth,
                               {.store = parts_.store,
                                .cluster_id = parts_.replica->cluster_id(),

@@ -34,15 +34,15 @@ constexpr absl::Duration kClockSkewMax = absl::Seconds(1);  // As in etcd and Kv
 constexpr size_t kReceiveOverhead = size_t{512} << 10;
 
 HttpOptions ClientPortOptions(const Options& options) {
-  HttpOptions front = options.http;
-  front.loops = ClientLoopCount(options.processors);
-  front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
-  front.message_fields_max =
-      std::max(front.message_fields_max, kFieldsPerTxnOp * options.txn_ops_max);
-  front.reuse_connections = true;
-  front.checks_origin = true;
-  front.serves_pages = options.console;
-  return front;
+  HttpOptions http = options.http;
+  http.loops = ClientLoopCount(options.processors);
+  http.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
+  http.message_fields_max =
+      std::max(http.message_fields_max, kFieldsPerTxnOp * options.txn_ops_max);
+  http.reuse_connections = true;
+  http.checks_origin = true;
+  http.serves_pages = options.console;
+  return http;
 }
 
 std::string DescribeClockSkew(absl::Duration skew, bool has_cluster_time) {
@@ -237,7 +237,7 @@ class Services::Running {
       add(kind, std::move(name), [check](Probe::Done done) { std::move(done)(check()); });
     };
     const auto local_read = [this](Probe::Done done) { ReadLocally(std::move(done)); };
-    const auto shared_read = [this](Probe::Done done) { ReadLinearizably(std::move(done)); };
+    const auto linearizable_read = [this](Probe::Done done) { ReadLinearizably(std::move(done)); };
     add(ProbeKind::kLive, "serializable_read", local_read);
     add(ProbeKind::kLive, "raft_loop", [this](Probe::Done done) {
       // Any result, even an error, shows that the loop is alive.
@@ -246,7 +246,7 @@ class Services::Running {
       });
     });
     add(ProbeKind::kReady, "serializable_read", local_read);
-    add(ProbeKind::kReady, "linearizable_read", shared_read);
+    add(ProbeKind::kReady, "linearizable_read", linearizable_read);
     add_check(ProbeKind::kReady, "non_learner", [this] {
       return context_.learner() ? ToStatus(Error::kNotSupportedForLearner) : CheckStandbyHasRoom();
     });
@@ -272,11 +272,11 @@ class Services::Running {
       add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
       add_check(kind, "CORRUPT", no_alarm(etcdserverpb::CORRUPT, "ALARM CORRUPT"));
     }
-    add(ProbeKind::kHealth, "health", [this, shared_read](Probe::Done done) {
+    add(ProbeKind::kHealth, "health", [this, linearizable_read](Probe::Done done) {
       if (parts_.replica->leader() == 0) {
         return std::move(done)(absl::UnavailableError("RAFT NO LEADER"));
       }
-      shared_read([done = std::move(done)](absl::Status status) mutable {
+      linearizable_read([done = std::move(done)](absl::Status status) mutable {
         std::move(done)(status.ok() ? status
                                     : MakeStatus(status.code(), "RANGE ERROR:{}", Message(status)));
       });
@@ -331,7 +331,8 @@ class Services::Running {
     Call call;
     call.timeout = kProbeReadTimeout;
     context_.Read(call, [this, done = std::move(done)](absl::Status status) mutable {
-      status.ok() ? ReadLocally(std::move(done)) : std::move(done)(std::move(status));
+      if (!status.ok()) return std::move(done)(std::move(status));
+      ReadLocally(std::move(done));
     });
   }
 

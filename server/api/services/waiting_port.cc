@@ -55,8 +55,10 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
     if (!hash.ok() && !absl::IsUnauthenticated(hash.status()))
       return std::move(done)(hash.status());
     const bool is_root = given.first == kRoot;
-    if (is_root && (root.is_hash ? hash.ok() : auth::ConstantTimeEquals(given.second, root.text))) {
-      return std::move(done)(absl::OkStatus());
+    if (is_root) {
+      const bool matches =
+          root.is_hash ? hash.ok() : auth::ConstantTimeEquals(given.second, root.text);
+      if (matches) return std::move(done)(absl::OkStatus());
     }
     audit_.LoginFailed(
         call, given.first,
@@ -93,11 +95,11 @@ absl::Status WaitingPort::Start(const HttpOptions& port) {
                   runtime_, metrics_, &methods, std::bind_front(&WaitingPort::Guard, this),
                   &tracer_);
   admin_.AddTo(rpcs);
-  const auto refuse = [this](const auto& call, const auto&) {
+  const auto reject = [this](const auto& call, const auto&) {
     call->Send(
         OnlyStatus(kTryAnotherMemberTag.AddTo(Unavailable("{}{}", kNoMemberHere, reason_()))));
   };
-  methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = refuse});
+  methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = reject});
   HttpOptions options;
   options.listen_urls = port.listen_urls;
   options.tls = port.tls;

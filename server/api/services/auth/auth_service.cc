@@ -21,7 +21,7 @@ namespace {
 namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
-constexpr absl::Duration kKeepTokensEvery = absl::Milliseconds(250);
+constexpr absl::Duration kMaintainTokensEvery = absl::Milliseconds(250);
 // RecordTokens pauses this long per stored token, because each of its commands rewrites them all.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
@@ -126,7 +126,7 @@ void AuthService::Start(RpcService& rpcs) {
                 &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
-  if (parts_.context.users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
+  if (parts_.context.users_required()) After(absl::ZeroDuration(), &Self::SyncRootPassword);
   user_keeper_.Start();
 }
 
@@ -255,7 +255,8 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
     std::string hash;
     absl::Base64Unescape(request.hashedpassword(), &hash);
     const absl::Status valid = passwords_.CheckHash(hash);
-    return valid.ok() ? change(hash) : change(valid);
+    if (!valid.ok()) return change(valid);
+    return change(hash);
   }
   // As in etcd, a change to the empty password locks the user out.
   if (request.password().empty() && kind != Kind::USER_ADD) return change(std::string());
@@ -293,31 +294,32 @@ void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
 
 void AuthService::StartKeepingTokens() {
   handle_->Post([this] {
-    if (!keeping_tokens_) KeepTokens();
+    if (!maintaining_tokens_) MaintainTokens();
   });
 }
 
-void AuthService::KeepTokens() {
-  keeping_tokens_ = parts_.store.users()->enabled;
-  if (!keeping_tokens_) return;
+void AuthService::MaintainTokens() {
+  maintaining_tokens_ = parts_.store.users()->enabled;
+  if (!maintaining_tokens_) return;
   RecordTokens();
   std::optional<std::string> command;
   if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.tokens.Now());
-  if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
+  if (!command) return After(kMaintainTokensEvery, &AuthService::MaintainTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
       spdlog::info("the cluster has a new key for signing tokens");
     }
-    After(kKeepTokensEvery, &AuthService::KeepTokens);
+    After(kMaintainTokensEvery, &AuthService::MaintainTokens);
   };
   parts_.replica.Propose(*std::move(command), RequestTimeout(parts_.options),
                          OnLoop(handle_, proposed), Replica::Route::kThisLeader);
 }
 
 // Proposes a command that records tokens in the Raft log, then answers the waiting logins. They
-// succeed even if the proposal fails, because KeepTokens retries it.
+// succeed even if the proposal fails, because MaintainTokens retries it.
 void AuthService::RecordTokens() {
-  if (std::exchange(recording_, true)) return;
+  if (recording_) return;
+  recording_ = true;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
     for (Loop::Task& respond : logins) std::move(respond)();
     loop_->PostAfter(kRecordPausePerToken * parts_.store.token_ends()->size(), [this] {
@@ -339,20 +341,22 @@ void AuthService::RecordTokens() {
 
 // Polls --auth-root-password-file and updates the root password. Once authentication is enabled,
 // only the leader updates it, because the members' files differ during a password change.
-void AuthService::KeepRootPassword() {
+void AuthService::SyncRootPassword() {
   const std::shared_ptr<const Users> state = parts_.store.users();
   const absl::StatusOr<auth::PasswordFile> password =
       passwords_.ReadRootPassword(parts_.options.auth.root_password_file);
-  if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
+  const bool status_changed = root_file_error_ != password.status();
+  root_file_error_ = password.status();
+  if (status_changed && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
-  if (!password.ok()) return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+  if (!password.ok()) return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
   // A follower compares each pair only once, because every mismatch costs a bcrypt hash.
   if (!parts_.replica.leading() && last_compared_ == hash + password->text) {
-    return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+    return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
   }
   const auto compared = [=, this](const absl::StatusOr<std::string>& verified) {
     const bool differs = absl::IsUnauthenticated(verified.status());
@@ -362,11 +366,11 @@ void AuthService::KeepRootPassword() {
       root_file_differs_ = differs;
     }
     if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
-    After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+    After(kRootPasswordPoll, &AuthService::SyncRootPassword);
   };
   if (password->is_hash) {
-    return password->text == hash ? compared(hash)
-                                  : compared(absl::UnauthenticatedError("differs"));
+    if (password->text == hash) return compared(hash);
+    return compared(absl::UnauthenticatedError("differs"));
   }
   passwords_.Verify({}, kRoot, password->text, hash, OnLoop(handle_, compared));
 }
@@ -385,10 +389,10 @@ void AuthService::SetRootPassword(auth::PasswordFile password, std::string repla
       spdlog::info("users are enabled, and root has the password in {}",
                    parts_.options.auth.root_password_file);
     }
-    After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+    After(kRootPasswordPoll, &AuthService::SyncRootPassword);
   };
   const auto hashed = [=, this](const absl::StatusOr<std::string>& hash) {
-    if (!hash.ok()) return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+    if (!hash.ok()) return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
     kvd::internal::Password body;
     body.set_hash(*hash);
     body.set_replaced_hash(replaced_hash);

@@ -74,9 +74,9 @@ class AuthService {
   template <typename Request, typename Response>
   void Describe(const Call& call, Request request, Done<Response> done);
 
-  void KeepTokens();
+  void MaintainTokens();
   void RecordTokens();
-  void KeepRootPassword();
+  void SyncRootPassword();
   void SetRootPassword(auth::PasswordFile password, std::string replaced_hash);
   void After(absl::Duration delay, void (AuthService::*step)());
 
@@ -84,10 +84,10 @@ class AuthService {
   Throttle throttle_;
 
   // Only `loop_` uses these five fields.
-  bool keeping_tokens_ = false;  // KeepTokens is scheduled.
-  bool recording_ = false;       // RecordTokens is waiting for its command, or pausing after it.
+  bool maintaining_tokens_ = false;  // MaintainTokens is scheduled.
+  bool recording_ = false;  // RecordTokens is waiting for its command, or pausing after it.
   std::vector<Loop::Task> unrecorded_;  // Login responses waiting for RecordTokens.
-  absl::Status root_file_error_;        // KeepRootPassword's last read error, to log it once.
+  absl::Status root_file_error_;        // SyncRootPassword's last read error, to log it once.
   std::string last_compared_;  // The hash and the password that `root_file_differs_` describes.
 
   std::atomic<bool> root_file_differs_ = false;

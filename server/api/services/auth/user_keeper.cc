@@ -30,7 +30,9 @@ LocalIdentity IdentityOf(const Replica& replica) {
 }
 
 void WarnIfNew(absl::Status& last, const absl::Status& error) {
-  if (std::exchange(last, error) == error || error.ok()) return;
+  if (last == error) return;
+  last = error;
+  if (error.ok()) return;
   spdlog::warn("--auth-users-file: {}", Message(error));
 }
 
@@ -137,7 +139,8 @@ void UserKeeper::Poll() {
     if (ready) ready_at_ = absl::ZeroDuration();
     if (!has_work) differing_.clear();
   }
-  if (!has_work || std::exchange(reconciling_, true)) return;
+  if (!has_work || reconciling_) return;
+  reconciling_ = true;
   Reconcile(state, file).Start([this](const absl::Status& status) {
     reconciling_ = false;
     if (!absl::IsAborted(status)) WarnIfNew(reconcile_error_, status);  // The next poll retries.
@@ -212,9 +215,9 @@ Task<bool> UserKeeper::QuorumHas(const std::string& digest) {
 // tokens and watches. Only one bcrypt job is queued at a time, so logins are barely delayed.
 Task<std::string> UserKeeper::HashFor(const std::string& user, const std::string& password,
                                       const std::string& stored) {
-  Verified& known = verified_[user];
-  if (known.password == password && (known.stored == stored || known.hash == stored)) {
-    co_return known.hash;
+  Verified& cached = verified_[user];
+  if (cached.password == password && (cached.stored == stored || cached.hash == stored)) {
+    co_return cached.hash;
   }
   absl::StatusOr<std::string> hash = absl::UnauthenticatedError("no stored hash");
   if (!stored.empty()) {
@@ -228,7 +231,7 @@ Task<std::string> UserKeeper::HashFor(const std::string& user, const std::string
         [&](auto done) { parts_.passwords.Hash({}, password, OnLoop(handle_, std::move(done))); });
     hash = computed;
   }
-  if (hash.ok()) known = {password, stored, *hash};
+  if (hash.ok()) cached = {password, stored, *hash};
   co_return hash;
 }
 

@@ -21,10 +21,10 @@ const ShownMember* Find(const std::vector<ShownMember>& members, MemberId id) {
 }
 
 // Whether a member other than `excluded` has one of the URLs.
-bool IsTaken(const std::vector<ShownMember>& members, MemberId but,
+bool IsTaken(const std::vector<ShownMember>& members, MemberId excluded,
              const std::vector<std::string>& urls) {
   return std::ranges::any_of(members, [&](const ShownMember& member) {
-    return member.id != but &&
+    return member.id != excluded &&
            std::ranges::find_first_of(urls, member.record.peer_urls) != urls.end();
   });
 }
@@ -35,10 +35,10 @@ struct Voters {
   size_t started = 0;
   bool StartedQuorum() const { return started >= all / 2 + 1; }
 };
-Voters CountVoters(const std::vector<ShownMember>& members, MemberId but) {
+Voters CountVoters(const std::vector<ShownMember>& members, MemberId excluded) {
   Voters voters;
   for (const ShownMember& member : members) {
-    if (member.learner || member.id == but) continue;
+    if (member.learner || member.id == excluded) continue;
     ++voters.all;
     if (member.started()) ++voters.started;
   }
@@ -99,9 +99,9 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
 
 absl::StatusOr<raft::MemberChange> PlanRemove(const raft::Members& members, MemberId id) {
   const std::vector<ShownMember> shown = ShownMembers(members);
-  const ShownMember* gone = Find(shown, id);
-  if (gone == nullptr) return ToStatus(Error::kMemberNotFound);
-  const bool rest_has_quorum = gone->learner || CountVoters(shown, id).StartedQuorum();
+  const ShownMember* removed = Find(shown, id);
+  if (removed == nullptr) return ToStatus(Error::kMemberNotFound);
+  const bool rest_has_quorum = removed->learner || CountVoters(shown, id).StartedQuorum();
   if (!rest_has_quorum) return ToStatus(Error::kMemberNotEnoughStarted);
   const raft::MemberGuard guard =
       members.IsVoter(id) ? raft::MemberGuard::kQuorumActive : raft::MemberGuard::kNone;

@@ -15,16 +15,16 @@ constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many elect
 
 // Parameters of the write throttle, `writes_`.
 struct WriteShare {
-  uint64_t light_bytes;  // Writes bypass the throttle up to this many bytes in flight.
+  uint64_t unthrottled_bytes;  // Writes bypass the throttle up to this many bytes in flight.
   uint64_t write_cost;
-  uint64_t bytes_at_a_time;
+  uint64_t inflight_bytes_max;
 };
 // About 8 MiB in flight per member, so that the leader has room for the writes of all members.
 constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 20};
 // In a cluster with quotas, users other than root get 128 small writes at a time, or 512 KiB.
 constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
 
-bool RefusesAsLearner(const raft::Members& members, MemberId id) {
+bool RejectsAsLearner(const raft::Members& members, MemberId id) {
   return members.IsLearner(id) && !IsStandby(members, id);
 }
 
@@ -128,14 +128,14 @@ std::string ServiceContext::WithHeader(std::string response) const {
 void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
   const size_t bytes = command.size();
   const uint64_t load = replica_.inflight_bytes() + bytes;
-  const bool is_tenant = load > kTenantShare.light_bytes && !call.principal.user.empty() &&
+  const bool is_tenant = load > kTenantShare.unthrottled_bytes && !call.principal.user.empty() &&
                          had_quotas_.load(std::memory_order_relaxed) &&
                          !PermissionsOf(call.principal).CheckRoot().ok();
   const WriteShare& share = is_tenant ? kTenantShare : kUsualShare;
-  if (load <= share.light_bytes) {
+  if (load <= share.unthrottled_bytes) {
     return replica_.Propose(std::move(command), TimeFor(call), std::move(done));
   }
-  const uint64_t cost = share.write_cost + bytes * Throttle::kCostMax / share.bytes_at_a_time;
+  const uint64_t cost = share.write_cost + bytes * Throttle::kCostMax / share.inflight_bytes_max;
   WithTicket(
       writes_, call, cost, std::move(done),
       [this, command = std::move(command)](const Call& later, Replica::ProposalDone then) mutable {
@@ -186,7 +186,7 @@ Task<> ServiceContext::ReadIndex(const Call& call, Need need) const {
 
 bool ServiceContext::learner() const {
   return was_learner_.load(std::memory_order_relaxed) &&
-         RefusesAsLearner(store_.members(), replica_.id());
+         RejectsAsLearner(store_.members(), replica_.id());
 }
 
 bool ServiceContext::added_as_voter() const {
@@ -200,14 +200,14 @@ bool ServiceContext::LeaderLost() const {
 }
 
 absl::Status ServiceContext::CheckNotSteppedAside() const {
-  const bool aside =
+  const bool repair_offered =
       replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
-  return aside || !store_.IsTrusted() ? absl::UnavailableError("the disk of this member is damaged")
-                                      : absl::OkStatus();
+  if (!repair_offered && store_.IsTrusted()) return absl::OkStatus();
+  return absl::UnavailableError("the disk of this member is damaged");
 }
 
 void ServiceContext::Refresh() {
-  was_learner_ = RefusesAsLearner(store_.members(), replica_.id());
+  was_learner_ = RejectsAsLearner(store_.members(), replica_.id());
   had_quotas_ = store_.quotas() != nullptr;
 }
 

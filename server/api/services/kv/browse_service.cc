@@ -49,11 +49,11 @@ KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
 // Serves one request on a ReadScheduler thread.
 class Browser {
  public:
-  Browser(const KvStore& store, const Principal& principal, const ShouldContinue& wanted)
+  Browser(const KvStore& store, const Principal& principal, const ShouldContinue& should_continue)
       : store_(store),
         principal_(principal),
-        wanted_(wanted),
-        view_(store_.Latest().WithCancel(wanted)),
+        should_continue_(should_continue),
+        view_(store_.Latest().WithCancel(should_continue)),
         permissions_(store_.PermissionsWithLeases(principal)) {}
 
   absl::StatusOr<ChildrenResponse> Read(const ChildrenRequest& request) const {
@@ -121,7 +121,7 @@ class Browser {
     for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
       const std::vector<Lease> leases = store_.mvcc()->Leases(from, kCopiedLeases);
       for (const Lease& lease : leases) {
-        if (!wanted_()) return CanceledError();
+        if (!should_continue_()) return CanceledError();
         RETURN_IF_ERROR(AddIfVisible(lease, response));
         if (response.leases_size() <= kLeasesOrLocksMax) continue;
         response.mutable_leases()->RemoveLast();
@@ -240,7 +240,7 @@ class Browser {
   absl::Status AddChildren(size_t prefix_bytes, KeyRange range, ChildrenResponse& response) const {
     auto& children = *response.mutable_children();
     while (!range.empty()) {
-      if (!wanted_()) return CanceledError();
+      if (!should_continue_()) return CanceledError();
       KeyIterator iterator = view_.NewIterator(range, Direction::kAscending);
       if (!iterator.Next()) return iterator.status();
       const size_t slash = iterator.key().find('/', prefix_bytes);
@@ -335,7 +335,7 @@ class Browser {
 
   const KvStore& store_;
   const Principal& principal_;
-  const ShouldContinue& wanted_;
+  const ShouldContinue& should_continue_;
   const View view_;
   const Permissions permissions_;  // Read after `view_`, so that no revocation is missed.
 };
@@ -356,8 +356,8 @@ std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
 
 template <typename Request, typename Response>
 Task<Response> BrowseService::Read(const Call& call, Request request) {
-  const auto read = [&](const ShouldContinue& wanted) -> absl::StatusOr<Response> {
-    return Browser(parts_.store, call.principal, wanted).Read(request);
+  const auto read = [&](const ShouldContinue& should_continue) -> absl::StatusOr<Response> {
+    return Browser(parts_.store, call.principal, should_continue).Read(request);
   };
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), read);
 }
@@ -370,15 +370,15 @@ Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
   const HeldMemory held(call.memory, response->SpaceUsedLong());
   const std::vector<LeaseInfo*> leases = LeasesIn(*response);
   const absl::Duration deadline = parts_.runtime.Uptime() + kTimeLeftTimeout;
-  for (size_t known = 0; known < leases.size();) {
+  for (size_t filled = 0; filled < leases.size();) {
     const absl::Duration timeout = deadline - parts_.runtime.Uptime();
     if (timeout <= absl::ZeroDuration()) break;
     std::vector<int64_t> ids;
-    for (size_t i = known; i < leases.size(); ++i) ids.push_back(leases[i]->id());
+    for (size_t i = filled; i < leases.size(); ++i) ids.push_back(leases[i]->id());
     const LeaseAnswer left = co_await Await<LeaseAnswer>(
         [&](auto done) { parts_.leases.TimeLeft(std::move(ids), timeout, std::move(done)); });
     for (const auto& seconds : left.seconds) {
-      LeaseInfo* lease = leases[known++];
+      LeaseInfo* lease = leases[filled++];
       if (seconds) lease->set_seconds_left(*seconds);
     }
     if (left.error != ReplicaError::kNone) break;

@@ -43,8 +43,8 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
-constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // kAtOnceBytesMax under load.
+constexpr uint64_t kInlineReadBytesMax = uint64_t{64} << 10;
+constexpr uint64_t kBurstInlineReadBytesMax = uint64_t{4} << 10;  // kInlineReadBytesMax under load.
 constexpr size_t kParsedOpBytes = 200;
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
@@ -73,17 +73,17 @@ bool SurelyReadsMany(const KvStore& store, const RangeRequest& request) {
              kManyKeys;
 }
 
-View::Meter MeterOf(const ShouldContinue& wanted) {
-  return [&wanted](uint64_t more) { return wanted.Grow(more); };
+View::Meter MeterOf(const ShouldContinue& should_continue) {
+  return [&should_continue](uint64_t more) { return should_continue.Grow(more); };
 }
 
 // Reads a range page by page into the encoded response, to avoid a second copy in memory.
 absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
                                                  const RangeRequest& request,
-                                                 const ShouldContinue& wanted) {
+                                                 const ShouldContinue& should_continue) {
   const size_t bytes_max = parts.options.range_bytes_max;
   ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
-                   parts.store.OpenRange(request, kPageBytes, wanted));
+                   parts.store.OpenRange(request, kPageBytes, should_continue));
   Encoded<RangeResponse> response;
   for (bool last = false; !last;) {
     RangeResponse page;
@@ -91,7 +91,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
     if (last) parts.context.FillHeader(page.mutable_header());
     KV_CHECK(page.AppendToString(&response.bytes));
     if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
-    if (!last && !wanted.Hold(response.bytes.size())) return CanceledError();
+    if (!last && !should_continue.Hold(response.bytes.size())) return CanceledError();
   }
   return response;
 }
@@ -99,41 +99,43 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
 absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                     const RangeRequest& request,
                                                     size_t /*response_bytes_max*/,
-                                                    const ShouldContinue& wanted) {
-  if (SurelyReadsMany(parts.store, request) && !wanted.Hold(ReadScheduler::kLongReadBytes)) {
+                                                    const ShouldContinue& should_continue) {
+  if (SurelyReadsMany(parts.store, request) &&
+      !should_continue.Hold(ReadScheduler::kLongReadBytes)) {
     return CanceledError();
   }
   // Only a range that is sorted by key and has no filters can be read in pages.
   const bool in_pages = !request.range_end().empty() && !request.count_only() &&
                         request.sort_target() == RangeRequest::KEY &&
                         CheckRangeStream(request).ok();
-  if (in_pages) return ReadPages(parts, request, wanted);
+  if (in_pages) return ReadPages(parts, request, should_continue);
   return EncodeAnswer(parts.context, parts.store.Range(request, parts.context.UnpagedBytesMax(),
-                                                       wanted, MeterOf(wanted)));
+                                                       should_continue, MeterOf(should_continue)));
 }
 
 // Answers a transaction that changes nothing in `view`.
 absl::StatusOr<Encoded<TxnResponse>> ReadTxn(const KvService::Parts& parts, const View& view,
                                              const TxnRequest& request, size_t response_bytes_max,
-                                             const ShouldContinue& wanted) {
+                                             const ShouldContinue& should_continue) {
   const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), response_bytes_max);
   TxnResponse response;
-  RETURN_IF_ERROR(AnswerTxn(view.WithMeter(MeterOf(wanted)), request, bytes_max, response));
+  RETURN_IF_ERROR(
+      AnswerTxn(view.WithMeter(MeterOf(should_continue)), request, bytes_max, response));
   return EncodeAnswer<TxnResponse>(parts.context, std::move(response));
 }
 
 absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
                                                   size_t response_bytes_max,
-                                                  const ShouldContinue& wanted) {
-  return ReadTxn(parts, parts.store.Latest().WithCachedScans().WithCancel(wanted), request,
-                 response_bytes_max, wanted);
+                                                  const ShouldContinue& should_continue) {
+  return ReadTxn(parts, parts.store.Latest().WithCachedScans().WithCancel(should_continue), request,
+                 response_bytes_max, should_continue);
 }
 
 // Whether the client memory budget has room for the response to a single-key read.
 bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& response) {
   const size_t bytes = response.kvs().empty() ? 0 : response.kvs(0).value().size();
-  return bytes <= kBurstAtOnceBytesMax || HeldMemory(memory).MayRespond(bytes);
+  return bytes <= kBurstInlineReadBytesMax || HeldMemory(memory).MayRespond(bytes);
 }
 
 // Serves a read, after waiting for a read index unless it is serializable. The callback may run on
@@ -145,31 +147,33 @@ bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& re
 template <typename Request, typename Response>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
-  auto answer = [=, &parts, from = ReadScheduler::Long(call), principal = call.principal,
+  auto answer = [=, &parts, read_request = ReadScheduler::Long(call), principal = call.principal,
                  bytes_max = call.response_bytes_max, request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
-    std::optional<absl::StatusOr<Response>> known;
+    std::optional<absl::StatusOr<Response>> cached;
     if constexpr (std::is_same_v<Request, RangeRequest>) {
       // It is a burst if earlier linearizable reads are still queued on the raft loop.
       const bool burst = !serializable && parts.replica.answers_delayed();
-      known = parts.store.RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
-      if (known && known->ok() && !HasRoomFor(from.memory, **known)) known.reset();
+      cached =
+          parts.store.RangeAtOnce(request, burst ? kBurstInlineReadBytesMax : kInlineReadBytesMax);
+      if (cached && cached->ok() && !HasRoomFor(read_request.memory, **cached)) cached.reset();
     }
     status = parts.context.PermissionsOf(principal).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
-    if (known && known->ok())
-      return std::move(done)(EncodeAnswer(parts.context, *std::move(known)));
-    if (IsPointRead(request)) from.kind = ReadScheduler::Kind::kPoint;
+    if (cached && cached->ok())
+      return std::move(done)(EncodeAnswer(parts.context, *std::move(cached)));
+    if (IsPointRead(request)) read_request.kind = ReadScheduler::Kind::kPoint;
     auto read = [&parts, bytes_max, principal = std::move(principal), request = std::move(request)](
-                    const ShouldContinue& wanted) -> absl::StatusOr<Encoded<Response>> {
-      auto response = ReadFromDisk(parts, request, bytes_max, wanted);
+                    const ShouldContinue& should_continue) -> absl::StatusOr<Encoded<Response>> {
+      auto response = ReadFromDisk(parts, request, bytes_max, should_continue);
       RETURN_IF_ERROR(parts.context.PermissionsOf(principal).Check(request));
       return response;
     };
-    parts.reads.Run(std::move(from), std::move(read), std::move(done));
+    parts.reads.Run(std::move(read_request), std::move(read), std::move(done));
   };
-  serializable ? answer(absl::OkStatus()) : parts.context.Read(call, std::move(answer));
+  if (serializable) return answer(absl::OkStatus());
+  parts.context.Read(call, std::move(answer));
 }
 
 Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
@@ -198,10 +202,10 @@ template <typename Request, typename Response>
 void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Call& call,
                      Received<Request> request, const AdmittedWrite& admitted,
                      Done<Encoded<Response>> done) {
-  constexpr auto kKind = std::is_same_v<Request, PutRequest>   ? kvd::internal::PUT
-                         : std::is_same_v<Request, TxnRequest> ? kvd::internal::TXN
-                                                               : kvd::internal::DELETE_RANGE;
-  std::string command = EncodeCommand(kKind, std::move(request.bytes));
+  auto kind = kvd::internal::DELETE_RANGE;
+  if constexpr (std::is_same_v<Request, PutRequest>) kind = kvd::internal::PUT;
+  if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
+  std::string command = EncodeCommand(kind, std::move(request.bytes));
   command += admitted.rate_charges;
   if (admitted.limits) command += EncodeLimits(*admitted.limits, parts.store.cluster_version());
   parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
@@ -210,10 +214,10 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
 
 // Dry-runs a write on a ReadScheduler thread. Returns the response if the write changes nothing.
 template <typename Response, typename Request>
-absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
+absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
     const KvService::Parts& parts, const Call& call, const Request& request,
-    const ShouldContinue& wanted) {
-  const View view = parts.store.Latest().WithCachedScans().WithCancel(wanted);
+    const ShouldContinue& should_continue) {
+  const View view = parts.store.Latest().WithCachedScans().WithCancel(should_continue);
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   RETURN_IF_ERROR(permissions.Check(request));
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();
@@ -221,7 +225,7 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
                    AdmissionOf(parts, call, request).AdmitByDryRun(view, is_root, parts.runtime));
   if (!admitted.changes_nothing) return admitted;
   if constexpr (std::is_same_v<Request, TxnRequest>) {
-    return ReadTxn(parts, view, request, call.response_bytes_max, wanted);
+    return ReadTxn(parts, view, request, call.response_bytes_max, should_continue);
   } else {
     return Encoded<Response>{
         parts.context.WithHeader(ReplyWithRevision(view.revision(), Response()).body)};
@@ -229,16 +233,16 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
 }
 
 template <typename Response, typename Request>
-Task<Encoded<Response>> TryThenPropose(const KvService::Parts& parts, Throttle& throttle, Call call,
-                                       Received<Request> request) {
+Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttle& throttle,
+                                          Call call, Received<Request> request) {
   const absl::Duration began = parts.runtime.Uptime();
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
-  ReadScheduler::Request from = ReadScheduler::Long(call);
-  if (IsPointRead(request.message)) from.kind = ReadScheduler::Kind::kPoint;
-  auto read = [&](const ShouldContinue& wanted) {
-    return RunTrial<Response>(parts, call, request.message, wanted);
+  ReadScheduler::Request read_request = ReadScheduler::Long(call);
+  if (IsPointRead(request.message)) read_request.kind = ReadScheduler::Kind::kPoint;
+  auto read = [&](const ShouldContinue& should_continue) {
+    return DryRun<Response>(parts, call, request.message, should_continue);
   };
-  CO_ASSIGN_OR_RETURN(auto tried, co_await RunRead(parts.reads, from, std::move(read)));
+  CO_ASSIGN_OR_RETURN(auto tried, co_await RunRead(parts.reads, read_request, std::move(read)));
   if (auto* response = std::get_if<Encoded<Response>>(&tried)) co_return std::move(*response);
   AdmittedWrite& admitted = std::get<AdmittedWrite>(tried);
   if (admitted.large_deletion_bytes > 0) {
@@ -268,13 +272,13 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
           AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
     return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, std::move(done));
   }
-  TryThenPropose<Response>(parts, throttle, call, std::move(request)).Start(std::move(done));
+  DryRunThenPropose<Response>(parts, throttle, call, std::move(request)).Start(std::move(done));
 }
 
 // Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a
 // valid request also raises the NOSPACE alarm, because the alarm stops all clients' writes.
 template <typename Response>
-void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
+void RejectForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
   parts.space.RejectWrite(bytes, parts.context.TimeFor(call), std::move(done));
@@ -325,8 +329,8 @@ class CompactionWait final : public WaitingCall,
 }  // namespace
 
 void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
-  const bool refused = !request.serializable() && parts_.context.learner();
-  absl::Status status = refused ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
+  const bool rejected = !request.serializable() && parts_.context.learner();
+  absl::Status status = rejected ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountRange();
   const bool serializable = request.serializable();
@@ -334,9 +338,9 @@ void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<Range
 }
 
 template <typename Request, typename Response>
-void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
-                                                         Done<Response>),
-                               const Call& call, Received<Request> request, Done<Response> done) {
+void KvService::RejectOrRetry(void (KvService::*method)(const Call&, Received<Request>,
+                                                        Done<Response>),
+                              const Call& call, Received<Request> request, Done<Response> done) {
   parts_.context.CatchUp(
       [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
         // Move from the raft loop to the pool, because checking a large request is slow.
@@ -353,12 +357,12 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
   absl::Status status = CheckPut(request.message);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
+    return RejectOrRetry(&KvService::Put, call, std::move(request), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
   if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
-    return RefuseForSpace(parts_, call, bytes, status, std::move(done));
+    return RejectForSpace(parts_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountPut(request.message.key().size() + request.message.value().size());
@@ -369,7 +373,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
                             Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = CheckDeleteRange(request.message);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
+    return RejectOrRetry(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
@@ -381,7 +385,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
   absl::Status status = CheckTxn(request.message, parts_.options.txn_ops_max);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
+    return RejectOrRetry(&KvService::Txn, call, std::move(request), std::move(done));
   }
   const bool only_reads = OnlyReads(request.message);
   if (!only_reads) {
@@ -389,7 +393,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
     status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
   }
   if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
-    return RefuseForSpace(parts_, call, bytes, status, std::move(done));
+    return RejectForSpace(parts_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountTxn();

@@ -55,8 +55,8 @@ class KvService {
   // Handles a write that failed the permission check, possibly against stale state. Catches up with
   // the leader and checks again, then either rejects the write or retries it through `method`.
   template <typename Request, typename Response>
-  void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
-                      const Call& call, Received<Request> request, Done<Response> done);
+  void RejectOrRetry(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
+                     const Call& call, Received<Request> request, Done<Response> done);
 
   const Parts parts_;
   Throttle throttle_;

@@ -28,14 +28,14 @@ using kvd::v1::ScanResponse;
 constexpr std::string_view kEnd("\0", 1);  // etcd's range end for "up to the last key".
 
 // The error of a write whose if_mod_revision did not match. Nothing was changed.
-absl::Status ConditionFailed(int64_t wanted, int64_t store_revision) {
-  if (wanted == 0) {
+absl::Status ConditionFailed(int64_t expected, int64_t store_revision) {
+  if (expected == 0) {
     return FailedPrecondition(
         "the key already exists at revision {}; read it and pass its mod_revision", store_revision);
   }
   return FailedPrecondition(
       "the key's mod_revision at revision {} is not {}; read the key and try again", store_revision,
-      wanted);
+      expected);
 }
 
 void FillPair(mvccpb::KeyValue* kv, kvd::v1::Pair* pair) {
@@ -105,11 +105,11 @@ void NativeKvService::Put(const Call& call, kvd::v1::PutRequest request,
     return kv_->Put(call, Receive(std::move(put)),
                     Converted<etcdserverpb::PutResponse>(std::move(done), answer));
   }
-  const int64_t wanted = request.if_mod_revision();
-  TxnRequest txn = IfPutAt(request.key(), wanted);
+  const int64_t expected = request.if_mod_revision();
+  TxnRequest txn = IfPutAt(request.key(), expected);
   *txn.add_success()->mutable_request_put() = std::move(put);
   const auto convert = [=](const TxnResponse& response) -> absl::StatusOr<kvd::v1::PutResponse> {
-    if (!response.succeeded()) return ConditionFailed(wanted, response.header().revision());
+    if (!response.succeeded()) return ConditionFailed(expected, response.header().revision());
     return answer(response);
   };
   kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
@@ -127,8 +127,8 @@ void NativeKvService::Get(const Call& call, GetRequest request, Done<GetResponse
 }
 
 void NativeKvService::Delete(const Call& call, DeleteRequest request, Done<DeleteResponse> done) {
-  DeleteRangeRequest one;
-  one.set_key(request.key());
+  DeleteRangeRequest deletion;
+  deletion.set_key(request.key());
   const auto answer = [](bool deleted, int64_t revision) {
     DeleteResponse response;
     response.set_deleted(deleted);
@@ -139,15 +139,15 @@ void NativeKvService::Delete(const Call& call, DeleteRequest request, Done<Delet
     const auto convert = [answer](const DeleteRangeResponse& response) {
       return answer(response.deleted() > 0, response.header().revision());
     };
-    return kv_->DeleteRange(call, Receive(std::move(one)),
+    return kv_->DeleteRange(call, Receive(std::move(deletion)),
                             Converted<DeleteRangeResponse>(std::move(done), convert));
   }
-  const int64_t wanted = request.if_mod_revision();
-  TxnRequest txn = IfPutAt(request.key(), wanted);
-  *txn.add_success()->mutable_request_delete_range() = std::move(one);
+  const int64_t expected = request.if_mod_revision();
+  TxnRequest txn = IfPutAt(request.key(), expected);
+  *txn.add_success()->mutable_request_delete_range() = std::move(deletion);
   const auto convert = [=](const TxnResponse& response) -> absl::StatusOr<DeleteResponse> {
     const int64_t revision = response.header().revision();
-    if (!response.succeeded()) return ConditionFailed(wanted, revision);
+    if (!response.succeeded()) return ConditionFailed(expected, revision);
     return answer(response.responses(0).response_delete_range().deleted() > 0, revision);
   };
   kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));

@@ -24,18 +24,19 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   parts_.metrics.CountRange();
   if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   HeldMemory held(call.memory);
-  const ShouldContinue* wanted = nullptr;  // Updated by `read` for each page.
+  const ShouldContinue* should_continue = nullptr;  // Updated by `read` for each page.
   std::unique_ptr<RangePages> pages;
-  ReadScheduler::Request from = ReadScheduler::Long(call);
+  ReadScheduler::Request read_request = ReadScheduler::Long(call);
   const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
-    wanted = &current;
+    should_continue = &current;
     if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
-    if (!from.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
+    if (!read_request.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
     if (*opened == nullptr) {
       opened = parts_.store.OpenRange(
-          request, parts_.options.request_bytes_max, [&] { return (*wanted)(); },
-          parts_.context.UnpagedBytesMax(), [&](uint64_t more) { return wanted->Grow(more); });
+          request, parts_.options.request_bytes_max, [&] { return (*should_continue)(); },
+          parts_.context.UnpagedBytesMax(),
+          [&](uint64_t more) { return should_continue->Grow(more); });
     }
     // Check permissions after OpenRange, so that data written after a revocation is never sent.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(request));
@@ -49,8 +50,8 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
     return response;
   };
   while (true) {
-    CO_ASSIGN_OR_RETURN(Response page, co_await RunRead(parts_.reads, from, read));
-    from.known_bytes = parts_.options.request_bytes_max;
+    CO_ASSIGN_OR_RETURN(Response page, co_await RunRead(parts_.reads, read_request, read));
+    read_request.known_bytes = parts_.options.request_bytes_max;
     const bool taken =
         co_await Await<bool>([&](auto ready) { writer->Write(std::move(page), std::move(ready)); });
     if (!taken || pages == nullptr) co_return absl::OkStatus();

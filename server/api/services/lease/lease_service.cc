@@ -65,7 +65,8 @@ class KeepAliveStream final : public WaitingCall,
   void End(absl::Status status) override {
     {
       const MutexLock lock(mutex_);
-      if (std::exchange(ended_, true)) return;
+      if (ended_) return;
+      ended_ = true;
       writer_->Finish(std::move(status));
     }
     parts_.waiting.Remove(shared_from_this());
@@ -111,7 +112,8 @@ class KeepAliveStream final : public WaitingCall,
     reading_ = true;
     reader_->Read(
         [self = shared_from_this()](std::optional<etcdserverpb::LeaseKeepAliveRequest> request) {
-          request ? self->OnRequest(request->id()) : self->EndAfterResponses(absl::OkStatus());
+          if (!request) return self->EndAfterResponses(absl::OkStatus());
+          self->OnRequest(request->id());
         });
   }
 
@@ -183,7 +185,8 @@ class KeepAliveStream final : public WaitingCall,
       const MutexLock lock(mutex_);
       for (const auto& seconds : answer.seconds) pending_[renewed_++].ttl = seconds.value_or(0);
       // If the leader renewed only N leases of the batch, limit the next batch to 2 * N.
-      const bool partial = answer.seconds.size() < std::exchange(renewing_, 0);
+      const bool partial = answer.seconds.size() < renewing_;
+      renewing_ = 0;
       batch_max_ = partial ? 2 * answer.seconds.size() : kPendingRenewalsMax;
       if (answer.error != ReplicaError::kNone) FailAt(renewed_, ToStatus(answer.error));
     }
@@ -241,7 +244,7 @@ class KeepAliveStream final : public WaitingCall,
 
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. This is a long read.
 absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, int64_t lease,
-                               const ShouldContinue& wanted, std::string& response) {
+                               const ShouldContinue& should_continue, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = parts.options.range_bytes_max;
   const View view = parts.store.Latest();
@@ -257,7 +260,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
     if (response.size() > bytes_max) return TooLargeError(bytes_max);
     if (response.size() < counted + kStepBytes) return absl::OkStatus();
     counted = response.size();
-    return wanted.Hold(counted) ? absl::OkStatus() : CanceledError();
+    return should_continue.Hold(counted) ? absl::OkStatus() : CanceledError();
   });
 }
 
@@ -286,7 +289,8 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
 // Lists the leases of a user without the role root, ordered by id. A lease without an owner is
 // listed if it has keys and the user may read them all. This is a long read.
 absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
-    const LeaseService::Parts& parts, const Principal& principal, const ShouldContinue& wanted) {
+    const LeaseService::Parts& parts, const Principal& principal,
+    const ShouldContinue& should_continue) {
   constexpr size_t kPageLeases = 1000;  // Writes wait while the store copies a page.
   const View view = parts.store.Latest();
   const Permissions permissions(parts.store.users(), principal,
@@ -297,7 +301,7 @@ absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
   for (int64_t from = INT64_MIN;;) {
     const std::vector<Lease> page = parts.store.mvcc()->Leases(from, kPageLeases);
     for (const Lease& lease : page) {
-      if (!wanted()) return CanceledError();
+      if (!should_continue()) return CanceledError();
       if (lease.ended()) continue;
       if (lease.owner == principal.user) response.add_leases()->set_id(lease.id);
       if (!lease.owner.empty()) continue;
@@ -400,7 +404,7 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.
   ReadScheduler::Request from = ReadScheduler::Long(call);
   if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
-  const auto describe = [&](const ShouldContinue& wanted)
+  const auto describe = [&](const ShouldContinue& should_continue)
       -> absl::StatusOr<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> {
     etcdserverpb::LeaseTimeToLiveResponse response;
     response.mutable_header()->set_revision(parts_.store.applied_state().revision);
@@ -411,7 +415,7 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
     auto encoded =
         EncodeAnswer<etcdserverpb::LeaseTimeToLiveResponse>(parts_.context, std::move(response));
     if (!lease || !request.keys()) return encoded;
-    RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, wanted, encoded->bytes));
+    RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, should_continue, encoded->bytes));
     return encoded;
   };
   co_return co_await RunRead(parts_.reads, from, describe);
@@ -421,8 +425,8 @@ Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
     const Call& call, etcdserverpb::LeaseLeasesRequest) {
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
-    const auto own = [&](const ShouldContinue& wanted) {
-      return ListOwnLeases(parts_, call.principal, wanted);
+    const auto own = [&](const ShouldContinue& should_continue) {
+      return ListOwnLeases(parts_, call.principal, should_continue);
     };
     co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), own);
   }

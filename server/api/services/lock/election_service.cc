@@ -42,7 +42,7 @@ TxnRequest IfStillLeader(const LeaderKey& leader) {
 }  // namespace
 
 // One Observe stream. It finds the leader, or waits for one, then watches the leader's key until it
-// is deleted, and starts again. These steps run one after the other; only End and OnTaken may run
+// is deleted, and starts again. These steps run one after the other; only End and OnWritten may run
 // at any time. At most one page of the hub's events waits for the client.
 class ElectionService::Observer final : public WaitingCall,
                                         public KeyListener,
@@ -57,7 +57,7 @@ class ElectionService::Observer final : public WaitingCall,
         writer_(writer) {}
 
   // Ends the stream when the client disconnects. Call it right after the constructor.
-  void AwaitGone() {
+  void EndOnCancel() {
     const MutexLock lock(mutex_);
     writer_->OnCancel([weak = weak_from_this()] {
       if (const auto self = weak.lock()) self->End(absl::CancelledError());
@@ -65,7 +65,7 @@ class ElectionService::Observer final : public WaitingCall,
   }
 
   void LookUp() {
-    if (over()) return;
+    if (ended()) return;
     parts_.inner.Range(call_, OldestUnder(prefix_))
         .Start([self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
           if (!response.ok()) return self->EndEarly();
@@ -78,8 +78,8 @@ class ElectionService::Observer final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       if (writer_ == nullptr) return;
-      untaken_.clear();
-      CountUntaken(0);
+      send_queue_.clear();
+      SetQueuedBytes(0);
       watch = watch_;
       std::exchange(writer_, nullptr)->Finish(std::move(status));
     }
@@ -98,11 +98,11 @@ class ElectionService::Observer final : public WaitingCall,
     mvccpb::KeyValue kv;
     FillKeyValue(event.key(), ViewOf(event.record()), kv);
     if (has_leader_) {
-      Tell(store, std::move(kv));
+      SendLeader(store, std::move(kv));
       return true;
     }
     const std::string key = kv.key();
-    Tell(event.revision(), std::move(kv));
+    SendLeader(event.revision(), std::move(kv));
     WatchLeader(key, event.revision());
     return false;
   }
@@ -112,7 +112,7 @@ class ElectionService::Observer final : public WaitingCall,
   }
 
  private:
-  bool over() {
+  bool ended() {
     const MutexLock lock(mutex_);
     return writer_ == nullptr;
   }
@@ -126,7 +126,7 @@ class ElectionService::Observer final : public WaitingCall,
       return Watch({.range = RangeOfPrefix(prefix_), .start = seen + 1, .deletions = false});
     }
     const std::string key = response.kvs(0).key();
-    Tell(seen, std::move(*response.mutable_kvs(0)));
+    SendLeader(seen, std::move(*response.mutable_kvs(0)));
     WatchLeader(key, seen);
   }
 
@@ -141,7 +141,7 @@ class ElectionService::Observer final : public WaitingCall,
     watch_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec), shared_from_this());
   }
 
-  void Tell(Revision revision, mvccpb::KeyValue kv) {
+  void SendLeader(Revision revision, mvccpb::KeyValue kv) {
     LeaderResponse response;
     parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
@@ -149,34 +149,34 @@ class ElectionService::Observer final : public WaitingCall,
     const MutexLock lock(mutex_);
     if (writer_ == nullptr) return;
     if (!writing_) return Write(std::move(response));
-    CountUntaken(untaken_bytes_ + response.ByteSizeLong());
-    untaken_.push_back(std::move(response));
+    SetQueuedBytes(queued_bytes_ + response.ByteSizeLong());
+    send_queue_.push_back(std::move(response));
     full_ = true;
   }
 
-  void CountUntaken(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
-    untaken_bytes_ = bytes;
+  void SetQueuedBytes(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    queued_bytes_ = bytes;
     held_.Resize(bytes);
   }
 
   void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnTaken();  // Otherwise OnCancel ends the stream.
+      if (taken) self->OnWritten();  // Otherwise OnCancel ends the stream.
     });
   }
 
-  void OnTaken() {
+  void OnWritten() {
     WatchHub::StreamId watch = 0;
     {
       const MutexLock lock(mutex_);
       writing_ = false;
-      if (writer_ == nullptr || untaken_.empty()) return;
-      LeaderResponse next = std::move(untaken_.front());
-      untaken_.pop_front();
-      CountUntaken(untaken_bytes_ - next.ByteSizeLong());
+      if (writer_ == nullptr || send_queue_.empty()) return;
+      LeaderResponse next = std::move(send_queue_.front());
+      send_queue_.pop_front();
+      SetQueuedBytes(queued_bytes_ - next.ByteSizeLong());
       Write(std::move(next));
-      if (!untaken_.empty()) return;
+      if (!send_queue_.empty()) return;
       full_ = false;
       watch = watch_;
     }
@@ -194,8 +194,8 @@ class ElectionService::Observer final : public WaitingCall,
   Mutex mutex_;
   Writer<LeaderResponse>* writer_ ABSL_GUARDED_BY(mutex_);  // Null once the stream is over.
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
-  std::deque<LeaderResponse> untaken_ ABSL_GUARDED_BY(mutex_);
-  size_t untaken_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::deque<LeaderResponse> send_queue_ ABSL_GUARDED_BY(mutex_);
+  size_t queued_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
   HeldMemory held_ ABSL_GUARDED_BY(mutex_){call_.memory, 0, HeldMemory::Use::kResponses};
   WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
 };
@@ -249,7 +249,7 @@ Task<LeaderResponse> ElectionService::Leader(const Call& call, LeaderRequest req
 void ElectionService::Observe(const Call& call, LeaderRequest request,
                               Writer<LeaderResponse>* writer) {
   const auto observer = std::make_shared<Observer>(parts_, call, request.name(), writer);
-  observer->AwaitGone();
+  observer->EndOnCancel();
   parts_.waiting.Add(observer);
   observer->LookUp();
 }

@@ -21,7 +21,7 @@ class KeyWatch final : public WatchSink {
 
   void OnEvents(const WatchEvents& batch) override {
     for (const SharedEvent* event : batch.events) {
-      if (over_) return;
+      if (closed_) return;
       if (!listener_->OnEvent(batch.revision, *event)) Close();
     }
   }
@@ -39,19 +39,19 @@ class KeyWatch final : public WatchSink {
 
  private:
   void Lose(absl::Status why) {
-    if (over_) return;
+    if (closed_) return;
     Close();
     listener_->OnLost(std::move(why));
   }
   void Close() {
-    over_ = true;
+    closed_ = true;
     hub_->Close(id_);
   }
 
   WatchHub* const hub_;
   const std::shared_ptr<KeyListener> listener_;
   WatchHub::StreamId id_ = 0;  // Constant after OpenedAs.
-  bool over_ = false;          // Only the hub's loop uses this flag.
+  bool closed_ = false;        // Only the hub's loop uses this flag.
 };
 
 }  // namespace

@@ -19,21 +19,21 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
 
   Task<> Run() {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_, Need::kRoot));
-    CO_RETURN_IF_ERROR(co_await Repeat(&Erasure::Begin));
+    CO_RETURN_IF_ERROR(co_await RunPhase(&Erasure::Begin));
     const auto compacted = [&](auto done) {
       parts_.backend.AwaitCompacted(state_.compacted, std::move(done));
     };
     CO_RETURN_IF_ERROR(co_await Await<absl::Status>(compacted));
     while (pass_ == nullptr) {
-      CO_RETURN_IF_ERROR(co_await Take(&Erasure::AwaitReplication));
+      CO_RETURN_IF_ERROR(co_await RunStep(&Erasure::AwaitReplication));
       auto pass = co_await Await<std::unique_ptr<PurgePass>>(
           [&](auto done) { parts_.replica.PurgeLog(state_.applied.index, std::move(done)); });
       pass_ = std::move(pass);
     }
-    static constexpr Phase kRest[] = {&Erasure::Purge,     &Erasure::AwaitBackup,
-                                      &Erasure::OpenState, &Erasure::Purge,
-                                      &Erasure::ListFiles, &Erasure::AwaitCopies};
-    for (const Phase phase : kRest) CO_RETURN_IF_ERROR(co_await Repeat(phase));
+    static constexpr Phase kRemainingPhases[] = {&Erasure::Purge,     &Erasure::AwaitBackup,
+                                                 &Erasure::OpenState, &Erasure::Purge,
+                                                 &Erasure::ListFiles, &Erasure::AwaitCopies};
+    for (const Phase phase : kRemainingPhases) CO_RETURN_IF_ERROR(co_await RunPhase(phase));
     spdlog::info("erased the compacted values: revision={}", state_.compacted);
     result_.set_compacted_revision(std::max<Revision>(state_.compacted, 0));
     co_await Await<bool>([&](auto done) { writer_->Write(result_, std::move(done)); });
@@ -45,15 +45,15 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
   using Phase = Step (Erasure::*)();
   static constexpr absl::Duration kPoll = absl::Milliseconds(50);
 
-  Task<> Repeat(Phase phase) {
+  Task<> RunPhase(Phase phase) {
     do {
-      CO_RETURN_IF_ERROR(co_await Take(phase));
+      CO_RETURN_IF_ERROR(co_await RunStep(phase));
     } while (!last_.done);
     co_return absl::OkStatus();
   }
 
   // Runs one step of `phase` and reports its progress to the client.
-  Task<> Take(Phase phase) {
+  Task<> RunStep(Phase phase) {
     const auto post = [&](auto done) {
       eraser_.loop_->PostAfter(last_.awaited.empty() ? absl::ZeroDuration() : kPoll,
                                [this, phase, done = std::move(done)]() mutable {

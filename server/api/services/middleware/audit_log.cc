@@ -30,7 +30,7 @@ std::string ClientAndMethod(const ClientName& client, const Method& method) {
 
 // Whether `status` shows that the call had no effect. "Permission denied" is matched by its
 // message, because the lock and election services change its code to Unknown.
-bool IsRefusal(const absl::Status& status) {
+bool IsRejection(const absl::Status& status) {
   return absl::IsInvalidArgument(status) || absl::IsUnauthenticated(status) ||
          absl::IsResourceExhausted(status) || Message(status) == Error::kPermissionDenied.text;
 }
@@ -133,8 +133,8 @@ std::unique_ptr<AuditLog::Entry> AuditLog::Begin(const ClientName& client, const
 }
 
 void AuditLog::Finish(const Entry& entry, const absl::Status& status, const Response& response) {
-  if (!entry.fields.empty() && (!IsRefusal(status) || Admit(refusals_))) {
-    const bool shortened = IsRefusal(status) && !entry.first_keys.empty();
+  if (!entry.fields.empty() && (!IsRejection(status) || RateAllows(rejections_))) {
+    const bool shortened = IsRejection(status) && !entry.first_keys.empty();
     const bool has_message = status.ok() && response.type != nullptr;
     file_.write(entry.fields + (shortened ? entry.first_keys : entry.keys) + ResultFields(status) +
                 (has_message ? ResponseFields(*response.type, response.bytes) : ""));
@@ -145,21 +145,22 @@ void AuditLog::Finish(const Entry& entry, const absl::Status& status, const Resp
   if (status == ToStatus(ReplicaError::kUnknown)) {
     return spdlog::warn("audit: {}: timed out, and may have taken effect", entry.text);
   }
-  if (Admit(calls_)) {
+  if (RateAllows(failed_calls_)) {
     spdlog::warn("audit: {}: failed: {}", entry.text, QuoteForLog(Message(status)));
   }
 }
 
 void AuditLog::Refused(const Call& call, const Method& method, const absl::Status& status) {
-  WriteRefusal(call.client(), method.full_name(), status);
-  if ((method.need() != Need::kRoot && method.purpose().empty()) || !Admit(calls_)) return;
+  WriteRejection(call.client(), method.full_name(), status);
+  if ((method.need() != Need::kRoot && method.purpose().empty()) || !RateAllows(failed_calls_))
+    return;
   spdlog::warn("audit: {}: refused: {}", ClientAndMethod(call.client(), method), Message(status));
 }
 
 void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_view reason) {
-  WriteRefusal({call.address, call.port, user}, "Auth/Authenticate",
-               absl::UnauthenticatedError(std::string(reason)));
-  if (!Admit(logins_)) return;
+  WriteRejection({call.address, call.port, user}, "Auth/Authenticate",
+                 absl::UnauthenticatedError(std::string(reason)));
+  if (!RateAllows(failed_logins_)) return;
   spdlog::warn("audit: the login of user {} from {} failed: {}", QuoteForLog(user), call.address,
                reason);
 }
@@ -172,9 +173,9 @@ void AuditLog::Declared(const std::string& action, const absl::Status& status) {
   Finish(entry, status, {});
 }
 
-void AuditLog::WriteRefusal(const ClientName& client, std::string_view method,
-                            const absl::Status& status) {
-  if (!file_.write || !Admit(refusals_)) return;
+void AuditLog::WriteRejection(const ClientName& client, std::string_view method,
+                              const absl::Status& status) {
+  if (!file_.write || !RateAllows(rejections_)) return;
   file_.write(ClientFields(client, method) + OperationsField({}) + ResultFields(status));
 }
 
@@ -187,7 +188,7 @@ absl::Status AuditLog::CheckNoLinesLost() const {
       lost_lines_);
 }
 
-bool AuditLog::Admit(Limit& limit) {
+bool AuditLog::RateAllows(Limit& limit) {
   ReportDropped();
   const absl::Duration now = runtime_->Uptime();
   const MutexLock lock(mutex_);
@@ -198,7 +199,7 @@ bool AuditLog::Admit(Limit& limit) {
 
 void AuditLog::ReportDropped() {
   const absl::Duration now = runtime_->Uptime();
-  for (Limit* limit : {&logins_, &calls_, &refusals_}) {
+  for (Limit* limit : {&failed_logins_, &failed_calls_, &rejections_}) {
     uint64_t dropped = 0;
     {
       const MutexLock lock(mutex_);

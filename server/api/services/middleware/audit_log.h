@@ -76,19 +76,20 @@ class AuditLog {
     absl::Duration next_report = absl::ZeroDuration();
     uint64_t dropped = 0;
   };
-  bool Admit(Limit& limit);
+  bool RateAllows(Limit& limit);
   bool IsAudited(const Operation& operation) const;
-  void WriteRefusal(const ClientName& client, std::string_view method, const absl::Status& status);
+  void WriteRejection(const ClientName& client, std::string_view method,
+                      const absl::Status& status);
 
   Runtime* const runtime_;
   const AuditFile file_;
   std::vector<KeyRange> read_ranges_;  // Constant after construction.
 
   mutable Mutex mutex_;  // Guards the fields below.
-  Limit logins_{.events = "failed logins"};
-  Limit calls_{.events = "failed calls"};
-  Limit refusals_{.events = "refusals for --audit-log",
-                  .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
+  Limit failed_logins_{.events = "failed logins"};
+  Limit failed_calls_{.events = "failed calls"};
+  Limit rejections_{.events = "refusals for --audit-log",
+                    .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
   uint64_t lost_lines_ = 0;                             // The total that was last reported.
   absl::Duration lost_at_ = -absl::InfiniteDuration();  // The time of the last report.
 };

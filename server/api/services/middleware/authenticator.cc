@@ -34,9 +34,11 @@ void SetClientOfConnection(const Call& call, uint64_t client) {
 }
 
 // Attributes the call and its connection to the call's user in all budgets and queues.
-void CountForUser(Call& call) {
+void AttributeToUser(Call& call) {
   const uint64_t user = ClientOf(call.principal.user);
-  if (std::exchange(call.connection.client, user) != user) SetClientOfConnection(call, user);
+  if (call.connection.client == user) return;
+  call.connection.client = user;
+  SetClientOfConnection(call, user);
 }
 
 // The client library matches the beginning of this text, and then retries even a write.
@@ -51,7 +53,7 @@ void OnLoggedIn(const Call& call, const std::string& user) {
   SetClientOfConnection(call, ClientOf(user));
 }
 
-Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
+Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) const {
   std::shared_ptr<const Users> users = parts_.store.users();
   bool behind = false;
   absl::Time time;
@@ -61,7 +63,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     if (!needs_role && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.principal = last_accepted.principal;
-      CountForUser(call);
+      AttributeToUser(call);
       return {};
     }
     absl::StatusOr<Principal> principal = parts_.tokens.Use(call.token, parts_.tokens.Now());
@@ -70,12 +72,14 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
       return {.status = CannotVerify(Message(principal.status())), .undecided = true};
     }
     call.principal = std::move(principal).value_or(Principal::Invalid());
-    const uint64_t named = call.principal.user.empty() ? auth::TokenProvider::RevisionOf(call.token)
-                                                       : call.principal.revision;
+    const uint64_t token_revision = call.principal.user.empty()
+                                        ? auth::TokenProvider::RevisionOf(call.token)
+                                        : call.principal.revision;
     // This member is behind if the token has a newer auth revision. While authentication is
     // disabled here, an equal one counts too, because AuthEnable does not raise the revision.
-    behind = named != Principal::kByServiceAccount &&
-             (users->enabled ? named > users->revision : named >= users->revision);
+    behind =
+        token_revision != Principal::kByServiceAccount &&
+        (users->enabled ? token_revision > users->revision : token_revision >= users->revision);
   } else if (parts_.options.certificates_name_users && !call.common_name.empty()) {
     call.principal = {call.common_name, Principal::kByCertificate};
   }
@@ -91,10 +95,11 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     last_accepted.token = call.token;
     last_accepted.principal = call.principal;
   }
-  if (permissions.CheckLogin().ok()) CountForUser(call);
+  if (permissions.CheckLogin().ok()) AttributeToUser(call);
   if (need == Need::kUser) return {permissions.CheckUser(), behind};
   if (need == Need::kObserver) return {permissions.CheckObserver(), behind};
-  return {need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin(), behind};
+  if (need == Need::kRoot) return {permissions.CheckRoot(), behind};
+  return {permissions.CheckLogin(), behind};
 }
 
 // Whether entries that this member has not applied could make the call's invalid token valid, by
@@ -106,9 +111,9 @@ bool Authenticator::MayHaveMissedToken(const Call& call) const {
 }
 
 // Authenticates the call again after an attempt to catch up, whose result is `caught_up`.
-absl::Status Authenticator::IdentifyAgain(Call& call, Need need,
-                                          const absl::Status& caught_up) const {
-  const auto [status, behind, undecided] = Identify(call, need);
+absl::Status Authenticator::Reauthenticate(Call& call, Need need,
+                                           const absl::Status& caught_up) const {
+  const auto [status, behind, undecided] = Authenticate(call, need);
   if (!caught_up.ok() && behind) return caught_up;
   if (!caught_up.ok() && absl::IsUnauthenticated(status) && MayHaveMissedToken(call)) {
     return CannotVerify("this member cannot catch up with the leader");
@@ -135,10 +140,10 @@ void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<
   }
   // Work on a copy, because the service of a stream is already reading the original.
   Call copy = call->call();
-  if (Identify(copy, Need::kLogin).status.ok()) return std::move(done)(absl::OkStatus());
+  if (Authenticate(copy, Need::kLogin).status.ok()) return std::move(done)(absl::OkStatus());
   auto decide = [this, call, done = std::move(done)](const absl::Status& caught_up) mutable {
     Call later = call->call();
-    std::move(done)(IdentifyAgain(later, Need::kLogin, caught_up));
+    std::move(done)(Reauthenticate(later, Need::kLogin, caught_up));
   };
   parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
     call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
@@ -173,10 +178,10 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   if (need == Need::kNothing) return method;
   auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
   method.start = [this, rule, need, metrics, start](auto call, std::string message) {
-    const Verdict first = Identify(call->call(), need);
+    const AuthResult first = Authenticate(call->call(), need);
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
-      absl::Status status = IdentifyAgain(call->call(), need, caught_up);
+      absl::Status status = Reauthenticate(call->call(), need, caught_up);
       if (status.ok()) return (*start)(std::move(call), std::move(message));
       parts_.audit.Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));

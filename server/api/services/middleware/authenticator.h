@@ -42,13 +42,13 @@ class Authenticator {
   std::function<bool()> TokenEnded(const Call& call) const;
 
  private:
-  struct Verdict {
+  struct AuthResult {
     absl::Status status;
     bool behind = false;     // The token has an auth revision that this member has not applied.
     bool undecided = false;  // This member lacks the key or the state to verify the token.
   };
-  Verdict Identify(Call& call, Need need) const;
-  absl::Status IdentifyAgain(Call& call, Need need, const absl::Status& caught_up) const;
+  AuthResult Authenticate(Call& call, Need need) const;
+  absl::Status Reauthenticate(Call& call, Need need, const absl::Status& caught_up) const;
   void CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
                          RpcMethod::Checked done) const;
   bool MayHaveMissedToken(const Call& call) const;

@@ -73,7 +73,9 @@ std::string ResponseFields(const google::protobuf::Descriptor& type, std::string
       if (name == "succeeded") succeeded = number != 0;
       if (name == "deleted") fields += fmt::format(R"(,"deleted":{})", number);
       if (name == "ID") fields += fmt::format(R"(,"lease":"{:016x}")", number);
-    } else if (!(name == "header" ? Wire::ReadMessage(&in, &header) : Wire::SkipField(&in, tag))) {
+    } else if (name == "header") {
+      if (!Wire::ReadMessage(&in, &header)) break;
+    } else if (!Wire::SkipField(&in, tag)) {
       break;
     }
   }

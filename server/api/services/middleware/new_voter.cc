@@ -11,8 +11,8 @@ namespace kv::api {
 namespace {
 
 // How long a call waits for this learner's promotion. The leader promotes once a second.
-constexpr absl::Duration kVoteWait = absl::Seconds(3);
-constexpr absl::Duration kVoteCheckInterval = absl::Milliseconds(50);
+constexpr absl::Duration kPromotionWait = absl::Seconds(3);
+constexpr absl::Duration kPromotionPoll = absl::Milliseconds(50);
 
 // Wraps a call on a learner, intercepts kNotSupportedForLearner, and restarts the method after a
 // promotion. That is safe, because methods send this error before they read or write a message.
@@ -28,10 +28,10 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   }
 
   void Send(ResponsePart outgoing) override {
-    if (outgoing.status != Refusal()) return client_->Send(std::move(outgoing));
+    if (outgoing.status != LearnerError()) return client_->Send(std::move(outgoing));
     context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
       // A client with other endpoints needs the rest of its time to try them.
-      const absl::Duration wait = std::min(kVoteWait, self->call_.timeout / 3);
+      const absl::Duration wait = std::min(kPromotionWait, self->call_.timeout / 3);
       self->DecideOnLoop(caught_up.ok() ? wait : absl::ZeroDuration());
     });
   }
@@ -41,7 +41,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   void Post(Task task) override { client_->Post(std::move(task)); }
 
  private:
-  static absl::Status Refusal() { return ToStatus(Error::kNotSupportedForLearner); }
+  static absl::Status LearnerError() { return ToStatus(Error::kNotSupportedForLearner); }
 
   void DecideOnLoop(absl::Duration wait) {
     Post([self = shared_from_this(), wait] { self->Decide(wait); });
@@ -53,15 +53,16 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     const bool wanted = call_.client_waits() && !context_->stopping();
     if (wanted && !context_->learner()) return method_->start(client_, std::move(message_));
     // Read learner() again, because the promotion may have been applied since the line above.
-    const bool votes_soon = context_->added_as_voter() || !context_->learner();
-    if (wanted && votes_soon && wait >= kVoteCheckInterval) {
-      return context_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {
-        self->DecideOnLoop(wait - kVoteCheckInterval);
+    const bool promotion_expected = context_->added_as_voter() || !context_->learner();
+    if (wanted && promotion_expected && wait >= kPromotionPoll) {
+      return context_->After(kPromotionPoll, [self = shared_from_this(), wait] {
+        self->DecideOnLoop(wait - kPromotionPoll);
       });
     }
     // etcd's client retries a rejected request elsewhere, but resumes a stream only on UNAVAILABLE.
-    const bool resumes = votes_soon && method_->takes_stream;
-    client_->Send(OnlyStatus(resumes ? absl::UnavailableError(Refusal().message()) : Refusal()));
+    const bool resumes = promotion_expected && method_->takes_stream;
+    client_->Send(
+        OnlyStatus(resumes ? absl::UnavailableError(LearnerError().message()) : LearnerError()));
   }
 
   ServiceContext* const context_;

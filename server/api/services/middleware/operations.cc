@@ -15,46 +15,54 @@ namespace {
 
 using enum Operation::Kind;
 
-Operation Below(Operation::Kind kind, std::string_view prefix, int64_t lease = 0) {
+Operation OnPrefix(Operation::Kind kind, std::string_view prefix, int64_t lease = 0) {
   return {.kind = kind, .key = prefix, .prefix = true, .lease = lease};
 }
 
-Operation Of(const etcdserverpb::RangeRequest& r) { return {kRead, r.key(), r.range_end()}; }
-Operation Of(const etcdserverpb::PutRequest& r) {
+Operation ToOperation(const etcdserverpb::RangeRequest& r) {
+  return {kRead, r.key(), r.range_end()};
+}
+Operation ToOperation(const etcdserverpb::PutRequest& r) {
   return {.kind = kPut, .key = r.key(), .lease = r.lease()};
 }
-Operation Of(const etcdserverpb::DeleteRangeRequest& r) {
+Operation ToOperation(const etcdserverpb::DeleteRangeRequest& r) {
   return {kDelete, r.key(), r.range_end()};
 }
-Operation Of(const etcdserverpb::LeaseGrantRequest& r) { return {.kind = kGrant, .lease = r.id()}; }
-Operation Of(const etcdserverpb::LeaseRevokeRequest& r) {
+Operation ToOperation(const etcdserverpb::LeaseGrantRequest& r) {
+  return {.kind = kGrant, .lease = r.id()};
+}
+Operation ToOperation(const etcdserverpb::LeaseRevokeRequest& r) {
   return {.kind = kRevoke, .lease = r.id()};
 }
-Operation Of(const v3lockpb::LockRequest& r) { return Below(kPut, r.name(), r.lease()); }
-Operation Of(const v3lockpb::UnlockRequest& r) { return {kDelete, r.key()}; }
-Operation Of(const v3electionpb::CampaignRequest& r) { return Below(kPut, r.name(), r.lease()); }
-Operation Of(const v3electionpb::ProclaimRequest& r) { return {kPut, r.leader().key()}; }
-Operation Of(const v3electionpb::ResignRequest& r) { return {kDelete, r.leader().key()}; }
-Operation Of(const v3electionpb::LeaderRequest& r) { return Below(kRead, r.name()); }
-Operation Of(const kvd::v1::ChildrenRequest& r) { return Below(kRead, r.prefix()); }
-Operation Of(const kvd::v1::SearchRequest& r) { return Below(kRead, r.prefix()); }
-Operation Of(const kvd::v1::ValueRequest& r) { return {kRead, r.key()}; }
-Operation Of(const kvd::v1::LeasesRequest&) { return Below(kRead, ""); }
-Operation Of(const kvd::v1::LocksRequest&) { return Below(kRead, ""); }
-Operation Of(const kvd::v1::SalvageRequest& r) { return {kRead, r.key(), r.range_end()}; }
-Operation Of(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
-Operation Of(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
-Operation Of(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
-Operation Of(const kvd::v1::ScanRequest& r) {
-  if (!r.has_span()) return Below(kRead, r.prefix());
+Operation ToOperation(const v3lockpb::LockRequest& r) {
+  return OnPrefix(kPut, r.name(), r.lease());
+}
+Operation ToOperation(const v3lockpb::UnlockRequest& r) { return {kDelete, r.key()}; }
+Operation ToOperation(const v3electionpb::CampaignRequest& r) {
+  return OnPrefix(kPut, r.name(), r.lease());
+}
+Operation ToOperation(const v3electionpb::ProclaimRequest& r) { return {kPut, r.leader().key()}; }
+Operation ToOperation(const v3electionpb::ResignRequest& r) { return {kDelete, r.leader().key()}; }
+Operation ToOperation(const v3electionpb::LeaderRequest& r) { return OnPrefix(kRead, r.name()); }
+Operation ToOperation(const kvd::v1::ChildrenRequest& r) { return OnPrefix(kRead, r.prefix()); }
+Operation ToOperation(const kvd::v1::SearchRequest& r) { return OnPrefix(kRead, r.prefix()); }
+Operation ToOperation(const kvd::v1::ValueRequest& r) { return {kRead, r.key()}; }
+Operation ToOperation(const kvd::v1::LeasesRequest&) { return OnPrefix(kRead, ""); }
+Operation ToOperation(const kvd::v1::LocksRequest&) { return OnPrefix(kRead, ""); }
+Operation ToOperation(const kvd::v1::SalvageRequest& r) { return {kRead, r.key(), r.range_end()}; }
+Operation ToOperation(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
+Operation ToOperation(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
+Operation ToOperation(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
+Operation ToOperation(const kvd::v1::ScanRequest& r) {
+  if (!r.has_span()) return OnPrefix(kRead, r.prefix());
   const std::string_view end = r.span().end();
   return {kRead, r.span().first(), end.empty() ? std::string_view("\0", 1) : end};
 }
 
-void List(const auto& request, Operations& list) { list.push_back(Of(request)); }
+void List(const auto& request, Operations& list) { list.push_back(ToOperation(request)); }
 
 void List(const etcdserverpb::LeaseTimeToLiveRequest& request, Operations& list) {
-  if (request.keys()) list.push_back(Below(kRead, "", request.id()));
+  if (request.keys()) list.push_back(OnPrefix(kRead, "", request.id()));
 }
 
 void List(const etcdserverpb::TxnRequest& txn, Operations& list) {

@@ -104,7 +104,7 @@ class WatchService::Stream final : public WaitingCall,
         port_(call.port),
         token_ended_(parts_.authenticator.TokenEnded(call)),
         memory_(call.memory),
-        queued_(call.memory, 0, HeldMemory::Use::kResponses),
+        queue_memory_(call.memory, 0, HeldMemory::Use::kResponses),
         reader_(reader),
         writer_(writer) {}
 
@@ -126,9 +126,10 @@ class WatchService::Stream final : public WaitingCall,
   void End(absl::Status status) override {
     {
       const MutexLock lock(mutex_);
-      if (std::exchange(ended_, true)) return;
-      waiting_.clear();
-      CountWaiting(0, 0);
+      if (ended_) return;
+      ended_ = true;
+      send_queue_.clear();
+      SetQueuedBytes(0, 0);
       writer_->Finish(std::move(status));
     }
     parts_.hub.Close(id_);
@@ -136,7 +137,7 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   bool full() const override { return full_; }
-  bool HasRoom(size_t bytes) const override { return queued_.HasRoom(waiting_bytes_ + bytes); }
+  bool HasRoom(size_t bytes) const override { return queue_memory_.HasRoom(queued_bytes_ + bytes); }
 
   void Created(int64_t id, Revision revision) override {
     WatchResponse response;
@@ -194,7 +195,7 @@ class WatchService::Stream final : public WaitingCall,
       const SharedEvent* const sampled = events[static_cast<size_t>(batch.revision) % count];
       parts_.activity.Count(ActivityRecorder::Kind::kEvent, client(), sampled->key(), count,
                             response.size());
-      Put(std::move(response));
+      Enqueue(std::move(response));
     }
   }
 
@@ -270,7 +271,7 @@ class WatchService::Stream final : public WaitingCall,
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
-  void Send(WatchResponse response, Revision revision) { Put({EncodeAt(response, revision)}); }
+  void Send(WatchResponse response, Revision revision) { Enqueue({EncodeAt(response, revision)}); }
 
   // Adds the encoding of `events`, which takes about `bytes`, to the response.
   void AddEvents(std::span<const SharedEvent* const> events, bool previous, size_t bytes,
@@ -296,39 +297,39 @@ class WatchService::Stream final : public WaitingCall,
     response.tail = std::make_unique<SharedTail>(*memory, std::move(buffer));
   }
 
-  void Put(Response response) {
+  void Enqueue(Response response) {
     const MutexLock lock(mutex_);
     if (ended_) return;
     if (!writing_) return Write(std::move(response));
-    CountWaiting(waiting_bytes_ + response.size(), own_bytes_ + response.bytes.size());
-    waiting_.push_back(std::move(response));
-    if (waiting_bytes_ >= kFullBytes) full_ = true;
+    SetQueuedBytes(queued_bytes_ + response.size(), own_bytes_ + response.bytes.size());
+    send_queue_.push_back(std::move(response));
+    if (queued_bytes_ >= kFullBytes) full_ = true;
   }
 
-  void CountWaiting(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
-    waiting_bytes_ = bytes;
+  void SetQueuedBytes(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    queued_bytes_ = bytes;
     own_bytes_ = own_bytes;
-    queued_.Resize(own_bytes / kCountedBytes * kCountedBytes);
+    queue_memory_.Resize(own_bytes / kCountedBytes * kCountedBytes);
   }
 
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnTaken();  // Otherwise OnCancel ends the stream.
+      if (taken) self->OnWritten();  // Otherwise OnCancel ends the stream.
     });
   }
 
-  void OnTaken() {
+  void OnWritten() {
     bool reads = false;
     {
       const MutexLock lock(mutex_);
       writing_ = false;
-      if (ended_ || waiting_.empty()) return;
-      Response next = std::move(waiting_.front());
-      waiting_.pop_front();
-      CountWaiting(waiting_bytes_ - next.size(), own_bytes_ - next.bytes.size());
+      if (ended_ || send_queue_.empty()) return;
+      Response next = std::move(send_queue_.front());
+      send_queue_.pop_front();
+      SetQueuedBytes(queued_bytes_ - next.size(), own_bytes_ - next.bytes.size());
       Write(std::move(next));
-      if (!full_ || waiting_bytes_ > kResumeBytes) return;
+      if (!full_ || queued_bytes_ > kResumeBytes) return;
       full_ = false;
       reads = std::exchange(reads_on_resume_, false);
     }
@@ -343,12 +344,12 @@ class WatchService::Stream final : public WaitingCall,
   const uint16_t port_;
   const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
-  HeldMemory queued_;          // Charges waiting_ to the memory budget. Resized under mutex_.
+  HeldMemory queue_memory_;    // Charges send_queue_ to the memory budget. Resized under mutex_.
   WatchHub::StreamId id_ = 0;  // Constant after Open.
 
   // These two are written only under the mutex.
   std::atomic<bool> full_ = false;
-  std::atomic<size_t> waiting_bytes_ = 0;
+  std::atomic<size_t> queued_bytes_ = 0;
 
   Mutex mutex_;
   // The reader and the writer are valid until Finish.
@@ -357,8 +358,8 @@ class WatchService::Stream final : public WaitingCall,
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   bool reads_on_resume_ ABSL_GUARDED_BY(mutex_) = false;
-  std::deque<Response> waiting_ ABSL_GUARDED_BY(mutex_);
-  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `waiting_bytes_` without the shared tails.
+  std::deque<Response> send_queue_ ABSL_GUARDED_BY(mutex_);
+  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `queued_bytes_` without the shared tails.
 };
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {

@@ -302,7 +302,7 @@ spec:
             runbook_url: docs/alerts.md#kvddiskdamaged
             summary: A member of kvd has a damaged disk.
           expr: |
-            kvd_disk_corrupt{job="kvd-peer", namespace="kvd"} == 1
+            kvd_disk_corrupt{job="kvd-peer", namespace="kvd"} == 1 or kvd_disk_damaged{job="kvd-peer", namespace="kvd"} == 1
           for: 5m
           labels:
             severity: critical

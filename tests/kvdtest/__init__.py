@@ -1,1 +1,1 @@
-"""The helpers of the Python tests. tests/README.md lists the main ones."""
+"""The helpers of the Python tests. tests/README.md explains how to write a test."""

@@ -1,4 +1,4 @@
-"""Connects applications as the pages say. README.md describes each test."""
+"""Connects applications as the pages say. README.md explains how to run these tests."""
 
 import contextlib
 import json

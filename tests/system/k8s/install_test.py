@@ -1,4 +1,4 @@
-"""Installs, uninstalls and observes the chart. README.md describes each test."""
+"""Installs, uninstalls and observes the chart. README.md explains how to run these tests."""
 
 import json
 import lzma

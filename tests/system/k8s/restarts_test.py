@@ -1,4 +1,4 @@
-"""Restarts and kills pods and machines under load. README.md describes each test."""
+"""Restarts and kills pods and machines under load. README.md explains how to run these tests."""
 
 import time
 

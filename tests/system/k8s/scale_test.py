@@ -1,4 +1,4 @@
-"""Changes the number of members under load. README.md describes each test."""
+"""Changes the number of members under load. README.md explains how to run these tests."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""Tests the chart with TLS, keys and users. README.md describes each test."""
+"""Tests the chart with TLS, keys and users. README.md explains how to run these tests."""
 
 import json
 import pathlib

@@ -1,4 +1,4 @@
-"""Upgrades the chart and the image of the previous release. README.md describes each test."""
+"""Upgrades the chart and the image of the previous release. README.md explains how to run these tests."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Changes the values of a running release, to right and to wrong ones. README.md describes each test."""
+"""Changes the values of a running release, to right and to wrong ones. README.md explains how to run these tests."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Loses and damages volumes, and recovers the cluster. README.md describes each test."""
+"""Loses and damages volumes, and recovers the cluster. README.md explains how to run these tests."""
 
 import itertools
 import json

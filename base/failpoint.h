@@ -5,7 +5,7 @@
 // the restarted process survives. Neither name starts with KVD_, which is reserved for settings.
 //
 // Failpoints are compiled only into the kvd_failpoints binary (KVD_FAILPOINTS), never into kvd;
-// tests/system/e2e/bootstrap_record_test.py verifies this.
+// tests/system/e2e/bootstrap_test.py verifies this.
 #pragma once
 
 #ifdef KVD_FAILPOINTS

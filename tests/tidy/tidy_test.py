@@ -232,7 +232,7 @@ def test_the_rules_find_each_bad_line_and_no_good_one():
     assert not missed
 
 
-def test_modules_use_only_their_allowed_dependencies():
+def cpp_files():
     files = [
         (str(path.relative_to(ROOT)), path.read_text())
         for top in SOURCE_FOLDERS
@@ -240,8 +240,51 @@ def test_modules_use_only_their_allowed_dependencies():
         if path.suffix in (".h", ".cc")
     ]
     assert files
-    faults = check(files)
+    return files
+
+
+def test_modules_use_only_their_allowed_dependencies():
+    faults = check(cpp_files())
     assert not faults, "\n".join(faults)
+
+
+def test_the_architecture_guide_shows_the_same_layers():
+    rows = re.findall(r"^\| `server/(\w+)/` \|.*\|(.*)\|$", (ROOT / "ARCHITECTURE.md").read_text(), re.M)
+    documented = {layer: set(re.findall(r"`(\w+)`", dependencies)) for layer, dependencies in rows}
+    enforced = {}
+    for folder, targets in MAY_INCLUDE.items():
+        if folder.startswith("server/") and (ROOT / folder).is_dir():
+            layers = {target.removeprefix("server/") for target in targets if target.startswith("server/")}
+            enforced.setdefault(folder.split("/")[1], set()).update(layers)
+    assert documented == enforced
+
+
+COMMENT = re.compile(r"//.*|/\*.*?\*/")
+PATH_FROM_ROOT = re.compile(
+    rf"(?<![\w/.-])(?:{'|'.join(SOURCE_FOLDERS)}|docs|helm|k8s|packaging)/[\w/.-]+(?<!\.pb)\.(?:h|cc|md|proto|py)\b"
+)
+
+
+def missing_paths(files):
+    """Returns the paths in comments that start at the repository root but don't exist. Ignores generated headers."""
+    return [
+        f"{path}:{number}: {mentioned}"
+        for path, text in files
+        for number, line in enumerate(text.splitlines(), 1)
+        for comment in COMMENT.findall(line)
+        for mentioned in PATH_FROM_ROOT.findall(comment)
+        if not (ROOT / mentioned).exists()
+    ]
+
+
+def test_a_missing_path_in_a_comment_is_found():
+    text = 'Open("base/a.h");  // See base/check.h, proto/etcd/rpc.pb.h, etcd/server/b.md and server/gone.cc.'
+    assert missing_paths([("x.cc", text)]) == ["x.cc:1: server/gone.cc"]
+
+
+def test_paths_in_comments_exist():
+    missing = missing_paths(cpp_files())
+    assert not missing, "\n".join(missing)
 
 
 # Code that serves clients reads through KvStore and changes the state only by proposing a command. It must not get

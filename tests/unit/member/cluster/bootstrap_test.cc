@@ -1,4 +1,4 @@
-// A founder's answers to records that no correct coordinator sends. bootstrap_record_explore_test never
+// A founder's answers to records that no correct coordinator sends. bootstrap_explore_test never
 // reaches most of them, because its coordinators check first. The founder must refuse them anyway,
 // because two processes may have the same name.
 #include "server/member/cluster/bootstrap.h"

@@ -1,4 +1,4 @@
-// Interface for a component that is notified of every applied revision: the watch hub.
+// The interface through which the state machine tells the watch hub about applied revisions.
 #pragma once
 
 #include <vector>
@@ -7,7 +7,7 @@
 
 namespace kv {
 
-// The revisions (before, after]. They are readable from now on.
+// The revisions in (before, after], which have just become readable.
 struct AppliedRevisions {
   Revision before = 0;
   Revision after = 0;
@@ -21,10 +21,10 @@ struct AppliedRevisions {
 class ApplyListener {
  public:
   virtual ~ApplyListener() = default;
-  // Whether the machine should collect events. It asks before and after it writes each batch. So
-  // once this returns true, OnApplied covers every revision that becomes readable later.
+  // Whether the state machine should collect events. It asks both before and after writing a batch,
+  // so once this returns true, OnApplied covers every revision that becomes readable later.
   virtual bool WantsEvents() const = 0;
-  // Called on the apply loop, in order of revisions.
+  // Called on the apply loop, in revision order.
   virtual void OnApplied(AppliedRevisions applied) = 0;
 };
 

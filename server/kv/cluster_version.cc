@@ -19,8 +19,8 @@ const uint32_t kMaxClusterVersion = kNewestOfRelease + 1;
 const uint32_t kMaxClusterVersion = kNewestOfRelease;
 #endif
 const uint32_t kMinClusterVersion = kOldestOfRelease;
-// A 0.3.0 leader keeps its cluster at the initial version for as long as a founder is missing, and
-// that founder's replacement may already run this release.
+// A 0.3.0 leader keeps its cluster at the initial version while an initial member is missing, and
+// that member's replacement may already run this release.
 const uint32_t kOldestVersionToJoin = kInitialClusterVersion;
 #endif
 

@@ -12,9 +12,9 @@
 namespace kv {
 namespace {
 
-// Calls `on_integer` or `on_bytes` with the number and the value of each field of a protobuf
-// message. As in protobuf, fields may come in any order or repeatedly. Returns false if the message
-// is malformed, or has a group: no message of kvd or etcd has any.
+// Calls `on_integer` or `on_bytes` with the number and value of each field in a protobuf message.
+// Fields may repeat and may come in any order. Returns false if the message is malformed or
+// contains a group, which no kvd or etcd message uses.
 bool VisitFields(std::string_view message, auto on_integer, auto on_bytes) {
   using Wire = google::protobuf::internal::WireFormatLite;
   const auto end = static_cast<int>(message.size());

@@ -1,4 +1,4 @@
-// Encodes the commands of the log (proto/internal/command.proto), and decodes them without copying.
+// Encoding and zero-copy decoding of the commands in the Raft log (proto/internal/command.proto).
 #pragma once
 
 #include <cstdint>
@@ -16,24 +16,21 @@ enum Kind : int;
 
 namespace kv {
 
-// `min_version` is the lowest machine version that can apply the command (cluster_version.h).
+// `min_version` is the lowest cluster version that supports the command (cluster_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
-// Returns a no-op command whose log entry is always recorded in the Lineage (mvcc/lineage.h).
+// Returns a no-op command whose entry is always recorded in the Lineage (storage/mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
-// Marks an encoded command as a client's request, so that the machine checks its permissions.
+// Attaches the client's identity to a command, so that the state machine checks its permissions.
 std::string WithPrincipal(std::string_view command, const Principal& principal);
 
-// Returns the bytes to append to an encoded command in order to set its time.
+// Each of these returns a suffix that sets one Command field when appended to an encoded command.
 std::string EncodeCommandTime(int64_t unix_millis);
-
-// Returns the bytes to append to an encoded command in order to set Command.authorized.
 std::string EncodeAuthorized();
-// Returns the bytes to append to an encoded command in order to set Command.continues_revoke.
 std::string EncodeContinuesRevoke();
 
-// A decoded command. Its body points into the log entry.
+// A decoded Command; command.proto documents the fields. The string views point into the log entry.
 struct CommandView {
   uint32_t kind = 0;  // A kvd.internal.Kind. Newer members may send kinds that are unknown here.
   uint32_t min_version = 0;
@@ -48,7 +45,7 @@ struct CommandView {
   uint64_t deletion_bytes_max = 0;
   bool continues_revoke = false;
 };
-// Returns nothing if the bytes are not a Command.
+// Returns nullopt if `bytes` is not a valid Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);
 
 // Parses the body of a command as a protobuf message.

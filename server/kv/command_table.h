@@ -12,14 +12,15 @@ class Descriptor;
 namespace kv {
 
 struct CommandTraits {
-  // A cluster without clients issues kMember commands too, so they are no sign of a fork. kAdmin
-  // and kUser commands hold a client's data. Only kUser commands do not need the role root.
+  // Who may issue the command. kMember commands are internal and occur even without clients, so
+  // they don't indicate that two logs have forked. The others carry client data: kAdmin commands
+  // require the root role, and kUser commands don't.
   enum class Issuer : uint8_t { kMember, kAdmin, kUser };
-  // The alarms that refuse the command. NOSPACE refuses a transaction only if it has a put.
+  // The alarms that block the command. NOSPACE blocks a transaction only if it contains a put.
   enum class Alarms : uint8_t { kNone, kCorrupt, kAll };
-  // A command that reads keys can meet damage. It must change nothing but its Batch.
+  // A command that reads keys can fail on corrupt data, so it must modify only its Batch.
   enum class Reads : uint8_t { kNoKeys, kKeys };
-  // The part of the state that the command changes. It selects the function that applies it.
+  // The part of the state that the command changes, which determines the function that applies it.
   enum class Part : uint8_t {
     kStore,
     kLeases,
@@ -38,7 +39,7 @@ struct CommandTraits {
   Reads reads = Reads::kNoKeys;
 };
 
-// Returns nothing if this release does not know the kind.
+// Returns nullopt if this release does not know the kind.
 std::optional<CommandTraits> TraitsOf(uint32_t kind);
 
 }  // namespace kv

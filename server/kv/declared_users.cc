@@ -69,7 +69,7 @@ bool IsDeclared(const Users& state, std::string_view user) {
 }
 
 UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
-  // A member without a valid file lets root grant a declared role to another user.
+  // Root can grant a declared role to another user through a member that has no valid users file.
   std::set<std::string_view> shared_roles;
   for (const auto& [name, user] : state.users) {
     for (const std::string& role : user.roles) {

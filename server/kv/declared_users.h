@@ -1,7 +1,8 @@
-// The users of --auth-users-file in the replicated state, and the command DECLARE_USERS.
+// Declared users are the ones listed in --auth-users-file. The leader compares that file with the
+// replicated state, and proposes the differences as a single DECLARE_USERS command.
 //
-// The user NAME has the role kvd:declared:NAME. That role holds the permissions, and marks the user
-// as declared. So the mark needs no field in the state, and survives a backup in etcd's format.
+// A declared user NAME has the role kvd:declared:NAME, which holds the user's permissions and also
+// marks the user as declared. Using a role lets the mark survive a backup in etcd's format.
 #pragma once
 
 #include <cstdint>
@@ -13,14 +14,14 @@
 
 namespace kv {
 
-inline constexpr uint32_t kDeclaredUsersVersion = 3;  // The first machine version with the command.
+inline constexpr uint32_t kDeclaredUsersVersion = 3;  // The cluster version that added it.
 inline constexpr std::string_view kDeclaredRolePrefix = "kvd:declared:";
 
 using kvd::internal::UserDeclaration;
 
 bool IsDeclared(const Users& state, std::string_view user);
 
-// Returns the changes after which `state` has exactly the declared users in `wanted`.
+// Returns the changes needed to make the declared users in `state` match `wanted`.
 UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted);
 inline bool IsEmpty(const UserDeclaration& changes) {
   return changes.users().empty() && changes.removed().empty();

@@ -1,7 +1,7 @@
 // Appends key-values and events to an encoded protobuf message.
 //
-// The result equals that of the generated protobuf classes. But these classes copy each value
-// twice, which would be most of the work for a list or a watch.
+// The output is identical to that of the generated protobuf classes, but avoids their two copies of
+// each value, which would dominate the cost of a large range read or a watch.
 #pragma once
 
 #include <string>
@@ -11,10 +11,10 @@
 
 namespace kv {
 
-// Appends a field `kvs` of an etcdserverpb.RangeResponse.
+// Appends one element of RangeResponse.kvs.
 void AppendKeyValue(std::string& response, std::string_view key, const RecordView& record);
 
-// Appends a field `events` of an etcdserverpb.WatchResponse. `previous` may be null.
+// Appends one element of WatchResponse.events. `previous` may be null.
 void AppendEvent(std::string& response, std::string_view key, const KeyRecord& record,
                  const KeyRecord* previous);
 

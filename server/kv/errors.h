@@ -1,4 +1,4 @@
-// The errors of the state machine, besides those of etcd (proto/etcd/errors.h).
+// State machine errors that are specific to kvd. etcd's errors are in proto/etcd/errors.h.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +11,7 @@
 
 namespace kv {
 
-// A quota has refused the request. The subject is its prefix.
+// Tags the error for a request that exceeds a quota. The tag's subject is the quota's prefix.
 inline constexpr StatusTag kQuotaExceededTag{"kvd/quota-exceeded"};
 
 // The error for a command whose body does not parse as the protobuf message `type`.

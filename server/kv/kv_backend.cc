@@ -23,12 +23,12 @@ namespace {
 
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
-// While clients write, a compaction pauses for kCompactionRest between steps to leave them CPU
-// time. To keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
+// While clients are writing, compaction pauses for kCompactionRest between steps to free up CPU. To
+// keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
 
-// The first call of the result's `hash` computes it, and releases the view.
+// The hash is computed lazily on first use, which also releases the view.
 KvBackend::CheckedState CheckedStateOf(const View& latest) {
   auto compute = [kept = latest]() mutable -> absl::StatusOr<uint32_t> {
     const View view = std::move(kept);
@@ -47,9 +47,9 @@ KvBackend::CheckedState CheckedStateOf(const View& latest) {
 
 // Runs the compactor step by step on other threads, and notifies the callers that wait for it.
 //
-// All members compact at the same time, so a compaction at full speed delays all writes. Therefore
-// it pauses between steps while clients write, unless a caller waits for it. It still deletes
-// history several times as fast as the clients create it.
+// All members compact at the same time, so compacting at full speed would delay every write. The
+// compaction therefore pauses between steps while clients are writing, unless a caller is waiting
+// for it. It still deletes history several times faster than clients create it.
 class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> {
  public:
   explicit Compactions(const KvMachineOptions& options)
@@ -158,7 +158,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     return store_;
   }
 
-  // Reports a failed `status` as damage or as fatal. Ignores it if a snapshot has replaced `used`.
+  // Reports an error as corruption or as fatal, unless a snapshot has since replaced `used`.
   void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
     if (status.ok() || used != store()) return;
     if (ReportCorruption(corruption_.get(), StateCorruption::Kind::kFiles, status)) return;
@@ -189,7 +189,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
 
   Mutex mutex_;
-  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // It is null after Close.
+  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null after Close.
   bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
   bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
   // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
@@ -218,7 +218,7 @@ void KvBackend::Reclaim(Mvcc::Space space) {
 }
 
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
-  // Only a member checks its values, because one bad value must not prevent a restore.
+  // Skip the verification during a restore, which a single corrupt value must not prevent.
   if (options_.corruption && store_.health() == raft::Health::kHealthy)
     RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
   if (store_.health() == raft::Health::kHealthy) return mvcc()->Checkpoint(path);
@@ -271,7 +271,7 @@ absl::StatusOr<KvBackend::CheckedState> KvBackend::StateAt(Index index) const {
 
 void KvBackend::ForgetSources(const Database* confirmed) {
   const std::shared_ptr<Mvcc> used = mvcc();
-  // After an error, the state still counts as a copy, which is safe.
+  // If this fails, the state is still treated as an unconfirmed copy, which is safe.
   if (&used->database() == confirmed) used->SetLocalMetadata(kSourcesRow, "").IgnoreError();
 }
 
@@ -285,7 +285,7 @@ void KvBackend::CountChanges(size_t changes) { compactions_->CountChanges(change
 void KvBackend::StartCompaction() { compactions_->Start(); }
 
 void KvBackend::KeepCheckedState() {
-  if (!options_.corruption) return;  // A restore compares nothing.
+  if (!options_.corruption) return;  // There are no state checks during a restore.
   const CheckedState checked = CheckedStateOf(store_.Latest());
   options_.work([checked] { checked.hash().IgnoreError(); });
   const MutexLock lock(mutex_);

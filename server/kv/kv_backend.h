@@ -1,12 +1,12 @@
-// KvBackend maintains the database files below the state machine: it deletes compacted history,
-// reclaims and purges disk space, sizes the caches, and produces snapshots and hashes.
+// KvBackend maintains the state machine's database files: it deletes compacted history, reclaims
+// disk space, sizes the caches, and produces snapshots and hashes.
 //
-// All of this is local to one member. It never changes the keys or any other replicated state, so
-// it needs no log entry and may run while entries are applied. Functions that copy or hash data
-// wait for the disk, possibly for a long time.
+// These operations are local to one member and never change replicated state, so they need no log
+// entry and can run while entries are being applied. Functions that copy or hash data may block on
+// disk I/O for a long time.
 //
-// A KvMachine owns the backend, and points it to the new database when it installs a snapshot. The
-// backend owns the background compaction, which runs on KvMachineOptions::work. Thread-safe.
+// KvStateMachine owns the backend and switches it to the new database when a snapshot is installed.
+// Background compaction runs on KvStateMachineOptions::work. Thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@ class HashKVResponse;
 
 namespace kv {
 
-// From this machine version on, STATE_CHECK exists, and HashKV covers the history.
+// The cluster version that added STATE_CHECK and made HashKV cover the MVCC history.
 inline constexpr uint32_t kWholeHashVersion = 3;
 
 class KvBackend {
@@ -49,8 +49,8 @@ class KvBackend {
   // Calls `done` once compaction has deleted the history below `revision`, possibly at once.
   using CompactionDone = absl::AnyInvocable<void(absl::Status) &&>;
   void AwaitCompacted(Revision revision, CompactionDone done);
-  // Begins to free disk space if deleted data takes much of it. Call it about once a second.
-  // Returns at once.
+  // Starts freeing disk space in the background if deleted data takes up a large share of it. Call
+  // this about once a second.
   void Reclaim(Mvcc::Space space);
   // See Mvcc::Purge. The caller must hold database() while it uses the pass.
   absl::StatusOr<std::unique_ptr<PurgePass>> Purge() { return mvcc()->Purge(); }
@@ -59,7 +59,8 @@ class KvBackend {
 
   // Snapshots.
 
-  // Checks new large values, and makes a RocksDB checkpoint at `path`. Fails on a damaged state.
+  // Verifies newly written large values, then creates a RocksDB checkpoint at `path`. Fails if the
+  // state is corrupt.
   absl::StatusOr<View> Checkpoint(const std::string& path);
   // Like Checkpoint, but adds the manifest that turns the checkpoint into a snapshot.
   struct Copied {
@@ -68,26 +69,27 @@ class KvBackend {
     uint32_t cluster_version = kInitialClusterVersion;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
-  // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.
+  // Reports an error from reading a checkpoint. On DataLoss, verifies the live files as well.
   void CheckSourceFiles(const absl::Status& error) const { mvcc()->CheckSourceFiles(error); }
 
   // Hashes, for comparing the members.
 
-  // Computes a hash of the keys at `revision`; 0 means the current one. See kWholeHashVersion.
+  // Hashes the keys as of `revision`, or the current revision if it is 0. See kFullHashVersion.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(
       Revision revision, KvStore::ShouldContinue should_continue = {}) const;
-  // What members can compare only at one log index, because it has no history.
+  // The state that has no MVCC history, and so can only be compared at the same log index.
   struct CheckedState {
     Index index = 0;
     Revision revision = 0;
     Revision compacted = 0;
-    // Returns the hash of these revisions, the leases with their keys, the users and the quotas. It
-    // may wait for the disk.
+    // Hashes the two revisions above, the leases and their keys, the users and the quotas. May
+    // block on disk I/O.
     std::function<absl::StatusOr<uint32_t>()> hash = [] { return 0U; };
   };
-  // Fails unless `index` is that of the last applied entry or STATE_CHECK command.
+  // Returns the state at `index`, which must be the last applied entry or the last STATE_CHECK.
   absl::StatusOr<CheckedState> StateAt(Index index) const;
-  // Clears kSourcesRow, unless a snapshot has replaced the database `confirmed`.
+  // Forgets which members this state was copied from (kSourcesRow), once a state check has
+  // confirmed it. Does nothing if a snapshot has replaced the database `confirmed` in the meantime.
   void ForgetSources(const Database* confirmed);
   // The log index at which the members were last found to differ, or 0. Reads the disk.
   Index LastMismatch() const;
@@ -103,11 +105,11 @@ class KvBackend {
   std::shared_ptr<Mvcc> mvcc() const { return store_.mutable_mvcc(); }
   absl::StatusOr<Copied> AddManifest(const View& view, const std::string& path);
 
-  // The apply loop calls the next four functions.
-  void CountChanges(size_t changes);  // The rate of key changes sets the pace of a compaction.
+  // Called only on the apply loop.
+  void CountChanges(size_t changes);  // Compaction is paced by the rate of key changes.
   void StartCompaction();
   void KeepCheckedState();                    // Keeps the current state for StateAt.
-  void SwitchTo(std::shared_ptr<Mvcc> next);  // Call it right before a snapshot replaces the state.
+  void SwitchTo(std::shared_ptr<Mvcc> next);  // Call just before installing a snapshot.
 
   const KvMachineOptions& options_;
   const KvStore& store_;

@@ -23,9 +23,9 @@
 namespace kv {
 namespace {
 
-// The number of commands whose keys are prefetched together. They must fit the processor's cache.
+// The number of commands whose keys are prefetched together, small enough to fit in the CPU cache.
 constexpr size_t kPrefetchedCommands = 64;
-// Up to this Batch::cost, a batch has too few keys to slow down any command (BeginsBatch).
+// Up to this Batch::cost, a batch is too small to slow down a transaction (see NeedsNewBatch).
 constexpr uint64_t kSmallBatchCost = uint64_t{64} << 10;
 
 // Adds a value to the digest. The digest covers every applied entry and the revision after it, so
@@ -91,7 +91,7 @@ absl::Status CheckBlank(const KvMachineOptions& options) {
 }
 
 // Returns an error if the command is malformed or needs a version above `cluster_version`. The
-// cluster version comes from the log, so all members refuse the same commands.
+// cluster version comes from the log, so all members reject the same commands.
 absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t cluster_version) {
   if (!command) {
     return InvalidArgument("malformed command: it cannot be decoded; nothing was changed");
@@ -105,8 +105,8 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
   return absl::OkStatus();
 }
 
-// Whether the entry is a transaction that may have many ranges. Each of them passes the keys that
-// its batch has changed so far, so it must be the first of a batch.
+// Whether the entry is a transaction that may have many ranges. Each range has to scan the keys
+// that the batch has changed so far, so such a transaction should start a new batch.
 bool BeginsBatch(const Entry& entry) {
   constexpr size_t kFieldsMax = 128;
   if (entry.kind != EntryKind::kCommand) return false;
@@ -131,7 +131,7 @@ void PrefetchKeys(const Batch& batch, std::span<const Committed> run) {
 // Describes the batch for the listener, which may be null.
 AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Batch& batch) {
   AppliedRevisions revisions{.before = before, .after = batch.revision(), .events = {}};
-  // The listener reads a large deletion from the history, because it has no room for the events.
+  // The events of a large deletion take too much memory, so the listener reads the history instead.
   if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents() &&
       std::cmp_less_equal(batch.changes(), kCommandKeysMax)) {
     absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
@@ -310,7 +310,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   replies.reserve(run.size());
   std::vector<AppliedEntry> recorded;
 
-  // The commit counts for the last entry, because an expensive entry ends its batch.
+  // Attribute the time of the commit to the last entry, since an expensive entry ends its batch.
   const absl::Cleanup idle = [this] { store_.applying_.store(0, std::memory_order_relaxed); };
 
   // Limit the batch by cost, not by the number or size of commands, because a short command can
@@ -329,7 +329,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     store_.applying_.store(entry.index, std::memory_order_relaxed);
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {
-      // Entry i failed. Drop the batch and reapply entries [0, i), which may be acknowledged.
+      // Entry i failed. Discard the batch and reapply entries [0, i), which did succeed.
       UndoPending(users_before, tokens_before);
       if (i > 0) return Apply(run.first(i));
       Require(batch.status());
@@ -355,7 +355,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   // serializable reads would use the old permission until the log is replayed.
   const bool revokes_permissions =
       pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
-  // A new machine version is flushed too, because the next release may not support the old one.
+  // Also flush a new cluster version, because the next release may not support the old one.
   if (revokes_permissions || pending_.cluster_version != version_before) Require(map->Flush());
   if (changes_metadata) store_.PublishMetadata(pending_);
   if (applied.index == check_index_) backend_.KeepCheckedState();
@@ -442,7 +442,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   auto users = std::make_shared<Users>(*pending_.users);
   RETURN_IF_ERROR(ChangeUsers(*users, command));
   std::string row = Encode(*users);
-  // Refuse a client's command that grows the row beyond the limit. kvd's own must not fail.
+  // Reject a client command that grows the row beyond the limit. Internal commands must not fail.
   if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
     return ResourceExhausted("users and roles may take {} bytes together; delete some of them",
                              kUsersBytesMax);
@@ -470,8 +470,8 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
   RETURN_IF_ERROR(CheckFormat(command, options_.max_cluster_version));
-  // Only the leader may propose these two: CLUSTER_VERSION stops outdated members, and
-  // DECLARE_USERS needs the consent of a quorum.
+  // These two commands can't be forwarded to the leader, which must propose them itself:
+  // CLUSTER_VERSION stops outdated members, and DECLARE_USERS needs the consent of a quorum.
   const bool of_leader = command->kind == kvd::internal::CLUSTER_VERSION ||
                          command->kind == kvd::internal::DECLARE_USERS;
   const std::optional<CommandTraits> traits = TraitsOf(command->kind);
@@ -548,7 +548,7 @@ absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   options.on_leases = nullptr;
   options.corruption = nullptr;
   RETURN_IF_ERROR(CreateDirectory(options.env, options.data_dir));
-  // Keep bad values, because only a cluster with a leader can delete them.
+  // Tolerate corrupt values, because they can only be deleted once the cluster has a leader again.
   const std::string base_path = path + ".base";
   const bool usable = health() == raft::Health::kHealthy || options_.corruption->only_bad_values();
   ASSIGN_OR_RETURN(const View view,
@@ -594,7 +594,7 @@ absl::Status KvMachine::InstallSnapshot(const Snapshot& snapshot) {
   // Closing the old database deletes its files, so keep it open until KeepOlderIn has run.
   const std::shared_ptr<Mvcc> replaced = store_.Replace(std::move(next), std::move(metadata));
   if (health() != raft::Health::kHealthy) {
-    // The damaged files are kept only for diagnosis. If the move fails, they are removed later.
+    // The corrupt files are kept only for diagnosis. If the move fails, they are removed later.
     directory_.KeepOlderIn(options_.corrupt_dir).IgnoreError();
     options_.corruption->OnReplaced();
   }

@@ -1,15 +1,15 @@
-// KvMachine is the key-value state machine that the Replica drives: it applies committed log
+// KvStateMachine is the key-value state machine that the Replica drives: it applies committed log
 // entries and installs snapshots. It is the only class that can change the replicated state, so
-// only code that runs or restores a member holds one. Everything else gets one of the two parts
-// that it owns:
+// only code that runs or restores a member holds one. Other code uses one of its two parts:
 //
 //   KvStore    reads the applied state
 //   KvBackend  maintains the database files: compaction, disk space, snapshots and hashes
 //
-// Applying is deterministic, and each batch is atomic together with its applied position. A batch
-// is not durable before the next Flush, so a member replays the rest of its log after a crash.
+// Applying is deterministic, and each batch is written atomically with its applied position. A
+// batch only becomes durable at the next Flush, so after a crash the member replays the log from
+// there.
 //
-// Only the apply loop may call Apply, DryRun and Adopt. All other functions are thread-safe.
+// Only the apply loop may call Apply, DryRun and InstallSnapshot. The rest is thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -41,21 +41,21 @@ class KvMachine final : public StateMachine {
   // Returns AlreadyExists if data_dir already has a state.
   static absl::Status Create(const KvMachineOptions& options, Position at,
                              const raft::Members& members);
-  // CreateFromSnapshot is like Create, but copies the data of a verified snapshot.
+  // CreateFromSnapshot is like Create, but restores the data from a verified snapshot.
   struct Origin {
     uint64_t revision_bump = 0;
     bool mark_compacted = false;
-    // These bytes are appended to the snapshot's Ancestors(). An empty string clears the ancestors.
+    // Appended to the snapshot's KvStore::Ancestors(). An empty string clears the ancestors.
     std::string ancestors = {};
-    // Names the direct source. The snapshot supplies the earlier ones, and `last_write_ms`.
+    // Describes this restore. Earlier restores and `last_write_ms` are taken from the snapshot.
     RestoreRecord record = {};
   };
   static absl::Status CreateFromSnapshot(const KvMachineOptions& options, Position at,
                                          const raft::Members& members, const Snapshot& snapshot,
                                          const Origin& origin);
   static absl::StatusOr<std::unique_ptr<KvMachine>> Open(KvMachineOptions options);
-  // Returns an empty machine that applies nothing, for a member whose database cannot be opened.
-  // The member can then still use its log and receive a snapshot, but must not serve clients.
+  // Returns an empty state machine that applies nothing, for a member whose database cannot be
+  // opened. The member can still use its log and receive a snapshot, but must not serve clients.
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenPlaceholder(KvMachineOptions options,
                                                                     Position at,
                                                                     const raft::Members& members,
@@ -64,13 +64,13 @@ class KvMachine final : public StateMachine {
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenSnapshot(KvMachineOptions options,
                                                                  const Snapshot& snapshot);
 
-  // Both parts live as long as the machine.
+  // Both parts live as long as the state machine.
   KvStore& store() { return store_; }
   const KvStore& store() const { return store_; }
   KvBackend& backend() { return backend_; }
   const KvMachineOptions& options() const { return options_; }
 
-  // StateMachine documents these functions.
+  // StateMachine implementation.
   std::vector<Reply> Apply(std::span<const Committed> run) override;
   absl::Status DryRun(std::string_view command) override;
   absl::Status CheckCommand(std::string_view command) const override;
@@ -85,9 +85,8 @@ class KvMachine final : public StateMachine {
   uint64_t data_bytes() const override { return store_.data_bytes(); }
   raft::Members members() const override { return store_.members(); }
 
-  // Like KvBackend::Copy, but applies `entries` to the copy only. They must start right after
-  // applied(). Uses the temporary directories `path`.base and `path`.state. It also copies bad
-  // values.
+  // Like KvBackend::Copy, but also applies `entries`, which must start right after applied(), to
+  // the copy. Tolerates corrupt large values. Uses `path`.base and `path`.state as scratch space.
   absl::StatusOr<KvBackend::Copied> CopyWith(std::span<const EntryPtr> entries,
                                              const std::string& path);
 
@@ -95,9 +94,9 @@ class KvMachine final : public StateMachine {
   KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> map,
             StateMetadata metadata);
   std::shared_ptr<Mvcc> mvcc() const { return store_.mutable_mvcc(); }
-  // Returns status.ok(). An error from damage stalls the machine; any other exits the process.
+  // Returns status.ok(). Corruption stalls the state machine; any other error exits the process.
   bool Require(const absl::Status& status);
-  // Turns an error from the map `used` into DataLoss if that map is damaged or was replaced.
+  // Converts an error from `used` to DataLoss if that database is corrupt or has been replaced.
   absl::Status Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   // Rolls back pending_ after a failed batch. Pass the values from before that batch.
   void UndoPending(std::shared_ptr<const Users> users, std::shared_ptr<const TokenEnds> token_ends);

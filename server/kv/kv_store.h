@@ -1,14 +1,14 @@
 // KvStore is the read side of the state machine: the keys, leases, users and cluster metadata as of
-// the last applied log entry. Services, watches, limits and the monitor read through it. Nothing in
-// its public interface changes the data, so they must propose a command to the Replica for that.
+// the last applied log entry. Services, watches, limits and the monitor all read through it. Its
+// public interface is read-only; to change data, propose a command to the Replica.
 //
 // Each read is consistent at one revision and never waits for a disk write, but two calls may see
 // different revisions. A read is linearizable if the caller has first waited for a read index
 // (Replica::Read). Responses are etcdserverpb messages whose header contains only the revision;
 // server/api/services adds the rest.
 //
-// A KvMachine owns the store and publishes each applied batch or installed snapshot to it. The
-// store itself stays the same object. All functions are thread-safe unless stated otherwise.
+// KvStateMachine owns the store and publishes each applied batch or installed snapshot to it, so
+// references to the store stay valid. All functions are thread-safe unless stated otherwise.
 #pragma once
 
 #include <atomic>
@@ -34,7 +34,7 @@
 
 namespace kv {
 
-// A log entry, and the state after it.
+// A log entry and a summary of the state after it was applied.
 struct AppliedEntry {
   const Entry* entry = nullptr;
   Revision revision = 0;
@@ -53,7 +53,7 @@ class KvStore {
                                                     uint64_t bytes_max = kResponseBytesMax,
                                                     ShouldContinue should_continue = {},
                                                     View::Meter meter = {}) const;
-  // Answers a request for one key from memory, or returns nothing. Never waits for the disk.
+  // Serves a single-key read from memory without blocking, or returns nullopt if that's impossible.
   std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // Returns the response of Range in pages with about `page_bytes` of key-values each.
@@ -70,11 +70,11 @@ class KvStore {
 
   // Authentication and quotas.
 
-  // Returns the users and roles. Their changes are visible before any later change of a key. So a
+  // Returns the users and roles. A change to them becomes visible before any later key change, so a
   // reader that checks permissions after reading never returns data written after a revocation.
   std::shared_ptr<const Users> users() const;
   std::shared_ptr<const TokenEnds> token_ends() const;
-  // Returns permissions that also check the keys of leases. These checks read from the disk.
+  // Returns Permissions that can also check the keys attached to a lease, which reads from disk.
   Permissions PermissionsWithLeases(const Principal& principal) const;
   std::shared_ptr<const Quotas> quotas() const { return mvcc()->quotas(); }  // Null if none is set.
 
@@ -94,7 +94,7 @@ class KvStore {
   Position applied() const { return applied_state().applied; }
   // The index of the entry that is being applied right now, or 0.
   Index applying() const { return applying_.load(std::memory_order_relaxed); }
-  // The size of the data that counts for the quota.
+  // The data size that counts toward the storage quota.
   uint64_t data_bytes() const { return mvcc()->data_bytes(); }
   raft::Health health() const;
   // Returns false if the state is a placeholder or has diverged, and so must not answer clients.
@@ -105,8 +105,8 @@ class KvStore {
   // Sets the listener for applied revisions; null removes it. A batch in progress may still
   // notify the previous listener.
   void SetApplyListener(std::shared_ptr<ApplyListener> listener);
-  // `record` gets the entries of each batch on the apply loop, before their result is readable.
-  // Not thread-safe: call this before the first entry is applied.
+  // `record` is called on the apply loop with each batch's entries, before readers can see their
+  // effects. Not thread-safe: set it before the first entry is applied.
   using Recorder = std::function<void(const AppliedState& before, std::span<const AppliedEntry>)>;
   void SetRecorder(Recorder record) { record_ = std::move(record); }
 

@@ -17,17 +17,17 @@ namespace {
 using Changes = std::vector<LeaseChange>;
 using Kind = LeaseChange::Kind;
 
-// The memory overhead that End charges to its budget per deleted key, besides key and value.
+// The per-key overhead that DeleteLease charges to its budget, on top of the key and value.
 constexpr uint64_t kEndedKeyBytes = 1024;
-// From kWorkLimitsVersion on, the memory is at most this multiple of the budget.
+// From kWorkLimitsVersion on, a deletion uses at most this multiple of its budget in memory.
 constexpr uint64_t kMemoryPerEndedByte = 4;
-// The first machine version in which leases have owners.
+// The cluster version that added lease owners.
 constexpr uint32_t kLeaseOwnerVersion = 2;
 
-// Deletes a lease and its keys in one revision, and subtracts their bytes from `budget`. If the
-// budget runs out, returns false and keeps the lease with its other keys. `lease` is its new state.
+// Deletes a lease and its keys in one revision, and subtracts their size from `budget`. If the
+// budget runs out, keeps the lease with its remaining keys, updates `lease` and returns false.
 bool End(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
-  // Asks for one key more than `budget` can allow, to see whether keys remain.
+  // Fetch one more key than `budget` allows, to find out whether any keys remain.
   for (const std::string& key :
        batch.AttachedKeys(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
     if (budget == 0) {

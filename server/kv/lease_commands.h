@@ -1,4 +1,4 @@
-// Lease commands of the log: grant, revoke, expire, checkpoint.
+// Applies the lease commands: grant, revoke, expire and checkpoint.
 //
 // The state machine has no clock. It stores the granted TTL and the time left at the latest
 // checkpoint. The leader decides when a lease has expired (lessor.h). A revoke or expiry deletes
@@ -18,40 +18,41 @@
 
 namespace kv {
 
-// The most bytes that one expiry or revoke command deletes, counting key + value + 1 KiB per key.
-// A long key counts more. This bounds the memory that every member needs to apply it. Larger
-// deletions take several revisions: the leader proposes LEASE_EXPIRE until all keys are gone, and
+// The most bytes that one expire or revoke command deletes, counting key + value + 1 KiB per key
+// (more for long keys). This bounds the memory needed to apply the command. A larger lease is
+// deleted over several revisions: the leader proposes LEASE_EXPIRE until all keys are gone, and
 // LEASE_REVOKE fails with LeaseHasMoreError and is retried.
 inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
-// From this machine version on, the first of those commands ends the lease for good (Lease::ended).
-// Earlier versions leave it one second to live, during which a new leader accepts renewals.
+// From this cluster version on, the first of those commands marks the lease as Lease::ended. It can
+// then no longer be renewed, listed, attached to keys or granted again, and any leader will finish
+// deleting it. Earlier versions leave it a TTL of one second, so a new leader may still renew it.
 inline constexpr uint32_t kEndedLeaseVersion = 4;
 
 // The effect of a command on a lease, for the leader's Lessor.
 struct LeaseChange {
-  // After kPartlyRevoked, which an expiry reports too, the lease still has some of its keys.
+  // kPartlyRevoked means that a revoke or an expiry has deleted only some of the lease's keys.
   enum class Kind : uint8_t { kGranted, kPartlyRevoked, kRevoked, kExpired, kCheckpointed };
   Kind kind = Kind::kGranted;
   Lease lease;  // The new state, or the last one if the lease is gone.
 };
 
-// The user for whom a command grants a lease.
+// The user who will own a newly granted lease.
 struct LeaseOwner {
   std::string name = {};  // The value for Lease::owner.
-  bool limited = false;   // CheckLeaseShare applies, because the user lacks the role root.
+  bool limited = false;   // True for non-root users, to whom CheckLeaseShare applies.
 };
 LeaseOwner LeaseOwnerOf(const CommandView& command, const Users& users, uint32_t cluster_version);
 
-// Users without the role root share this many leases. The rest of kLeasesMax is reserved for root.
+// All non-root users together can own this many leases. The rest of kLeasesMax is for root.
 inline constexpr int64_t kSharedLeases = 1'000'000;
 // Returns RESOURCE_EXHAUSTED if `user`, who owns `owned` of the cluster's `total` leases, may not
-// get another. A user's share is half of what the others leave of kSharedLeases. So one large
-// application needs no setting, and leaves room for the next.
-// A change of this rule needs a new machine version.
+// have another. A user may own half of the kSharedLeases that other users haven't taken, so a large
+// application works without configuration and still leaves room for the next one. Changing this
+// rule requires a new cluster version.
 absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total);
 
-// Applies a LEASE_ command to the batch. It may take several revisions. Appends its effects to
-// `changes`. `at` is the position of the log entry.
+// Applies a LEASE_* command to the batch, possibly creating several revisions, and appends its
+// effects to `changes`. `at` is the position of the log entry.
 Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
                      uint32_t cluster_version, const LeaseOwner& owner,
                      std::vector<LeaseChange>& changes);

@@ -19,17 +19,16 @@ namespace {
 
 constexpr char kLeaseCall[] = "lease";
 
-// The interval of checks for expired leases and for a change of leadership. A lease expires late by
-// up to this time.
+// How often to check for expired leases and leadership changes. A lease can expire this much late.
 constexpr absl::Duration kTickInterval = absl::Milliseconds(100);
 constexpr absl::Duration kRetryInterval = absl::Milliseconds(50);
 constexpr absl::Duration kConfirmTimeout = absl::Seconds(5);
 constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
-// A renewal waits so long for the entry that clears a checkpoint. The log may be full.
+// How long a renewal waits to commit the entry that clears a checkpoint, in case the log is full.
 constexpr absl::Duration kClearTimeout = absl::Seconds(1);
-// The delay before an expiry is proposed again after an alarm has refused it.
+// The delay before retrying an expiry that an alarm has blocked.
 constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
-// These limits keep a mass expiry from crowding out the writes of clients.
+// These limits keep a mass expiry from crowding out client writes.
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
@@ -197,7 +196,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
   for (const LeaseChange& change : changes) {
     switch (change.kind) {
       case LeaseChange::Kind::kGranted:
-        // The grant of an earlier leader may have a checkpoint already.
+        // A lease granted under an earlier leader may already have a checkpoint.
         if (const std::optional<Lease> lease = store_.mvcc()->FindLease(change.lease.id)) {
           lessor_.Granted(WithNewestCheckpoint(*lease), Now());
         }
@@ -208,7 +207,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
       case LeaseChange::Kind::kRevoked:
         lessor_.Ended(change.lease.id);
         break;
-      case LeaseChange::Kind::kPartlyRevoked:  // The member that revokes it may die now.
+      case LeaseChange::Kind::kPartlyRevoked:  // The revoking member may crash midway.
         lessor_.ExpireNow(change.lease, Now());
         break;
       case LeaseChange::Kind::kCheckpointed:
@@ -261,7 +260,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   --expiring_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-    for (const Lease& lease : leases) {  // The machine may have refused a predicted grant.
+    for (const Lease& lease : leases) {  // A predicted grant may have been rejected.
       if (!store_.mvcc()->FindLease(lease.id)) lessor_.Ended(lease.id);
     }
     lessor_.Retry(leases, Now());  // Requeue leases with too many keys for one command.
@@ -283,8 +282,8 @@ void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
   ScheduleTick();
 }
 
-// Proposes one checkpoint command at a time. A failure needs no retry, because more will follow.
-// It must use Commit like AnswerRenewal, or a renewal could overtake the checkpoint that it clears.
+// Proposes one checkpoint command at a time. Failures aren't retried, since more will follow. Uses
+// Commit, as AnswerRenewal does, so that a renewal can't overtake the checkpoint that it clears.
 void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
@@ -386,9 +385,9 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
   request.completion.Answer(std::move(answer));
 }
 
-// Cuts the request off at the first lease that its client may no longer renew. The member that took
-// the request may be stuck with old users, or may have held the request during a partition. This
-// reads the keys of leases from the disk, but only if the users have changed since its check.
+// Truncates the request at the first lease that the client may no longer renew. This is needed
+// because the receiving member may have stale users, or may have held the request during a
+// partition. Reads lease keys from disk, but only if the users have changed since that check.
 void LeaseManager::DropForbidden(Request& request) const {
   const std::optional<LeaseClient>& client = request.client;
   if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) return;
@@ -402,15 +401,15 @@ void LeaseManager::DropForbidden(Request& request) const {
   ids.erase(std::ranges::find_if(ids, is_forbidden), ids.end());
 }
 
-// Returns whether each lease exists after all committed entries, and adds it to the lessor if so.
-// The result ends before the first lease for which only the state machine can tell.
+// Returns whether each lease exists once all committed entries are applied, and adds those that do
+// to the lessor. The result stops short at the first lease whose state can't be predicted.
 std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
   unapplied_.DropThrough(store_.applied().index);
   std::vector<bool> living;
   for (const int64_t id : ids) {
     const auto [lease, granted, ended, known] =
         unapplied_.Predict(id, store_.mvcc()->FindLease(id));
-    // These alarms make the machine refuse the change.
+    // An alarm may cause the state machine to reject the predicted change.
     if (granted && !store_.maintenance()->alarms().empty()) break;
     if (ended && HasAlarm(*store_.maintenance(), etcdserverpb::CORRUPT)) break;
     if (!known) break;
@@ -444,7 +443,7 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& livin
   auto committed = [this, term = term_, answer = std::move(answer), clearing = std::move(clearing),
                     request = std::move(request)](const ProposalResult& result) mutable {
     loop_->AssertCurrent();
-    // The machine ignores checkpoints from another term.
+    // The state machine ignores checkpoints from another term.
     if (!LeadsIn(term)) return RetryLater(std::move(request));
     for (const auto& [position, renewal] : clearing) {
       if (result.error == ReplicaError::kNone) {

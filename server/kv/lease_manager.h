@@ -1,12 +1,13 @@
-// Renews and expires leases. Every member has a LeaseManager, but only the leader's has work to do.
+// LeaseManager renews and expires leases. Every member has one, but followers only forward requests
+// to the leader, and retry them after a failover.
 //
-// When this member becomes leader, the manager first confirms the leadership. Then it starts the
-// deadlines of all leases in its Lessor, and proposes commands that delete expired leases. It
-// answers clients' requests on the leader, and forwards them to the leader elsewhere. Neither
-// step waits for the apply loop (unapplied_leases.h).
+// A new leader first confirms its leadership with a quorum, then starts the deadlines of all leases
+// in its Lessor, and from then on proposes LEASE_EXPIRE for those that run out. Renewals are
+// confirmed like linearizable reads, so a deposed leader can't renew anything. Neither step waits
+// for the apply loop (unapplied_leases.h).
 //
-// Public functions may be called from any thread and never block. Every `done` is called exactly
-// once; after Close with the error kStopped.
+// Public functions are thread-safe and never block. Every `done` callback is called exactly once,
+// with the error kStopped if the manager has been closed.
 #pragma once
 
 #include <atomic>
@@ -33,7 +34,7 @@
 
 namespace kv {
 
-// The answer to a client's request about leases.
+// The result of Renew or TimeLeft.
 struct LeaseAnswer {
   ReplicaError error = ReplicaError::kNone;
   // The TTL or time left of the first N requested leases; nullopt if a lease does not exist. N >= 1
@@ -41,19 +42,20 @@ struct LeaseAnswer {
   std::vector<std::optional<int64_t>> seconds = {};
 };
 
-// The client that renews leases, as the member that it called has checked it.
+// The client that is renewing leases, as authorized by the member that received its request.
 struct LeaseClient {
   Principal principal;
-  // RevisionEnforcedBy the users of that check. A leader with newer users repeats the check.
+  // RevisionEnforcedBy(users) at the time of that check. A leader with newer users checks again.
   uint64_t users_revision = 0;
 };
 
-// AuthEnable doesn't raise Users::revision, so users that are not enforced count as one older.
+// Returns an auth revision that also increases when authentication is enabled. AuthEnable doesn't
+// change Users::revision, so this subtracts one while authentication is disabled.
 inline uint64_t RevisionEnforcedBy(const Users& users) {
   return users.enabled ? users.revision : users.revision - 1;
 }
 
-// Callbacks for metrics, called on loops. Empty ones are skipped.
+// Optional metrics callbacks. They run on event loops, so they must not block.
 struct LeaseMetrics {
   std::function<void(int64_t ttl)> granted;  // A grant was applied on this member.
   std::function<void()> revoked;             // An expiry or revocation was applied on this member.
@@ -82,10 +84,10 @@ class LeaseManager {
   // Starts or stops tracking lease deadlines. The replica calls it when the leadership changes.
   void OnLeadership();
 
-  // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
-  // its leadership, once for all of them. `ids` must not be empty. If a checkpoint cannot be
-  // cleared in time, `seconds` is only what a new leader would give. Fails with kNotAccepted if
-  // the leader has newer users, under which `client` may no longer renew the first lease.
+  // Renews the leases in `ids`, which must not be empty, and returns their TTLs. The whole batch
+  // needs one leadership confirmation and at most one log entry. If a lease's checkpoint can't be
+  // cleared in time, the TTL returned is the shorter one that a new leader would honor. Fails with
+  // kNotAccepted if `client` has since lost the permission to renew the first lease.
   void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
              std::optional<LeaseClient> client = {});
   // Like Renew, but only returns the remaining times.
@@ -139,7 +141,7 @@ class LeaseManager {
   Replica& replica_;
   const LeaseMetrics metrics_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  // Counts the unanswered requests, which may outlive the manager.
+  // The number of pending requests. Shared because requests may outlive the manager.
   const std::shared_ptr<std::atomic<size_t>> requests_ = std::make_shared<std::atomic<size_t>>(0);
 
   // True while this member is the leader. OnLeases passes changes to the loop only then.
@@ -148,9 +150,9 @@ class LeaseManager {
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);
   UnappliedLeases unapplied_ ABSL_GUARDED_BY(*loop_);
   uint64_t term_ ABSL_GUARDED_BY(*loop_) = 0;         // The term in which this member leads, or 0.
-  bool established_ ABSL_GUARDED_BY(*loop_) = false;  // Whether the lessor has all leases.
+  bool established_ ABSL_GUARDED_BY(*loop_) = false;  // Whether lessor_ has loaded the leases.
   bool tick_scheduled_ ABSL_GUARDED_BY(*loop_) = false;
-  size_t expiring_ ABSL_GUARDED_BY(*loop_) = 0;  // Expiry commands that are not answered yet.
+  size_t expiring_ ABSL_GUARDED_BY(*loop_) = 0;  // LEASE_EXPIRE proposals in flight.
   bool checkpointing_ ABSL_GUARDED_BY(*loop_) = false;
 
   const std::unique_ptr<Loop> loop_;

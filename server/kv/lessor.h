@@ -1,15 +1,16 @@
-// The deadlines of all leases, on the leader. Does not read a clock; callers pass the time.
+// Lessor tracks lease deadlines on the leader. It never reads a clock; callers pass in the time.
 //
-// Only the leader has deadlines. The log contains the granted TTL and, for long leases, the time
-// left at the latest checkpoint. A new leader gives every lease that time plus an election timeout.
-// So a change of leader never expires a lease early, and long leases do not restart from their full
-// TTL each time.
+// Deadlines are not replicated. The log holds only the granted TTL and, for a lease that hasn't
+// been renewed for a while, a checkpoint of its remaining time. A new leader gives every lease that
+// time plus an election timeout, so a failover neither expires a lease early nor resets a long
+// lease to its full TTL.
 //
-// The leader waits TTL * 1.005, so a lease never expires early if the clock drift between leader
-// and client is at most 0.5 % (server/README.md, "Leases"). With more drift, a lease that is not
-// renewed expires early by the excess. Data, and leases renewed in time, do not depend on clocks.
+// The leader waits 0.5% longer than the TTL to allow for clock drift between itself and the client.
+// Quartz clocks differ by less than 0.02% and ntpd slews by at most 0.05%, but chrony can slew by
+// 8% unless `maxslewrate` is lowered. With excess drift, an unrenewed lease expires early, so two
+// lock holders may overlap. Data, and leases that are renewed in time, don't depend on clocks.
 //
-// Times are those of Runtime::Uptime. Not thread-safe; LeaseManager owns it.
+// All times are Runtime::Uptime values. Not thread-safe; owned by LeaseManager.
 #pragma once
 
 #include <cstddef>
@@ -25,7 +26,7 @@
 
 namespace kv {
 
-// Returns `time` plus a margin of 0.5 % for clock drift.
+// Returns `time` plus the 0.5% margin for clock drift.
 absl::Duration Stretched(absl::Duration time);
 // The smallest TTL that is granted, in seconds: 3/2 election timeouts, as in etcd.
 int64_t LeaseTtlMin(absl::Duration election_timeout);
@@ -34,33 +35,33 @@ class Lessor {
  public:
   explicit Lessor(absl::Duration election_timeout) : election_timeout_(election_timeout) {}
 
-  // Loads a new leader's leases. Each gets its checkpointed time left plus an election timeout,
-  // except that those which have ended are due at once.
+  // Loads the leases on a new leader. Each gets its checkpointed time (or full TTL) plus an
+  // election timeout, except that a partly deleted lease (Lease::ended) expires immediately.
   void Begin(const std::vector<Lease>& leases, absl::Duration now);
   void Clear();
   bool empty() const { return leases_.empty(); }
 
-  // These two functions report changes from the log. A newly granted lease has its full TTL.
-  // Granted ignores a grant that it knows already.
+  // These functions report lease changes from the log. Granted starts a lease at its full TTL, and
+  // ignores a grant that it has already seen.
   void Granted(const Lease& lease, absl::Duration now);
   void Ended(int64_t id);
   void ExpireNow(const Lease& lease, absl::Duration now);
 
-  // Renew resets the lease to its full TTL. Returns nothing if the lease is missing or expired. If
+  // Renew resets the lease to its full TTL. Returns nullopt if the lease is missing or expired. If
   // `clears` is set, commit that checkpoint before answering the client. Otherwise a new leader
   // would start from an older checkpoint and expire the lease early.
   struct Renewal {
     int64_t ttl = 0;
-    std::optional<Lease> clears;    // A checkpoint with the full TTL.
-    int64_t ttl_until_cleared = 0;  // The least time that a new leader would give without it.
+    std::optional<Lease> clears;    // The checkpoint that restores the full TTL.
+    int64_t ttl_until_cleared = 0;  // The TTL a new leader would honor without `clears`.
     uint64_t after = 0;             // The value to pass to Cleared.
   };
   std::optional<Renewal> Renew(int64_t id, absl::Duration now);
   // Reports that Renewal::clears is in the log, after all earlier checkpoints of the lease.
   void Cleared(const Lease& lease, uint64_t after);
-  // Returns the seconds that the lease certainly has left, or nothing if it is missing or expired.
+  // Returns a lower bound on the seconds left, or nullopt if the lease is missing or expired.
   std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now) const;
-  // All ids ordered by remaining time, including overdue leases but not those that have ended.
+  // Returns all IDs by remaining time, including overdue leases but not partly deleted ones.
   std::vector<int64_t> InOrder() const;
 
   // Returns up to `max` expired leases, earliest deadline first. They can no longer be renewed. If
@@ -75,10 +76,10 @@ class Lessor {
  private:
   using Times = std::set<std::pair<absl::Duration, int64_t>>;
   struct Entry {
-    Lease lease;  // `remaining` is that of the lowest checkpoint that is not cleared.
-    // The time of expiry, with the clock margin. It is in ends_ unless `taken` is set.
+    Lease lease;  // `remaining` holds the lowest checkpoint that hasn't been cleared.
+    // The deadline, including the drift margin. Listed in deadlines_ unless `taken` is set.
     absl::Duration ends = absl::ZeroDuration();
-    absl::Duration checkpoint = absl::InfiniteDuration();  // It is in checkpoints_ if finite.
+    absl::Duration checkpoint = absl::InfiniteDuration();  // Listed in checkpoints_ if finite.
     bool taken = false;                                    // TakeExpired has returned the lease.
     uint64_t checkpoints = 0;  // Number of checkpoints with less than the full TTL.
     uint64_t cleared = 0;      // How many of `checkpoints` a renewal has overwritten in the log.

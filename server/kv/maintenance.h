@@ -1,5 +1,5 @@
-// Cluster-wide state besides the keys: alarms, the target version of a downgrade, the permit to
-// stop, and whether members require TLS. Only commands of the log change this state.
+// Replicated maintenance state: alarms, the downgrade target, the restart lock, acknowledged log
+// indexes, and whether peers require TLS. It changes only through commands in the log.
 #pragma once
 
 #include <cstdint>
@@ -32,7 +32,7 @@ std::optional<StopPermit> HeldPermit(const MaintenanceState& state);
 // that index, it has lost data.
 Index AcknowledgedIndex(const MaintenanceState& state, MemberId member);
 
-// These functions make a command that raises or clears the alarm.
+// Return a command that raises or clears an alarm.
 std::string RaiseAlarmCommand(int32_t type, MemberId member);
 std::string EndAlarmCommand(int32_t type, MemberId member);
 
@@ -44,12 +44,12 @@ std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);
 
 std::string RequireTlsCommand(uint64_t cluster_id);
 
-// Applies a command of CommandTraits::Part::kMaintenance. Alarms and downgrades get the responses
-// of etcd, with `revision` in the header.
+// Applies a CommandTraits::Part::kMaintenance command. Alarm and downgrade commands return etcd's
+// response messages, with `revision` in the header.
 Reply ChangeMaintenance(MaintenanceState& state, const CommandView& command, Revision revision);
 
-// Fails if an alarm forbids the command. CORRUPT forbids every change of keys. NOSPACE forbids
-// commands that may add data.
+// Fails if an alarm blocks the command. CORRUPT blocks all key changes, and NOSPACE blocks commands
+// that may add data.
 absl::Status CheckAlarms(const MaintenanceState& state, const CommandView& command);
 
 }  // namespace kv

@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-// The least key that a request can name. As a range end it means "no end".
+// The smallest key that a request can name. As a range end, it means unbounded.
 constexpr std::string_view kLeastKey("\0", 1);
 
 }  // namespace
@@ -61,7 +61,8 @@ absl::Status Permissions::CheckRoot() const {
 std::optional<std::string_view> Permissions::FirstDenied(Access access,
                                                          std::string_view from) const {
   if (user_ == nullptr) return from;
-  // The ranges of several roles may adjoin. So cycle through the roles until none advances `from`.
+  // Ranges from different roles may be adjacent, so cycle through the roles until none advances
+  // `from`.
   size_t asked = 0;
   for (auto name = user_->roles.begin(); asked++ < user_->roles.size(); ++name) {
     if (name == user_->roles.end()) name = user_->roles.begin();

@@ -1,7 +1,10 @@
-// The permissions of one principal under one state of the users and roles. The rules and errors are
-// those of etcd. While authentication is disabled, everything is allowed.
+// Permissions decides what one principal may do, given a snapshot of the users and roles. It
+// follows etcd's rules and errors. While authentication is disabled, everything is allowed.
 //
-// The services check permissions before they propose a command. The machine checks again on apply.
+// A request is checked up to three times: the Authenticator checks access to the gRPC method, the
+// service checks the request's keys, and the state machine checks a command again against the users
+// as of its log entry. Reads and watch events are checked after the data has been read, so they
+// never expose anything written after a permission was revoked.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +30,7 @@ class TxnRequest;
 
 namespace kv {
 
-// From this machine version on, the machine refuses each command of a certificate without a user.
+// From this cluster version on, commands are rejected if their certificate names an unknown user.
 inline constexpr uint32_t kUserRequiredVersion = 3;
 
 class Permissions {
@@ -42,12 +45,12 @@ class Permissions {
               FindAttached find_attached = {});
 
   bool unlimited() const { return unlimited_; }
-  // Fails unless the login is valid.
+  // Fails unless the principal's credentials are valid.
   const absl::Status& CheckLogin() const { return login_status_; }
-  // Also fails for a certificate without a user, which is a valid login for health checks.
+  // Also fails if a certificate names an unknown user, which is still enough for health checks.
   absl::Status CheckUser() const;
   absl::Status CheckRoot() const;
-  // Whether the user may see the load, with names of keys and users: root and kObserverRole may.
+  // Whether the user may see load statistics, which name keys and users (root or kObserverRole).
   bool MayObserve() const { return unlimited_ || HasRole(kObserverRole); }
   absl::Status CheckObserver() const { return MayObserve() ? absl::OkStatus() : CheckRoot(); }
   bool HasRole(std::string_view role) const;
@@ -76,7 +79,7 @@ class Permissions {
 
   const std::shared_ptr<const Users> state_;
   const FindAttached find_attached_;
-  const User* user_ = nullptr;  // Null if the login is invalid, or a certificate names no user.
+  const User* user_ = nullptr;  // Null for invalid credentials or an unknown user.
   absl::Status login_status_;
   bool unlimited_ = false;
 };

@@ -1,5 +1,5 @@
-// Decides whether the writes of a request fit their quotas. The state machine has the last word.
-// The member that receives a request asks first, so that a flood stays out of the log.
+// Checks a request's writes against the prefix quotas. The state machine's check is authoritative,
+// but the receiving member checks first to keep a flood of over-quota writes out of the log.
 #pragma once
 
 #include <cstddef>
@@ -15,28 +15,28 @@
 
 namespace kv {
 
-// Puts and deletions of one request. The puts point into that request.
+// The puts and deletions in one request. The puts point into the request.
 struct Writes {
   absl::InlinedVector<PutView, 1> puts = {};
   std::vector<KeyRange> deletions = {};
 };
 
-// What the puts of a request need of one quota, as far as the request itself shows.
+// How much of one quota a request's puts need, estimated without reading the store.
 struct QuotaDemand {
   size_t quota = 0;  // The index in Quotas.
   int64_t puts = 0;
   int64_t bytes = 0;
-  bool keeps_values = false;  // `bytes` lacks the values of puts with ignore_value.
+  bool keeps_values = false;  // True if a put has ignore_value, whose value `bytes` omits.
 };
 using QuotaDemands = absl::InlinedVector<QuotaDemand, 1>;
 QuotaDemands DemandsOf(const Quotas& quotas, const Writes& writes);
 
-// Whether the demand fits the limits of bytes and keys, whichever keys exist.
+// Whether the demand fits the byte and key limits regardless of which keys already exist.
 bool SurelyFits(const Quotas& quotas, const QuotaDemand& demand);
-// Fails with RESOURCE_EXHAUSTED if the puts would pass a limit of bytes or keys. Deletions of
-// single keys make room for as many new keys. Reads from `source` only if SurelyFits is false.
+// Fails with RESOURCE_EXHAUSTED if the puts would exceed a byte or key limit. Each single-key
+// deletion makes room for one new key. Reads from `source` only if SurelyFits is false.
 absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const Writes& writes);
-// Returns RateError if a put is below a prefix with a rate.
+// Returns RateError if any put is under a rate-limited prefix.
 absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes);
 absl::Status RateError(const Quota& quota);
 

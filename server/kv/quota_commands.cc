@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// The leader would undo a client's change of a declared quota within a second.
+// Clients may not change a declared quota, because the leader would revert it within a second.
 absl::Status CheckMayChange(const Quotas::Entry& entry, const CommandView& command) {
   if (!entry.declared || !command.user) return absl::OkStatus();
   return FailedPrecondition("the members' settings declare the quota of {}; change it there",
@@ -41,7 +41,7 @@ absl::Status RemoveQuota(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto request, BodyOf<kvd::v1::QuotaRemoveRequest>(command));
   Quotas& quotas = batch.ChangeQuotas();
   const std::optional<size_t> index = quotas.FindPrefix(request.prefix());
-  // A leader with an old state must not remove a quota that a client has created since.
+  // A leader acting on stale state must not remove a quota that a client has since created.
   if (!index || (!command.user && !quotas[*index].declared)) {
     return NotFound("no quota has the prefix {}; \"kvctl quota list\" shows the prefixes",
                     QuoteForLog(request.prefix()));
@@ -60,7 +60,7 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index stamp
     Quotas::Entry& entry = quotas.MutableEntry(*index);
     if (entry.correction_index != difference.stamp()) continue;
     entry.correction_index =
-        std::max(stamp, entry.correction_index + 1);  // After a restore, the indexes begin again.
+        std::max(stamp, entry.correction_index + 1);  // Log indexes restart after a restore.
     entry.measured = correction.compacted();
     quotas.use(*index).live_bytes += difference.live_bytes();
     quotas.use(*index).history_bytes += difference.history_bytes();

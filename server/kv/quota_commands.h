@@ -14,11 +14,11 @@ class Quota;
 
 namespace kv {
 
-inline constexpr uint32_t kQuotaVersion = 2;  // The first machine version that has quotas.
+inline constexpr uint32_t kQuotaVersion = 2;  // The cluster version that added quotas.
 
 // Fails with INVALID_ARGUMENT if the prefix is empty or too long, or if a limit is negative.
 absl::Status CheckQuota(const Quota& quota);
-// Fails if `quotas` has no quota with this prefix, and cannot take one.
+// Fails if a quota for `prefix` would be new and `quotas` has no room for it.
 absl::Status CheckRoomForQuota(const Quotas& quotas, const std::string& prefix);
 
 kvd::v1::Quota QuotaMessage(const Quota& quota);

@@ -136,7 +136,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
   const auto order = std::bind_front(SortsBefore, std::cref(request));
   std::vector<SortEntry> entries;
   uint64_t bytes = 0;
-  uint64_t charged = 0;  // The most that `bytes` has been.
+  uint64_t charged = 0;  // The high-water mark of `bytes`.
   int64_t passed = 0;
   int64_t matching = 0;
   const auto cost = [](const SortEntry& each) {

@@ -40,9 +40,10 @@ class ReadSource {
   absl::Status Charge(uint64_t bytes) const {  // See View::WithMeter.
     return view_ != nullptr ? view_->Charge(bytes) : absl::OkStatus();
   }
-  // A view has no leases. It returns true, and so leaves this check to the state machine.
+  // Always true for a view, which has no leases and leaves this check to the state machine.
   bool HasLease(int64_t id) const { return batch_ == nullptr || batch_->HasLease(id); }
-  // Returns the status of a read. An error also fails the batch, because other members lack it.
+  // Returns `read`. An error also fails the batch, because it is local to this member and must not
+  // become the command's result.
   absl::Status Require(absl::Status read) const {
     if (batch_ != nullptr) batch_->Require(read);
     return read;
@@ -54,14 +55,13 @@ class ReadSource {
   Revision at_ = 0;  // The revision to read. 0 means the newest, with the current command's writes.
 };
 
-// Whether the request selects keys by their revisions.
+// Whether the request filters keys by create or mod revision.
 bool IsFiltered(const etcdserverpb::RangeRequest& request);
 // Whether the current record of one key is enough to answer the request.
 bool ReadsOneCurrentKey(const etcdserverpb::RangeRequest& request);
 
-// Fills kvs, more and count. If the result is ordered by key and not filtered, the cost depends on
-// the size of the result; otherwise on the size of the range. Fails if the key-values take more
-// than `bytes_max`.
+// Fills in `kvs`, `more` and `count`. The cost is proportional to the result if it is unfiltered
+// and sorted by key, and otherwise to the whole range. Fails if the key-values exceed `bytes_max`.
 absl::Status AnswerRange(const ReadSource& source, const etcdserverpb::RangeRequest& request,
                          uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
@@ -80,9 +80,9 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const etcdserverpb::Ran
 
 void FillKeyValue(std::string_view key, const RecordView& record, mvccpb::KeyValue& kv);
 
-// The pages of one range response, read from one View. Call Next until it returns true. A page ends
-// with the key-value that reaches `page_bytes`. The caller must refuse requests with filters, or
-// with a sort order other than ascending keys.
+// Produces a range response in pages, all from one View. Call Next until it returns true. A page
+// ends with the key-value that reaches `page_bytes`. The caller must reject requests that have
+// filters or a sort order other than ascending keys.
 //
 // With a sort target other than the key, the first call of Next reads and sorts the whole result.
 // It fails if that takes more than `sort_bytes_max`.
@@ -94,12 +94,13 @@ class RangePages {
 
   Revision revision() const { return view_.revision(); }  // All pages have this revision.
 
-  // The memory of the sorted key-values that no page has taken yet.
+  // The memory held by sorted key-values that haven't been returned yet.
   uint64_t sorted_bytes() const { return sorted_bytes_; }
 
-  // Fills an empty message with the next page. Returns true for the last page, which alone has the
-  // fields header (revision only), more and count. Calls must not overlap. If `encoded` is given
-  // and the sort target is the key, the key-values are appended to `encoded` instead (encode.h).
+  // Fills the empty message `page` and returns true if it is the last page. Only the last page has
+  // a header (with just the revision), `more` and `count`. If `encoded` is given and the sort
+  // target is the key, the key-values are appended to it instead (encode.h). Calls must not
+  // overlap.
   absl::StatusOr<bool> Next(etcdserverpb::RangeResponse& page, std::string* encoded = nullptr);
 
  private:

@@ -37,11 +37,11 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     const Quota& quota = (*quotas)[*index];
     const auto rate = static_cast<double>(quota.writes_per_second);
     Bucket& bucket = buckets_[quota.prefix];
-    // A new rate begins with a full bucket. Otherwise a lower one could refuse for a long time.
+    // Refill the bucket when the rate changes, or a lower rate could block writes for a long time.
     const double left = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
     bucket = {rate, rate == bucket.rate ? std::max(left, 0.0) : 0, now};
     due.emplace_back(&bucket, puts);
-    // A full bucket admits a transaction of any size, and then needs longer to fill.
+    // A full bucket admits a transaction of any size, and then takes longer to refill.
     if (bucket.taken == 0 || bucket.taken + puts <= rate) continue;
     if (then == OverRate::kRefuse) return RateError(quota);
     kvd::internal::Command mark;

@@ -1,9 +1,9 @@
-// Limits the puts per second below the prefixes of quotas, before they enter the log.
+// Enforces the put rate limits of prefix quotas before commands enter the log.
 //
-// Each prefix has a token bucket that holds the puts of one second. Every member limits the
-// commands that pass it. So a follower forwards no flood, and the leader limits the sum of all
-// members. The buckets are not replicated: a new leader allows one more burst. Only the raft loop
-// uses it.
+// Each prefix has a token bucket that holds one second's worth of puts. Every member limits the
+// commands that pass through it, so followers don't forward a flood and the leader limits the
+// cluster-wide total. Buckets aren't replicated, so a failover allows one extra burst. Used only on
+// the Raft loop.
 #pragma once
 
 #include <string>
@@ -16,25 +16,25 @@ namespace kv {
 
 class KvStore;
 
-// What happens to a command that is above a rate. kMark is for a transaction whose comparisons
-// choose a deletion: it enters the log with Command.over_rate, because deletions always work.
+// What to do with a command that exceeds a rate limit. kMark is for a transaction that is expected
+// to take a deleting branch: deletions are always allowed, so it is logged with Command.over_rate.
 enum class OverRate : uint8_t { kRefuse, kMark };
 
-// Returns the bytes to append to a command, so that the raft loop need not parse its request. They
-// are empty if no rate applies.
+// Returns a command suffix that lists the puts to charge, so that the Raft loop doesn't have to
+// parse the request. The suffix is empty if no rate limit applies.
 std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate then);
 
 class RateLimiter {
  public:
   explicit RateLimiter(const KvStore* store) : store_(store) {}
 
-  // Takes the tokens for all charges of the command, or for none. `now` is the uptime.
+  // Takes tokens for all of the command's charges, or for none of them. `now` is the uptime.
   absl::Status Admit(std::string& command, absl::Duration now);
 
  private:
   struct Bucket {
     double rate = 0;
-    double taken = 0;  // The tokens that were missing at the time `at`.
+    double taken = 0;  // Tokens used and not yet refilled, as of `at`.
     absl::Duration at;
   };
   const KvStore* store_;

@@ -1,6 +1,6 @@
-// StateCorruption is what a member knows about damage in its current state. Any thread may report a
-// finding. Only the first finding of the worst kind is kept, but an I/O error yields to wrong
-// bytes. Thread-safe.
+// StateCorruption records the corruption found in a member's current state. It keeps the most
+// severe kind and the first cause reported for it, unless a later cause is more conclusive, such as
+// a checksum mismatch after an I/O error. Thread-safe.
 #pragma once
 
 #include <algorithm>
@@ -21,9 +21,9 @@ namespace kv {
 
 class StateCorruption {
  public:
-  enum class Kind : uint8_t {  // A later kind is worse.
+  enum class Kind : uint8_t {  // In order of increasing severity.
     kNone,
-    kRemembered,  // An earlier process found damaged files. The operator may have restored them.
+    kRemembered,  // A previous run found corrupt files, which may since have been restored.
     kFiles,       // Some reads fail.
     kStalled,     // The next entry cannot be applied.
     kLost,        // The state cannot be opened. An empty placeholder stands in for it.
@@ -31,7 +31,7 @@ class StateCorruption {
   };
   struct Finding : DiskErrorReport {
     Kind kind = Kind::kNone;
-    uint64_t repairs = 0;  // How many damaged states this process has replaced.
+    uint64_t repairs = 0;  // How many corrupt states this process has replaced.
   };
 
   // `changed` runs after each change with mutex_ held, so it should do no more than post a task.
@@ -42,7 +42,7 @@ class StateCorruption {
     const MutexLock lock(mutex_);
     return {cause_, kind_, repairs_};
   }
-  // Whether the finding is a large value that fails its checksum, which a deletion removes.
+  // Whether the only problem is a large value with a bad checksum, which deleting its key fixes.
   bool only_bad_values() const {
     const MutexLock lock(mutex_);
     return kind_ <= Kind::kFiles && cause_.type == DiskErrorType::kBadValue;
@@ -59,7 +59,7 @@ class StateCorruption {
     ++repairs_;
     Set(Kind::kNone, {});
   }
-  // Clears a finding whose files are sound again, unless a worse one has come meanwhile.
+  // Clears the finding `text` once its files are intact again, unless a worse one has replaced it.
   void Withdraw(std::string_view text) {
     const MutexLock lock(mutex_);
     if (kind_ <= Kind::kFiles && text == cause_.text) Set(Kind::kNone, {});
@@ -79,9 +79,10 @@ class StateCorruption {
   uint64_t repairs_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-// Reports `error` to `damage` and returns true if data is corrupt or missing, or if the state is
-// already known to be damaged. ResourceExhausted never counts as damage.
-inline bool ReportCorruption(StateCorruption* corruption, StateCorruption::Kind kind, const absl::Status& error) {
+// Reports `error` to `corruption` and returns true if it indicates corrupt or missing data, or if
+// the state is already known to be corrupt. ResourceExhausted never counts as corruption.
+inline bool ReportCorruption(StateCorruption* corruption, StateCorruption::Kind kind,
+                             const absl::Status& error) {
   if (corruption == nullptr || absl::IsResourceExhausted(error)) return false;
   const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
   if (!is_gone && corruption->kind() == StateCorruption::Kind::kNone) return false;

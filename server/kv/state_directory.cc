@@ -20,15 +20,15 @@ constexpr std::string_view kPrefix = "state-";
 
 std::string NameOf(uint64_t number) { return fmt::format("{}{:06}", kPrefix, number); }
 
-// Returns nothing if `name` is not the name of a state directory.
+// Returns nullopt if `name` is not the name of a state directory.
 std::optional<uint64_t> NumberOf(std::string_view name) {
   constexpr size_t kDigitsMin = 6;
   if (!name.starts_with(kPrefix) || name.size() < kPrefix.size() + kDigitsMin) return std::nullopt;
   return ParseNumber<uint64_t>(name.substr(kPrefix.size()));
 }
 
-// Returns what follows the directory's name in STATE. Version N has N digits, because the file has
-// no checksum, and a flipped bit must not look like another version.
+// Returns the part of STATE after the directory name. Version N is written with N digits, because
+// the file has no checksum and a flipped bit must not produce another valid version.
 std::string VersionSuffix(uint32_t version) {
   constexpr uint32_t kDigitsMax = 100;
   return version == 1 ? "" : fmt::format(" {:0{}}", version, std::clamp(version, 2U, kDigitsMax));
@@ -62,7 +62,7 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
 }
 
 absl::Status StateDirectory::WriteStateFile(State& state, uint32_t cluster_version) {
-  // A member that replays an old log passes through versions that its next start would refuse.
+  // Replaying an old log passes through versions that the member would reject at its next start.
   cluster_version = std::max(cluster_version, kMinClusterVersion);
   const std::string version = VersionSuffix(cluster_version);
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));
@@ -151,7 +151,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::CreatePlaceholder() {
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Place(const Snapshot& snapshot) {
   KV_CHECK(current_ != nullptr, "a snapshot can only be adopted if there is a current state");
   ASSIGN_OR_RETURN(std::vector<std::string> names, ListDirectory(env_, data_dir_));
-  // Pick an unused number. Include STATE and current_, whose directories may be lost to damage.
+  // Pick an unused number. Include STATE and current_, in case their directories have been lost.
   names.push_back(ReadStateFile(env_, data_dir_).value_or(State()).name);
   names.push_back(current_->name);
   uint64_t highest = 0;

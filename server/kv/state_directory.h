@@ -1,12 +1,12 @@
-// Manages the directories with the database of the state machine.
+// StateDirectory manages the directories that hold the state machine's database.
 //
-//     STATE           the name of the current state directory, and its machine version
+//     STATE           the name of the current state directory, and its cluster version
 //     state-000007/   the database
 //     placeholder/    an empty database, while the current one cannot be opened
 //
-// Only the directory that STATE names is valid. Others are left over from a crash; the next start
-// removes them. STATE is replaced by rename. The version that this class writes is never below that
-// of the database, or below kMinClusterVersion. Not thread-safe.
+// Only the directory named in STATE is valid; any others are left over from a crash and are removed
+// at the next start. STATE is replaced atomically by rename, and the version written to it is never
+// lower than the database's version or kMinClusterVersion. Not thread-safe.
 #pragma once
 
 #include <atomic>
@@ -36,8 +36,8 @@ class StateDirectory {
   StateDirectory(rocksdb::Env* env, std::string data_dir, DatabaseOptions options,
                  OpenDatabase open);
 
-  // The machine version that STATE in `data_dir` names; nothing if there is no STATE. Opens no
-  // database and changes nothing. Fails if STATE is unreadable or malformed.
+  // Returns the cluster version in `data_dir`'s STATE file, or nullopt if the file doesn't exist.
+  // Opens no database and changes nothing. Fails if STATE is unreadable or malformed.
   static absl::StatusOr<std::optional<uint32_t>> ReadClusterVersion(rocksdb::Env* env,
                                                                     const std::string& data_dir);
   // Durably raises the version in the STATE file to at least `cluster_version`. Call it before
@@ -57,7 +57,7 @@ class StateDirectory {
   // Copies the snapshot's database to a new state directory; the snapshot stays. Removes remains of
   // an earlier attempt.
   absl::StatusOr<std::shared_ptr<Database>> Link(const Snapshot& snapshot);
-  // Makes the database of Create, Place or Link the current state, durably. The old directory is
+  // Durably makes the database from Create, Place or Link the current state. The old directory is
   // removed when its database is closed.
   absl::Status Switch(uint32_t cluster_version);
   // Moves the older states into the directory `path`, replacing its content. Call it after Switch.

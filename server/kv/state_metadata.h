@@ -1,4 +1,4 @@
-// The replicated state besides keys, leases and quotas, and the metadata rows that store it.
+// The replicated state other than keys, leases and quotas, and the metadata rows that store it.
 #pragma once
 
 #include <cstdint>
@@ -21,12 +21,12 @@ inline constexpr std::string_view kMaintenanceRow = "maintenance";
 inline constexpr std::string_view kAncestorsRow = "ancestors";
 inline constexpr std::string_view kMismatchRow = "mismatch";
 inline constexpr std::string_view kTokensRow = "token-ends";
-// The metadata row with StateHash::sources (server/member/state_check.h). It is not replicated.
+// The members whose snapshots this state was copied from (StateHash::sources). Not replicated.
 inline constexpr std::string_view kSourcesRow = "sources";
 
-// Copies share the objects behind the pointers, so a change must replace such an object.
+// Copies share the pointed-to objects, so replace those objects instead of modifying them.
 struct StateMetadata {
-  // Fails if a row is damaged, or if the cluster version is above `max_cluster_version`.
+  // Fails if a row is corrupt, or if the cluster version is above `max_cluster_version`.
   static absl::StatusOr<StateMetadata> Read(const View& view, uint32_t max_cluster_version);
 
   raft::Members members;

@@ -25,7 +25,7 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-// Counts the stored keys and values that a command touches, and refuses it above the limits.
+// Counts the stored keys and values that a command touches, and fails once a limit is exceeded.
 class CommandWork {
  public:
   // Reads outside the apply loop need no limits, because they delay no command and can be
@@ -171,7 +171,7 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
   return absl::OkStatus();
 }
 
-// Yields the branches of a Path in order, during a later pass over the same transactions.
+// Reads the branches of a Path in order, during a later pass over the same transaction.
 using PathReader = Path::const_iterator;
 
 // Fails if the revision is in the future or compacted. As in etcd, a negative revision is also
@@ -191,7 +191,7 @@ absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork&
   return put.ignore_value ? work.KeepValue(*record) : absl::OkStatus();
 }
 
-// If the request has a range, adds its keys to `found`, unless that is null.
+// Counts the deletion against the limits. For a range, also adds the keys to `found` if non-null.
 absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& request,
                            CommandWork& work, std::vector<Batch::Deleted>* found = nullptr) {
   if (request.range_end().empty()) {
@@ -334,7 +334,7 @@ void Put(Batch& batch, const PutView& put, ReplyBudget& budget, PutResponse& res
   }
 }
 
-// `deleted` has the keys of the range, if the caller has read them.
+// `deleted` holds the keys in the range if the caller has already read them.
 void DeleteRange(Batch& batch, const DeleteRangeRequest& request, ReplyBudget& budget,
                  DeleteRangeResponse& response, std::vector<Batch::Deleted> deleted = {}) {
   if (deleted.empty()) {
@@ -440,7 +440,7 @@ class ReplyEstimate {
     return Add(previous);
   }
   absl::Status Add(const RangeRequest& request) {
-    // Skip a future or compacted revision, because the machine will refuse the command anyway.
+    // Skip a future or compacted revision, because the state machine will reject the command.
     const Revision at = request.revision();
     if (at > view_.revision() || (at > 0 && at < view_.applied_state().compacted))
       return absl::OkStatus();

@@ -1,12 +1,11 @@
 // Applies puts, deletions and transactions to a batch.
 //
-// Each command is checked completely before it changes anything, so a refused command has no
-// effect. All comparisons and checks, including those of nested transactions, see the state before
-// the command.
+// A command is fully validated before it changes anything, so a rejected command has no effect. All
+// comparisons and checks, including those in nested transactions, see the state before the command.
 //
-// A short command can ask for much work, and every member does that work while all later commands
-// wait, again after each restart. So the work of a command has limits. They depend only on the
-// command and the keys, because all members must refuse the same commands. README.md lists them.
+// A small command can cause a lot of work, which blocks the apply loop on every member and is
+// repeated on log replay, so the work per command is limited. The limits depend only on the command
+// and the live keys, because all members must reject the same commands. README.md lists them.
 #pragma once
 
 #include <cstdint>
@@ -35,9 +34,9 @@ namespace kv {
 inline constexpr int64_t kCommandKeysMax = 100'000;
 // Each range counts as this many extra keys, for the cost of opening its iterator.
 inline constexpr int64_t kRangeKeys = 16;
-// A DELETE_RANGE with this min_version has the higher limit. Only logs of version 2 contain one.
+// A DELETE_RANGE with this min_version gets kLargeDeletionKeysMax. It occurs only in old logs.
 inline constexpr uint32_t kLargeDeletionVersion = 2;
-// The limit for a large deletion by root (limits/admission.h).
+// The key limit for a large deletion by root (server/api/limits/admission.h).
 inline constexpr int64_t kLargeDeletionKeysMax = 2'000'000;
 // The most bytes of values that one transaction may write again with `ignore_value`.
 inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
@@ -49,42 +48,43 @@ inline constexpr uint64_t kReadRowsMax = 200'000;
 // The size limit of a write's response, which the leader holds in memory and may have to forward.
 inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 
-// From this machine version on, a command carries its WorkLimits, and the bytes of keys count.
+// From this cluster version on, commands carry their own WorkLimits, and key sizes count too.
 inline constexpr uint32_t kWorkLimitsVersion = 3;
 struct WorkLimits {
   int64_t keys = kCommandKeysMax;  // The most keys to compare and delete.
-  // The most MemoryToDelete of all deleted keys. If it is not set, no bytes of keys are counted.
+  // The limit on the total MemoryToDelete of the deleted keys. If unset, key sizes aren't counted.
   std::optional<uint64_t> deletion_bytes = {};
 };
 WorkLimits LimitsOf(const CommandView& command);
-// Returns the bytes to append to a command, so that it has the limits. Returns nothing while
-// a 0.3.0 leader keeps the cluster at version 1, which would refuse such a command.
+// Returns a command suffix that sets `limits`. It is empty while a 0.3.0 leader keeps the cluster
+// at version 1, where such a command would be rejected.
 std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version);
 
 // These functions apply a command to the batch; call Batch::Finish afterwards. They build a
-// response only if `wants_reply` is set. If it is too large, the command still takes effect, and
-// the error is AppliedWithoutResponse. Calling TryWrite before proposing makes that rare.
+// response only if `wants_reply` is set. If the response is too large, the command still takes
+// effect and returns AppliedWithoutResponse, which calling PrecheckWrite first makes rare.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
                     const WorkLimits& limits, bool wants_reply);
 Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, const WorkLimits& limits,
             bool over_rate, bool wants_reply);
 
-// What a command would do with the keys of a view.
+// What a command would do if it were applied to a given view.
 struct Trial {
-  Writes writes;         // The writes of the branches that the comparisons choose.
+  Writes writes;         // The writes in the branches that would be taken.
   absl::Status refusal;  // The command's own error, such as a compacted revision.
-  int64_t keys = 0;      // These two fields are the use of the WorkLimits.
+  int64_t keys = 0;      // This and the next field are what counts against the WorkLimits.
   uint64_t deletion_bytes = 0;
 };
-// Tries a command before it is proposed. Fails with RESOURCE_EXHAUSTED if it passes a limit. With
-// `reply_bytes_max`, that includes the size of its response and kReadRowsMax. May block on the
-// disk. Request is PutRequest, DeleteRangeRequest or TxnRequest.
+// Evaluates a PutRequest, DeleteRangeRequest or TxnRequest before it is proposed, and fails with
+// RESOURCE_EXHAUSTED if it exceeds a limit. If `reply_bytes_max` is set, also checks the response
+// size and kReadRowsMax. May block on disk I/O.
 template <typename Request>
 absl::StatusOr<Trial> TryWrite(const View& view, const Request& request, const WorkLimits& limits,
                                std::optional<uint64_t> reply_bytes_max);
 
-// Whether the comparison applies < or > to values, and so reads them whatever their length.
+// Whether the comparison applies < or > to values, which requires reading them even if their
+// lengths differ.
 bool OrdersValues(const etcdserverpb::Compare& compare);
 
 // Returns all writes of a request, in both branches of each transaction.
@@ -92,8 +92,8 @@ Writes WritesOf(const etcdserverpb::PutRequest& request);
 Writes WritesOf(const etcdserverpb::DeleteRangeRequest& request);
 Writes WritesOf(const etcdserverpb::TxnRequest& request);
 
-// Answers a transaction from a view of the newest revision. Its chosen branches must have no put,
-// and their deletions must find no key. Thread-safe.
+// Executes a read-only transaction on a view of the latest revision. The branches taken must
+// contain no puts, and any deletions in them must match no keys. Thread-safe.
 absl::Status AnswerTxn(const View& view, const etcdserverpb::TxnRequest& request,
                        uint64_t bytes_max, etcdserverpb::TxnResponse& response);
 

@@ -68,7 +68,7 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
     const bool is_same = next.lease && next.lease->granted == change.lease.granted;
     switch (change.kind) {
       case kGrant:
-        if (exists) break;  // The machine refuses the grant, or has applied it just now.
+        if (exists) break;  // The grant will be rejected, or has just been applied.
         next.granted = true;
         if (next.lease) next.known = false;  // The lessor can hold only one lease with this id.
         if (!next.lease) next.lease = change.lease;

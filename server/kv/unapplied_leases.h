@@ -1,13 +1,13 @@
-// The changes of leases that are committed, but that this member has not applied yet. With them, a
-// leader can answer renewals while its apply loop is busy.
+// UnappliedLeases tracks lease changes that are committed but not yet applied on this member, so
+// that the leader can answer renewals while its apply loop is busy.
 //
-// The state machine may still refuse a committed command. So nothing is predicted while an alarm
-// changes, nor for a revocation whose permission no member has checked. A prediction can then be
-// wrong only if a user's login, permissions or share of leases change at that moment. Neither error
-// gives a lock two holders: a living lease is reported as ended, or a lease without keys is
-// renewed.
+// The state machine can still reject a committed command, so no prediction is made while an alarm
+// change is pending, or for a revoke that no member has authorized. A prediction can then be wrong
+// only if a user's credentials, permissions or lease share change at the same moment. In that case
+// a live lease is reported as expired, or a lease without keys is renewed; neither gives a lock two
+// holders.
 //
-// The log in memory bounds the size. Not thread-safe; LeaseManager owns it.
+// The size is bounded by the in-memory log. Not thread-safe; owned by LeaseManager.
 #pragma once
 
 #include <cstdint>
@@ -32,13 +32,13 @@ class UnappliedLeases {
   };
   static std::vector<Change> ChangesOf(const Entry& entry);
 
-  void Add(std::vector<Change> changes);  // Call it in the order of the log.
+  void Add(std::vector<Change> changes);  // Must be called in log order.
   void DropThrough(Index applied);
 
-  // Predict returns the state of a lease after all changes. Read `applied` from the machine after
-  // the last DropThrough. It does no harm if the machine has applied some of the changes by then.
+  // Predict returns a lease's state after all pending changes. `applied` must have been read from
+  // the store after the last DropThrough; it may already reflect some of the pending changes.
   struct Prediction {
-    std::optional<Lease> lease;  // It has the newest checkpoint, and is kept if `ended` is set.
+    std::optional<Lease> lease;  // With the newest checkpoint. Still set if `ended` is true.
     bool granted = false;        // An unapplied change creates the lease.
     bool ended = false;
     bool known = true;  // If false, only the state machine can tell whether the lease exists.
@@ -49,7 +49,7 @@ class UnappliedLeases {
   using Changes = std::multimap<int64_t, Change>;
   Changes by_lease_;
   std::deque<Changes::iterator> in_order_;
-  size_t alarms_ = 0;  // The number of changes of the kind kAlarm.
+  size_t alarms_ = 0;  // The number of pending kAlarm changes.
 };
 
 }  // namespace kv

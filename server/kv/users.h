@@ -1,5 +1,5 @@
-// The commands that change users, roles (storage/mvcc/users.h) and the record of tokens. They have
-// the rules and errors of etcd.
+// Applies the commands that change users, roles (storage/mvcc/users.h) and token expiry times,
+// following etcd's rules and errors.
 #pragma once
 
 #include <cstddef>
@@ -16,7 +16,7 @@
 
 namespace kv {
 
-// Whether `after` allows every login and request that `before` allows, with the same signing key.
+// Whether `after` has the same signing key and accepts every credential and request `before` does.
 bool OnlyAddsPermissions(const Users& before, const Users& after);
 
 // Applies a command of CommandTraits::Part::kUsers. After an error, `state` must be discarded.
@@ -24,7 +24,7 @@ absl::Status ChangeUsers(Users& state, const CommandView& command);
 
 // A 128-bit hash of a token. Backups contain these ids, so finding a preimage must be infeasible.
 using TokenId = std::pair<uint64_t, uint64_t>;
-// The tokens that members have issued, and when each expires, as Unix time in milliseconds.
+// The expiry time of each issued token, in Unix milliseconds.
 using TokenEnds = std::map<TokenId, int64_t>;
 inline constexpr size_t kTokenEndsMax = 100'000;  // Further tokens are not recorded.
 

@@ -1,4 +1,4 @@
-// A change of a key that all its watchers share.
+// A key change, shared by all watchers of that key so that its key and value aren't copied.
 #pragma once
 
 #include <cstddef>
@@ -26,7 +26,7 @@ class SharedEvent {
   // Appends the event to an encoded WatchResponse. Includes prev_kv if `previous` is set and the
   // event has a previous version with its value.
   void AppendTo(std::string& response, bool previous) const;
-  size_t EncodedBytesMax(bool previous) const;  // About the most bytes that AppendTo adds.
+  size_t EncodedBytesMax(bool previous) const;  // An estimate of AppendTo's maximum output.
 
  private:
   const Revision revision_;

@@ -11,12 +11,12 @@
 namespace kv {
 namespace {
 
-// The memory of the unsynced watchers that share one page, which is enough for about 15 000 of
-// them. It bounds the copy of their keys, and how long SendPage runs.
+// Limits the unsynced watchers that share one page to about 15,000, measured by their memory. This
+// bounds the size of the copy of their keys and the running time of SendPage.
 constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
 constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
-// A poll unblocks streams for this many bytes at most. More would only be blocked again.
+// The most bytes for which one poll unblocks streams. Any more would just block again.
 constexpr size_t kBytesPerPoll = size_t{16} << 20;
 
 size_t CostOf(const KeyRange& range) {
@@ -83,7 +83,7 @@ struct WatchStream {
   // Watchers by id. Not a hash table, because clients choose the ids and could force collisions.
   std::map<int64_t, std::unique_ptr<Watcher>> watchers;
   WatcherList blocked;      // Watchers that wait until the sink accepts events.
-  size_t wanted_bytes = 0;  // The room that the stream waits for in WatchHub::without_room_, or 0.
+  size_t wanted_bytes = 0;  // The memory that the stream is waiting for, or 0.
 };
 
 // Passes events from the apply loop to the hub. May outlive the hub.
@@ -406,7 +406,7 @@ void WatchHub::SkipTo(Revision revision) {
   recent_bytes_ = 0;
 }
 
-// The list of a watcher that is not synced.
+// Returns the list that holds an unsynced or blocked watcher.
 WatcherList& WatchHub::ListOf(const Watcher& watcher) {
   if (watcher.state == Watcher::State::kBlocked) return watcher.stream->blocked;
   return unsynced_;
@@ -560,7 +560,7 @@ void WatchHub::Gather(const SharedEvent& event) {
     }
     std::vector<const SharedEvent*>& events = gathered_[watcher.gathered - 1].events;
     events.push_back(&event);
-    // Drop a list that grows too long. Its watcher then catches up like one that is behind.
+    // Drop a list that grows too long. Its watcher becomes unsynced and catches up page by page.
     if (events.size() > options_.page_events &&
         events.size() * gathering_ > options_.gathered_events_max) {
       events = std::vector<const SharedEvent*>();
@@ -616,8 +616,8 @@ void WatchHub::Step() {
     }
   }
   if (behind.empty()) return StepLater();
-  // Every second page is for the watcher that is furthest behind, so that it reaches the others and
-  // shares their pages. The other pages go round, so that it cannot stall the others.
+  // Alternate between the watcher that is furthest behind, so that it catches up with the others
+  // and can share their pages, and round-robin order, so that it can't starve them.
   oldest_first_ = !oldest_first_;
   const Watcher* const chosen =
       oldest_first_ ? std::ranges::min(behind, {}, &Watcher::next) : behind.front();
@@ -689,7 +689,7 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
     if (page.compacted != 0) continue;
     if (watcher.next < page.first || watcher.next > page.through) continue;
     if (!page.keys.Includes(watcher)) continue;  // This watcher gets a later page.
-    // The damage that has failed a shared page may be in the keys of another watcher.
+    // A shared page may have failed on another watcher's corrupt keys, so retry this one alone.
     watcher.alone = !page.status.ok();
     if (!page.status.ok()) {
       if (page.shared) continue;

@@ -1,14 +1,15 @@
-// The watch hub: manages all watchers of this member and sends them their events.
+// WatchHub manages all of a member's watchers. The apply loop passes it each batch's events
+// (ApplyListener); the hub looks up the watchers of each key (WatcherIndex) and hands the events to
+// their stream's WatchSink, which encodes and sends them.
 //
-// A synced watcher receives each revision as it is applied. A watcher is unsynced if it starts in
-// the past or if its client reads too slowly. It then receives older revisions, a page at a time,
-// until it is synced again. They come from the hub's memory of recent revisions or from the history
-// in the store. The unsynced watchers share each page, which has only the keys that they watch. If
-// the hub itself was not notified of some revisions, it reads them from the history, too.
+// As in etcd, a synced watcher receives each revision as it is applied. A watcher is unsynced if it
+// starts in the past or its client has fallen behind. It then catches up a page at a time, from the
+// hub's cache of recent revisions or from the MVCC history, and is canceled if the revisions it
+// needs have been compacted. Unsynced watchers share pages, which contain only the keys they watch.
+// The hub also reads the history if it has missed revisions itself, for example after a snapshot.
 //
-// All functions may be called from any thread. The hub works on its own loop, and reads pages of
-// the history on other threads. Watchers never delay the apply loop, and a slow stream never delays
-// other streams.
+// Thread-safe. The hub runs on its own loop and reads history pages on worker threads. Watchers
+// never delay the apply loop, and a slow stream never delays other streams.
 #pragma once
 
 #include <atomic>
@@ -48,7 +49,7 @@ struct WatchSpec {
   bool deletions = true;
   bool fragments = false;
   bool reports = false;
-  bool token_ended = false;  // The stream's token has expired, so the watcher is refused.
+  bool token_ended = false;              // The stream's token has expired, so reject the watcher.
   std::shared_ptr<void> hold = nullptr;  // Freed with the watcher, e.g. its memory charge.
 };
 
@@ -87,7 +88,7 @@ struct LaggingWatcher {
 class WatchSink {
  public:
   virtual ~WatchSink() = default;
-  // Whether the sink accepts no more events for now. It must call Resume once it has space again.
+  // Whether the sink is applying backpressure. It must call WatchHub::Resume when that ends.
   virtual bool full() const = 0;
   // Whether there is memory for events of this size. If not, the hub asks again a little later.
   virtual bool HasRoom(size_t /*bytes*/) const { return true; }
@@ -106,11 +107,11 @@ class WatchSink {
 
 struct WatchHubOptions {
   size_t recent_bytes_max = size_t{16} << 20;    // Memory for recent revisions.
-  size_t inbox_bytes_max = size_t{16} << 20;     // Memory for events that wait for the hub.
+  size_t inbox_bytes_max = size_t{16} << 20;     // Memory for events queued for the hub.
   size_t page_events = 1000;                     // Events per page of the history.
   size_t page_bytes = size_t{1} << 20;           // Bytes per page of the history, and per response.
   size_t watcher_bytes_max = size_t{512} << 20;  // Memory for all watchers together.
-  // The events that the hub lists for all watchers at a time, beyond one page for each.
+  // Limits the total length of the per-watcher event lists, though each may always hold one page.
   size_t gathered_events_max = size_t{8} << 20;
 };
 
@@ -122,9 +123,9 @@ class WatchHub {
   WatchHub(Runtime* runtime, KvStore* store, Executor* work, const WatchHubOptions& options);
   ~WatchHub();
 
-  // Opens a stream. Watchers with progress notifications get one every `report_every`, unless they
-  // had events. With a `principal`, a watcher needs the permission to read its keys, and fails when
-  // that is revoked.
+  // Opens a stream. Idle watchers that asked for progress notifications get one every
+  // `report_every`. If `principal` is set, a watcher needs read permission for its keys, and fails
+  // when that permission is revoked.
   StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
                 std::optional<Principal> principal = std::nullopt);
   void CreateWatcher(StreamId stream, WatchSpec spec);
@@ -224,8 +225,7 @@ class WatchHub {
   std::unordered_map<StreamId, std::unique_ptr<WatchStream>> streams_ ABSL_GUARDED_BY(*loop_);
   WatcherIndex synced_ ABSL_GUARDED_BY(*loop_);
   WatcherList unsynced_ ABSL_GUARDED_BY(*loop_);
-  // The streams that wait for memory, the oldest first. PollForRoom's timer runs while there are
-  // any.
+  // Streams waiting for memory, oldest first. PollForRoom's timer runs while this is non-empty.
   std::vector<StreamId> without_room_ ABSL_GUARDED_BY(*loop_);
   size_t watcher_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
   // All events of the revisions (recent_after_, revision_], in order.
@@ -239,7 +239,7 @@ class WatchHub {
   // A page is being read for the unsynced watchers.
   bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;
   bool step_posted_ ABSL_GUARDED_BY(*loop_) = false;
-  bool oldest_first_ ABSL_GUARDED_BY(*loop_) = false;  // Where the last page began; see Step.
+  bool oldest_first_ ABSL_GUARDED_BY(*loop_) = false;  // Alternates on each page; see Step.
   // The users and roles against which all watchers were last checked.
   std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);
 

@@ -1,5 +1,5 @@
-// The keys of several watchers together, as sorted ranges that do not overlap. Watchers that are
-// behind share one pass over the history, and this set selects the events that the pass reads.
+// The union of several watchers' keys, as sorted, disjoint ranges. Unsynced watchers share one pass
+// over the history, and this set selects the events that the pass reads.
 #pragma once
 
 #include <span>
@@ -11,7 +11,7 @@
 
 namespace kv {
 
-// A value. It has its own copy of the keys, so another thread may use it.
+// Holds its own copy of the keys, so it can be passed to another thread.
 class WatchedKeys {
  public:
   WatchedKeys() = default;  // Contains all keys.

@@ -1,4 +1,4 @@
-// A watcher: a position in the history of a range of keys. Only the hub uses these types.
+// A watcher is a cursor into the history of a key range. Only WatchHub uses these types.
 //
 // A member may have a hundred thousand watchers, most of them idle, so their size matters.
 #pragma once
@@ -24,7 +24,7 @@ struct Watcher {
   WatchStream* stream = nullptr;
   std::shared_ptr<void> hold;  // Freed with the watcher, e.g. its memory charge.
 
-  // Links of the list that the watcher is in.
+  // Links for the intrusive WatcherList.
   Watcher* before = nullptr;
   Watcher* after = nullptr;
 
@@ -38,7 +38,7 @@ struct Watcher {
   bool fragments : 1 = false;
   bool reports : 1 = false;     // Whether the watcher gets progress notifications.
   bool report_due : 1 = false;  // Nothing was sent since the last notification.
-  bool alone : 1 = false;       // A shared page has failed, so it gets a page of its own next.
+  bool alone : 1 = false;       // A shared page failed, so read its next page separately.
 
   bool Covers(std::string_view key) const {
     return one_key ? key == range.first : range.Contains(key);

@@ -23,10 +23,10 @@ namespace {
 
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
-// While clients are writing, compaction pauses for kCompactionRest between steps to free up CPU. To
-// keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
+// While clients are writing, compaction pauses for kCompactionPause between steps to free up CPU.
+// To keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
 constexpr size_t kCompactionRowsPerChange = 4;
-constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
+constexpr absl::Duration kCompactionPause = absl::Milliseconds(30);
 
 // The hash is computed lazily on first use, which also releases the view.
 KvBackend::CheckedState CheckedStateOf(const View& latest) {
@@ -35,8 +35,8 @@ KvBackend::CheckedState CheckedStateOf(const View& latest) {
     const AppliedState& state = view.applied_state();
     const std::string head = fmt::format("{} {} {}", state.revision, state.compacted, state.keys);
     const std::string quotas = view.quotas() ? view.quotas()->Encode(0) : "";
-    ASSIGN_OR_RETURN(const uint32_t of_rows, view.HashAttached(Crc32c(head + quotas)));
-    return view.HashLeasesAndUsers(of_rows);
+    ASSIGN_OR_RETURN(const uint32_t attached_hash, view.HashAttached(Crc32c(head + quotas)));
+    return view.HashLeasesAndUsers(attached_hash);
   };
   const auto hash = std::async(std::launch::deferred, std::move(compute)).share();
   return {latest.applied_state().applied.index, latest.revision(), latest.applied_state().compacted,
@@ -55,7 +55,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   explicit Compactions(const KvMachineOptions& options)
       : work_(options.work),
         work_after_(options.work_after),
-        failed_(options.on_background_error),
+        on_fatal_error_(options.on_background_error),
         corruption_(options.corruption) {}
 
   void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
@@ -73,13 +73,13 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   void Start() {
     {
       const MutexLock lock(mutex_);
-      wanted_ = true;
+      restart_requested_ = true;
       if (running_ || store_ == nullptr) return;
       running_ = true;
       changes_ = 0;
       earned_rows_ = 0;
     }
-    PostStep(/*rests=*/false);
+    PostStep(/*pause_first=*/false);
   }
 
   // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running. Also
@@ -117,11 +117,11 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
  private:
   using Waiter = Completion<absl::Status>;  // Answers kStopped if destroyed unanswered.
 
-  void PostStep(bool rests) {
+  void PostStep(bool pause_first) {
     auto step = [weak = weak_from_this()] {
       if (const std::shared_ptr<Compactions> self = weak.lock()) self->Step();
     };
-    if (rests && work_after_) return work_after_(kCompactionRest, std::move(step));
+    if (pause_first && work_after_) return work_after_(kCompactionPause, std::move(step));
     work_(std::move(step));
   }
 
@@ -130,7 +130,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     {
       const MutexLock lock(mutex_);
       store = store_;
-      wanted_ = false;
+      restart_requested_ = false;
       if (store == nullptr) {
         running_ = false;
         return;
@@ -140,17 +140,17 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     Check(store, more.status());
     interrupted_ = !more.ok();
     AnswerWaiters();
-    bool rests = false;
+    bool pause_first = false;
     {
       const MutexLock lock(mutex_);
-      running_ = more.value_or(false) || wanted_;
+      running_ = more.value_or(false) || restart_requested_;
       if (!running_) return;
       const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
       earned_rows_ += kCompactionRowsPerChange * changes;
-      rests = changes > 0 && earned_rows_ < kCompactionRows && waiters_.empty();
+      pause_first = changes > 0 && earned_rows_ < kCompactionRows && waiters_.empty();
       earned_rows_ -= std::min(earned_rows_, kCompactionRows);
     }
-    PostStep(rests);
+    PostStep(pause_first);
   }
 
   std::shared_ptr<Mvcc> store() {
@@ -162,8 +162,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
     if (status.ok() || used != store()) return;
     if (ReportCorruption(corruption_.get(), StateCorruption::Kind::kFiles, status)) return;
-    KV_CHECK(failed_, Describe(status));
-    failed_(status);
+    KV_CHECK(on_fatal_error_, Describe(status));
+    on_fatal_error_(status);
   }
 
   void AnswerWaiters() {
@@ -182,16 +182,16 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
 
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
   const decltype(KvMachineOptions::work_after) work_after_;
-  const std::function<void(const absl::Status&)> failed_;
+  const std::function<void(const absl::Status&)> on_fatal_error_;
   const std::shared_ptr<StateCorruption> corruption_;
   std::atomic<bool> reclaiming_ = false;
   std::atomic<bool> interrupted_ = false;
   std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
 
   Mutex mutex_;
-  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null after Close.
-  bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
-  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
+  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);     // Null after Close.
+  bool running_ ABSL_GUARDED_BY(mutex_) = false;            // A step is posted or running.
+  bool restart_requested_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during a step.
   // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
   size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;
   std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
@@ -276,8 +276,9 @@ void KvBackend::ForgetSources(const Database* confirmed) {
 }
 
 Index KvBackend::LastMismatch() const {
-  return ByteReader(store_.Latest().GetMetadata(kMismatchRow).value_or(std::nullopt).value_or(""))
-      .U64();
+  const std::string row =
+      store_.Latest().GetMetadata(kMismatchRow).value_or(std::nullopt).value_or("");
+  return ByteReader(row).U64();
 }
 
 void KvBackend::CountChanges(size_t changes) { compactions_->CountChanges(changes); }

@@ -30,19 +30,19 @@ constexpr uint64_t kSmallBatchCost = uint64_t{64} << 10;
 
 // Adds a value to the digest. The digest covers every applied entry and the revision after it, so
 // members that applied the same entries with the same results have equal digests.
-uint64_t Fold(uint64_t digest, uint64_t value) {
+uint64_t MixIntoDigest(uint64_t digest, uint64_t value) {
   uint64_t mixed = (digest ^ value) + 0x9e3779b97f4a7c15;
   mixed = (mixed ^ (mixed >> 30)) * 0xbf58476d1ce4e5b9;
   mixed = (mixed ^ (mixed >> 27)) * 0x94d049bb133111eb;
   return mixed ^ (mixed >> 31);
 }
 
-uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
-  digest = Fold(digest, entry.index);
-  digest = Fold(digest, entry.term);
-  digest = Fold(digest, entry.checksum);
-  digest = Fold(digest, static_cast<uint64_t>(batch.revision()));
-  return Fold(digest, static_cast<uint64_t>(batch.compacted()));
+uint64_t AddEntryToDigest(uint64_t digest, const Entry& entry, const Batch& batch) {
+  digest = MixIntoDigest(digest, entry.index);
+  digest = MixIntoDigest(digest, entry.term);
+  digest = MixIntoDigest(digest, entry.checksum);
+  digest = MixIntoDigest(digest, static_cast<uint64_t>(batch.revision()));
+  return MixIntoDigest(digest, static_cast<uint64_t>(batch.compacted()));
 }
 
 StateDirectory DirectoryOf(const KvMachineOptions& options) {
@@ -82,7 +82,7 @@ absl::Status CreateMvcc(Database& database, Position at, const raft::Members& me
                        {std::string(kClusterVersionRow), EncodeVersion(kInitialClusterVersion)}});
 }
 
-absl::Status CheckBlank(const KvMachineOptions& options) {
+absl::Status CheckNoStateExists(const KvMachineOptions& options) {
   ASSIGN_OR_RETURN(const auto version,
                    StateDirectory::ReadClusterVersion(options.env, options.data_dir));
   if (!version) return absl::OkStatus();
@@ -107,7 +107,7 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
 
 // Whether the entry is a transaction that may have many ranges. Each range has to scan the keys
 // that the batch has changed so far, so such a transaction should start a new batch.
-bool BeginsBatch(const Entry& entry) {
+bool NeedsNewBatch(const Entry& entry) {
   constexpr size_t kFieldsMax = 128;
   if (entry.kind != EntryKind::kCommand) return false;
   const std::optional<CommandView> command = ReadCommand(entry.data);
@@ -153,7 +153,8 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
   switch (command.kind) {
     case kvd::internal::PUT: {
       const std::optional<PutView> put = ReadPut(command.body);
-      return put ? DoPut(batch, *put, wants_reply) : MalformedCommandError("PutRequest");
+      if (!put) return MalformedCommandError("PutRequest");
+      return DoPut(batch, *put, wants_reply);
     }
     case kvd::internal::DELETE_RANGE: {
       ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::DeleteRangeRequest>(command));
@@ -175,7 +176,7 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
 absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
                                const raft::Members& members) {
   StateDirectory directory = DirectoryOf(options);
-  RETURN_IF_ERROR(CheckBlank(options));
+  RETURN_IF_ERROR(CheckNoStateExists(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
   RETURN_IF_ERROR(CreateMvcc(*database, at, members));
   database.reset();
@@ -186,7 +187,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                                            const raft::Members& members, const Snapshot& snapshot,
                                            const Origin& origin) {
   StateDirectory directory = DirectoryOf(options);
-  RETURN_IF_ERROR(CheckBlank(options));
+  RETURN_IF_ERROR(CheckNoStateExists(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Link(snapshot));
   ASSIGN_OR_RETURN(const auto earlier, database->View()->Get(MetadataKey(kAncestorsRow)));
   const std::string ancestors =
@@ -266,12 +267,13 @@ bool KvMachine::Require(const absl::Status& status) {
   return false;
 }
 
-absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const {
+absl::Status KvMachine::ClassifyError(const std::shared_ptr<Mvcc>& used,
+                                      absl::Status status) const {
   if (status.ok()) return status;
-  const bool explained =
+  const bool is_data_loss =
       used != mvcc() ||
       ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status);
-  if (!explained) return status;
+  if (!is_data_loss) return status;
   return DiskError(absl::DataLossError(status.message()), TypeOfDiskError(status));
 }
 
@@ -289,8 +291,8 @@ absl::Status KvMachine::DryRun(std::string_view bytes) {
   return batch.status();
 }
 
-void KvMachine::UndoPending(std::shared_ptr<const Users> users,
-                            std::shared_ptr<const TokenEnds> token_ends) {
+void KvMachine::RollBackPending(std::shared_ptr<const Users> users,
+                                std::shared_ptr<const TokenEnds> token_ends) {
   pending_ = store_.metadata();
   pending_.users = std::move(users);
   pending_.token_ends = std::move(token_ends);
@@ -311,7 +313,9 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   std::vector<AppliedEntry> recorded;
 
   // Attribute the time of the commit to the last entry, since an expensive entry ends its batch.
-  const absl::Cleanup idle = [this] { store_.applying_.store(0, std::memory_order_relaxed); };
+  const absl::Cleanup clear_applying = [this] {
+    store_.applying_.store(0, std::memory_order_relaxed);
+  };
 
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.
@@ -322,7 +326,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     }
     const Committed& committed = run[i];
     const Entry& entry = *committed.entry;
-    if (batch.cost() > kSmallBatchCost && BeginsBatch(entry)) break;
+    if (batch.cost() > kSmallBatchCost && NeedsNewBatch(entry)) break;
     KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
              fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
                          entry.term, applied.index, applied.term));
@@ -330,7 +334,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {
       // Entry i failed. Discard the batch and reapply entries [0, i), which did succeed.
-      UndoPending(users_before, tokens_before);
+      RollBackPending(users_before, tokens_before);
       if (i > 0) return Apply(run.first(i));
       Require(batch.status());
       return {};
@@ -338,7 +342,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     replies.push_back(committed.wants_reply ? std::move(reply) : Reply{});
     batch.AddCost(replies.back().body.size());
     applied = entry.position();
-    digest = FoldEntry(digest, entry, batch);
+    digest = AddEntryToDigest(digest, entry, batch);
     if (pending_.lineage.Advance(entry, digest, entry.data.starts_with(LandmarkCommand()))) {
       batch.SetMetadata(kLineageRow, pending_.lineage.Encode());
     }
@@ -371,8 +375,9 @@ Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
   if (entry.kind == EntryKind::kCommand) {
     const std::optional<CommandView> command = ReadCommand(entry.data);
     if (command) batch.SetTime(command->time_ms);
-    const absl::Status sound = CheckFormat(command, pending_.cluster_version);
-    Reply reply = sound.ok() ? Execute(batch, *command, committed, lease_changes) : sound;
+    const absl::Status well_formed = CheckFormat(command, pending_.cluster_version);
+    Reply reply =
+        well_formed.ok() ? Execute(batch, *command, committed, lease_changes) : well_formed;
     batch.Finish();
     return reply;
   }
@@ -417,7 +422,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     case kVersion:
       return ExecuteClusterVersion(batch, command);
     case kCheck:
-      return ExecuteCheck(batch, command, committed.entry->index);
+      return ExecuteStateCheck(batch, command, committed.entry->index);
     case kMaintenance:
       break;
   }
@@ -434,8 +439,8 @@ absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command
   const Permissions permissions(pending_.users,
                                 {std::string(*command.user), command.login_revision}, find);
   RETURN_IF_ERROR(permissions.Check(command));
-  return pending_.cluster_version < kUserRequiredVersion ? absl::OkStatus()
-                                                         : permissions.CheckUser();
+  if (pending_.cluster_version < kUserRequiredVersion) return absl::OkStatus();
+  return permissions.CheckUser();
 }
 
 Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
@@ -443,7 +448,9 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   RETURN_IF_ERROR(ChangeUsers(*users, command));
   std::string row = Encode(*users);
   // Reject a client command that grows the row beyond the limit. Internal commands must not fail.
-  if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
+  const bool grows_past_limit =
+      command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size();
+  if (grows_past_limit) {
     return ResourceExhausted("users and roles may take {} bytes together; delete some of them",
                              kUsersBytesMax);
   }
@@ -472,10 +479,10 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   RETURN_IF_ERROR(CheckFormat(command, options_.max_cluster_version));
   // These two commands can't be forwarded to the leader, which must propose them itself:
   // CLUSTER_VERSION stops outdated members, and DECLARE_USERS needs the consent of a quorum.
-  const bool of_leader = command->kind == kvd::internal::CLUSTER_VERSION ||
-                         command->kind == kvd::internal::DECLARE_USERS;
+  const bool leader_only = command->kind == kvd::internal::CLUSTER_VERSION ||
+                           command->kind == kvd::internal::DECLARE_USERS;
   const std::optional<CommandTraits> traits = TraitsOf(command->kind);
-  if (!traits || of_leader) return UnknownKindError(command->kind);
+  if (!traits || leader_only) return UnknownKindError(command->kind);
   // Limit the field count, because a slow parse would stall every member, also on log replay.
   if (HasMoreFields(command->body, *traits->body(), options_.command_fields_max)) {
     return InvalidArgument(
@@ -486,7 +493,7 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   return absl::OkStatus();
 }
 
-Reply KvMachine::ExecuteCheck(Batch& batch, const CommandView& command, Index index) {
+Reply KvMachine::ExecuteStateCheck(Batch& batch, const CommandView& command, Index index) {
   if (command.min_version < kWholeHashVersion) return UnknownKindError(command.kind);
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StateCheck>(command));
   if (request.mismatch()) batch.SetMetadata(kMismatchRow, EncodeU64(index));
@@ -527,13 +534,13 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
 absl::StatusOr<Position> KvMachine::Durable() const {
   const std::shared_ptr<Mvcc> used = mvcc();
   const absl::StatusOr<AppliedState> state = used->DurableState();
-  RETURN_IF_ERROR(Explain(used, state.status()));
+  RETURN_IF_ERROR(ClassifyError(used, state.status()));
   return state->applied;
 }
 
 absl::Status KvMachine::Flush() {
   const std::shared_ptr<Mvcc> used = mvcc();
-  return Explain(used, used->Flush());
+  return ClassifyError(used, used->Flush());
 }
 
 absl::StatusOr<Snapshot> KvMachine::CreateSnapshot(const std::string& path) {

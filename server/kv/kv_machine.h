@@ -97,9 +97,10 @@ class KvMachine final : public StateMachine {
   // Returns status.ok(). Corruption stalls the state machine; any other error exits the process.
   bool Require(const absl::Status& status);
   // Converts an error from `used` to DataLoss if that database is corrupt or has been replaced.
-  absl::Status Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
+  absl::Status ClassifyError(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   // Rolls back pending_ after a failed batch. Pass the values from before that batch.
-  void UndoPending(std::shared_ptr<const Users> users, std::shared_ptr<const TokenEnds> token_ends);
+  void RollBackPending(std::shared_ptr<const Users> users,
+                       std::shared_ptr<const TokenEnds> token_ends);
   void NotifyListener(AppliedRevisions applied);
   Reply ApplyEntry(Batch& batch, const Committed& committed,
                    std::vector<LeaseChange>& lease_changes);
@@ -108,7 +109,7 @@ class KvMachine final : public StateMachine {
   absl::Status Authorize(const Batch& batch, const CommandView& command) const;
   Reply ExecuteUsers(Batch& batch, const CommandView& command);
   Reply ExecuteTokens(Batch& batch, const CommandView& command);
-  Reply ExecuteCheck(Batch& batch, const CommandView& command, Index index);
+  Reply ExecuteStateCheck(Batch& batch, const CommandView& command, Index index);
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command);
 

@@ -18,29 +18,29 @@ using Changes = std::vector<LeaseChange>;
 using Kind = LeaseChange::Kind;
 
 // The per-key overhead that DeleteLease charges to its budget, on top of the key and value.
-constexpr uint64_t kEndedKeyBytes = 1024;
+constexpr uint64_t kDeletedKeyOverhead = 1024;
 // From kWorkLimitsVersion on, a deletion uses at most this multiple of its budget in memory.
-constexpr uint64_t kMemoryPerEndedByte = 4;
+constexpr uint64_t kMemoryPerDeletedByte = 4;
 // The cluster version that added lease owners.
 constexpr uint32_t kLeaseOwnerVersion = 2;
 
 // Deletes a lease and its keys in one revision, and subtracts their size from `budget`. If the
 // budget runs out, keeps the lease with its remaining keys, updates `lease` and returns false.
-bool End(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
+bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
   // Fetch one more key than `budget` allows, to find out whether any keys remain.
   for (const std::string& key :
-       batch.AttachedKeys(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
+       batch.AttachedKeys(lease.id, budget / kDeletedKeyOverhead + 2, {}, budget)) {
     if (budget == 0) {
       lease.remaining = version < kEndedLeaseVersion ? 1 : Lease::kEnded;
       batch.SetLease(lease);
       batch.Finish();
       return false;
     }
-    uint64_t bytes = kEndedKeyBytes;
+    uint64_t bytes = kDeletedKeyOverhead;
     for (const Batch::Deleted& deleted : batch.DeleteRange(KeyRange::FromRequest(key, {}))) {
       bytes += deleted.key.size() + deleted.record->value_bytes();
       if (version < kWorkLimitsVersion) continue;
-      bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerEndedByte);
+      bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerDeletedByte);
     }
     budget -= std::min(budget, bytes);
   }
@@ -82,7 +82,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
   const bool continues = command.continues_revoke && version >= kEndedLeaseVersion;
   if (!lease || (continues && !lease->ended())) return ToStatus(api::Error::kLeaseNotFound);
   uint64_t budget = kLeaseEndBytesMax;
-  const bool erased = End(batch, *lease, version, budget);
+  const bool erased = DeleteLease(batch, *lease, version, budget);
   changes.push_back({.kind = erased ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
   if (!erased) return LeaseHasMoreError();
   return ReplyWithRevision(batch.revision(), etcdserverpb::LeaseRevokeResponse());
@@ -90,7 +90,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
 
 // Whether a command that was created in `term` also entered the log in that term. If not, callers
 // ignore it, because a deposed leader does not know which leases its successor has renewed.
-bool IsOf(uint64_t term, Position at) {
+bool IsFromSameTerm(uint64_t term, Position at) {
   if (term == at.term) return true;
   COVER("lease.told_by_an_old_leader");
   return false;
@@ -99,13 +99,13 @@ bool IsOf(uint64_t term, Position at) {
 Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t version,
              Changes& changes) {
   ASSIGN_OR_RETURN(const auto& expiry, BodyOf<kvd::internal::LeaseExpiry>(command));
-  if (!IsOf(expiry.term(), at)) return {};
+  if (!IsFromSameTerm(expiry.term(), at)) return {};
   uint64_t budget = kLeaseEndBytesMax;
   for (const auto& expired : expiry.leases()) {
     std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;
     // The leader proposes the expiry again for the leases that still have keys.
-    const bool erased = End(batch, *lease, version, budget);
+    const bool erased = DeleteLease(batch, *lease, version, budget);
     if (!erased && version < kEndedLeaseVersion) break;
     changes.push_back({.kind = erased ? Kind::kExpired : Kind::kPartlyRevoked, .lease = *lease});
   }
@@ -114,7 +114,7 @@ Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t ver
 
 Reply Checkpoint(Batch& batch, const CommandView& command, Position at, Changes& changes) {
   ASSIGN_OR_RETURN(const auto& checkpoints, BodyOf<kvd::internal::LeaseCheckpoints>(command));
-  if (!IsOf(checkpoints.term(), at)) return {};
+  if (!IsFromSameTerm(checkpoints.term(), at)) return {};
   for (const auto& checkpoint : checkpoints.checkpoints()) {
     std::optional<Lease> lease = FindGranted(batch, checkpoint.id(), checkpoint.granted());
     if (!lease || lease->ended()) continue;

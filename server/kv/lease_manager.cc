@@ -35,7 +35,7 @@ constexpr size_t kLeasesPerCheckpoint = 1000;
 // A request handles at most kLeasesOfAllRequests / (pending requests) leases, so that large
 // requests cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
-constexpr size_t kLeasesPerRecheck = 256;  // Bounds how long DropForbidden holds the loop.
+constexpr size_t kLeasesPerRecheck = 256;  // Bounds how long DropUnauthorized holds the loop.
 constexpr int64_t kNoSuchLease = -1;       // Marks a missing lease in LeaseCallAnswer.more_seconds.
 
 std::string ExpiryCommand(uint64_t term, const std::vector<Lease>& leases) {
@@ -241,10 +241,10 @@ void LeaseManager::Tick() {
 }
 
 void LeaseManager::Expire() {
-  while (established_ && expiring_ < kExpiriesInFlight) {
+  while (established_ && expiries_in_flight_ < kExpiriesInFlight) {
     std::vector<Lease> leases = lessor_.TakeExpired(Now(), kLeasesPerExpiry);
     if (leases.empty()) return;
-    ++expiring_;
+    ++expiries_in_flight_;
     std::string command = ExpiryCommand(term_, leases);
     replica_.Propose(std::move(command), kProposeTimeout,
                      OnLoop(handle_, [this, term = term_,
@@ -257,7 +257,7 @@ void LeaseManager::Expire() {
 
 void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
                              const ProposalResult& result) {
-  --expiring_;
+  --expiries_in_flight_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
     for (const Lease& lease : leases) {  // A predicted grant may have been rejected.
@@ -330,8 +330,10 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
 void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout,
                          bool forwarded, Done done, std::optional<LeaseClient> client) {
   KV_CHECK(!ids.empty());
-  ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / ++*requests_, 1, ids.size()));
-  Done counted = [requests = requests_, done = std::move(done)](LeaseAnswer answer) mutable {
+  const size_t pending = ++*pending_requests_;
+  ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / pending, 1, ids.size()));
+  Done counted = [requests = pending_requests_,
+                  done = std::move(done)](LeaseAnswer answer) mutable {
     --*requests;
     std::move(done)(std::move(answer));
   };
@@ -350,11 +352,11 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
 
 void LeaseManager::Handle(Request request) {
   const absl::Duration left = request.deadline - Now();
-  const bool leads = replica_.leading();
-  if (left <= absl::ZeroDuration() || (!leads && request.forwarded)) {
+  const bool is_leader = replica_.leading();
+  if (left <= absl::ZeroDuration() || (!is_leader && request.forwarded)) {
     return request.completion.Answer({.error = ReplicaError::kNoLeader});
   }
-  if (!leads) return Forward(std::move(request));
+  if (!is_leader) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
   // worthless: the new leader may already have expired the lease.
   replica_.ConfirmLeadership(
@@ -373,14 +375,14 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
     OnLeadership();
     return RetryLater(std::move(request));
   }
-  DropForbidden(request);
+  DropUnauthorized(request);
   if (request.ids.empty()) return request.completion.Answer({.error = ReplicaError::kNotAccepted});
-  const std::vector<bool> living = FindLiving(request.ids);
-  if (living.empty()) return RetryLater(std::move(request));
-  if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), living);
+  const std::vector<bool> alive = PredictLiveness(request.ids);
+  if (alive.empty()) return RetryLater(std::move(request));
+  if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), alive);
   LeaseAnswer answer;
-  for (size_t i = 0; i < living.size(); ++i) {
-    answer.seconds.push_back(living[i] ? lessor_.SecondsLeft(request.ids[i], Now()) : std::nullopt);
+  for (size_t i = 0; i < alive.size(); ++i) {
+    answer.seconds.push_back(alive[i] ? lessor_.SecondsLeft(request.ids[i], Now()) : std::nullopt);
   }
   request.completion.Answer(std::move(answer));
 }
@@ -388,7 +390,7 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
 // Truncates the request at the first lease that the client may no longer renew. This is needed
 // because the receiving member may have stale users, or may have held the request during a
 // partition. Reads lease keys from disk, but only if the users have changed since that check.
-void LeaseManager::DropForbidden(Request& request) const {
+void LeaseManager::DropUnauthorized(Request& request) const {
   const std::optional<LeaseClient>& client = request.client;
   if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) return;
   const Permissions permissions = store_.PermissionsWithLeases(client->principal);
@@ -403,9 +405,9 @@ void LeaseManager::DropForbidden(Request& request) const {
 
 // Returns whether each lease exists once all committed entries are applied, and adds those that do
 // to the lessor. The result stops short at the first lease whose state can't be predicted.
-std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
+std::vector<bool> LeaseManager::PredictLiveness(const std::vector<int64_t>& ids) {
   unapplied_.DropThrough(store_.applied().index);
-  std::vector<bool> living;
+  std::vector<bool> alive;
   for (const int64_t id : ids) {
     const auto [lease, granted, ended, known] =
         unapplied_.Predict(id, store_.mvcc()->FindLease(id));
@@ -413,20 +415,20 @@ std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
     if (granted && !store_.maintenance()->alarms().empty()) break;
     if (ended && HasAlarm(*store_.maintenance(), etcdserverpb::CORRUPT)) break;
     if (!known) break;
-    living.push_back(lease && !ended);
-    if (living.back()) lessor_.Granted(*lease, Now());
+    alive.push_back(lease && !ended);
+    if (alive.back()) lessor_.Granted(*lease, Now());
   }
   ScheduleTick();
-  return living;
+  return alive;
 }
 
-void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& living) {
+void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive) {
   LeaseAnswer answer;
   std::vector<Lease> checkpoints;
   std::map<size_t, Lessor::Renewal> clearing;  // By the position in the answer.
-  for (size_t i = 0; i < living.size(); ++i) {
+  for (size_t i = 0; i < alive.size(); ++i) {
     answer.seconds.emplace_back();
-    if (!living[i]) continue;
+    if (!alive[i]) continue;
     const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.ids[i], Now());
     if (!renewal) continue;
     if (metrics_.renewed) metrics_.renewed();
@@ -489,9 +491,9 @@ void LeaseManager::Forward(Request request) {
 void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
   std::optional<LeaseAnswer> decoded;
   if (answer.ok()) decoded = Decode(*answer, request.ids.size());
-  const bool led = decoded && decoded->error != ReplicaError::kNoLeader &&
-                   decoded->error != ReplicaError::kStopped;
-  if (!led) return RetryLater(std::move(request));
+  const bool leader_answered = decoded && decoded->error != ReplicaError::kNoLeader &&
+                               decoded->error != ReplicaError::kStopped;
+  if (!leader_answered) return RetryLater(std::move(request));
   request.completion.Answer(*std::move(decoded));
 }
 

@@ -116,9 +116,9 @@ class LeaseManager {
   void Forward(Request request) KV_LEASE_LOOP;
   void OnForwarded(Request request, absl::StatusOr<std::string> answer) KV_LEASE_LOOP;
   void OnConfirmed(Request request, ReadResult result, uint64_t term) KV_LEASE_LOOP;
-  void DropForbidden(Request& request) const;
-  std::vector<bool> FindLiving(const std::vector<int64_t>& ids) KV_LEASE_LOOP;
-  void AnswerRenewal(Request request, const std::vector<bool>& living) KV_LEASE_LOOP;
+  void DropUnauthorized(Request& request) const;
+  std::vector<bool> PredictLiveness(const std::vector<int64_t>& ids) KV_LEASE_LOOP;
+  void AnswerRenewal(Request request, const std::vector<bool>& alive) KV_LEASE_LOOP;
   Lease WithNewestCheckpoint(const Lease& applied) const KV_LEASE_LOOP;
 
   void CheckLeadership() KV_LEASE_LOOP;
@@ -142,7 +142,8 @@ class LeaseManager {
   const LeaseMetrics metrics_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   // The number of pending requests. Shared because requests may outlive the manager.
-  const std::shared_ptr<std::atomic<size_t>> requests_ = std::make_shared<std::atomic<size_t>>(0);
+  const std::shared_ptr<std::atomic<size_t>> pending_requests_ =
+      std::make_shared<std::atomic<size_t>>(0);
 
   // True while this member is the leader. OnLeases passes changes to the loop only then.
   std::atomic<bool> listening_ = false;
@@ -152,7 +153,7 @@ class LeaseManager {
   uint64_t term_ ABSL_GUARDED_BY(*loop_) = 0;         // The term in which this member leads, or 0.
   bool established_ ABSL_GUARDED_BY(*loop_) = false;  // Whether lessor_ has loaded the leases.
   bool tick_scheduled_ ABSL_GUARDED_BY(*loop_) = false;
-  size_t expiring_ ABSL_GUARDED_BY(*loop_) = 0;  // LEASE_EXPIRE proposals in flight.
+  size_t expiries_in_flight_ ABSL_GUARDED_BY(*loop_) = 0;  // LEASE_EXPIRE proposals in flight.
   bool checkpointing_ ABSL_GUARDED_BY(*loop_) = false;
 
   const std::unique_ptr<Loop> loop_;

@@ -18,7 +18,7 @@ absl::Duration CheckpointInterval(const Lease& lease) {
   return std::clamp(absl::Seconds(lease.ttl) / 2, kCheckpointMin, kCheckpointMax);
 }
 
-int64_t SecondsUp(absl::Duration time) {
+int64_t CeilSeconds(absl::Duration time) {
   return absl::ToInt64Seconds(absl::Ceil(time, absl::Seconds(1)));
 }
 
@@ -30,7 +30,7 @@ absl::Duration Shrunk(absl::Duration wait) { return wait * kClockAccuracy / (kCl
 absl::Duration Stretched(absl::Duration time) { return time + time / kClockAccuracy; }
 
 int64_t LeaseTtlMin(absl::Duration election_timeout) {
-  return std::max<int64_t>(SecondsUp(election_timeout * 3 / 2), 1);
+  return std::max<int64_t>(CeilSeconds(election_timeout * 3 / 2), 1);
 }
 
 void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
@@ -47,14 +47,14 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
 
 void Lessor::Clear() {
   leases_.clear();
-  ends_.clear();
+  deadlines_.clear();
   checkpoints_.clear();
 }
 
 void Lessor::Granted(const Lease& lease, absl::Duration now) {
   if (const auto at = leases_.find(lease.id); at != leases_.end()) {
     if (at->second.lease.granted == lease.granted) return;
-    Forget(at->second);
+    Unschedule(at->second);
   }
   Entry& entry = leases_[lease.id] = {.lease = lease};
   if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints = 1;
@@ -64,7 +64,7 @@ void Lessor::Granted(const Lease& lease, absl::Duration now) {
 void Lessor::Ended(int64_t id) {
   const auto at = leases_.find(id);
   if (at == leases_.end()) return;
-  Forget(at->second);
+  Unschedule(at->second);
   leases_.erase(at);
 }
 
@@ -79,7 +79,7 @@ std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
   const auto at = leases_.find(id);
   if (at == leases_.end()) return std::nullopt;
   Entry& entry = at->second;
-  if (entry.taken || entry.ends <= now) return std::nullopt;
+  if (entry.taken || entry.deadline <= now) return std::nullopt;
   Renewal renewal{.ttl = entry.lease.ttl, .clears = std::nullopt};
   if (entry.checkpoints > entry.cleared) {
     renewal.clears = entry.lease;
@@ -99,8 +99,8 @@ void Lessor::Cleared(const Lease& lease, uint64_t after) {
 
 std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const {
   const auto at = leases_.find(id);
-  if (at == leases_.end() || at->second.taken || at->second.ends <= now) return std::nullopt;
-  return absl::ToInt64Seconds(Shrunk(at->second.ends - now));
+  if (at == leases_.end() || at->second.taken || at->second.deadline <= now) return std::nullopt;
+  return absl::ToInt64Seconds(Shrunk(at->second.deadline - now));
 }
 
 std::vector<int64_t> Lessor::InOrder() const {
@@ -111,16 +111,16 @@ std::vector<int64_t> Lessor::InOrder() const {
     if (entry.taken) ids.push_back(id);
     if (entry.lease.ended()) ended.insert(id);
   }
-  for (const auto& [ends, id] : ends_) ids.push_back(id);
+  for (const auto& [deadline, id] : deadlines_) ids.push_back(id);
   std::erase_if(ids, [&ended](int64_t id) { return ended.contains(id); });
   return ids;
 }
 
 std::vector<Lease> Lessor::TakeExpired(absl::Duration now, size_t max) {
   std::vector<Lease> expired;
-  while (expired.size() < max && !ends_.empty() && ends_.begin()->first <= now) {
-    Entry& entry = leases_.at(ends_.begin()->second);
-    Forget(entry);
+  while (expired.size() < max && !deadlines_.empty() && deadlines_.begin()->first <= now) {
+    Entry& entry = leases_.at(deadlines_.begin()->second);
+    Unschedule(entry);
     entry.checkpoint = absl::InfiniteDuration();
     entry.taken = true;
     expired.push_back(entry.lease);
@@ -134,8 +134,8 @@ void Lessor::Retry(const std::vector<Lease>& expired, absl::Duration now) {
     if (at == leases_.end() || at->second.lease.granted != lease.granted) continue;
     if (!at->second.taken) continue;
     at->second.taken = false;
-    at->second.ends = now;
-    ends_.emplace(now, lease.id);
+    at->second.deadline = now;
+    deadlines_.emplace(now, lease.id);
   }
 }
 
@@ -144,7 +144,8 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   while (due.size() < max && !checkpoints_.empty() && checkpoints_.begin()->first <= now) {
     Entry& entry = leases_.at(checkpoints_.begin()->second);
     Lease lease = entry.lease;
-    lease.remaining = SecondsUp(Shrunk(entry.ends - now));  // Rounding down would expire it early.
+    lease.remaining =
+        CeilSeconds(Shrunk(entry.deadline - now));  // Rounding down would expire it early.
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     COVER("lease.checkpoint");
@@ -158,24 +159,24 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
 }
 
 void Lessor::Set(Entry& entry, absl::Duration left, absl::Duration now) {
-  ends_.erase({entry.ends, entry.lease.id});
-  entry.ends = now + Stretched(left);
-  ends_.emplace(entry.ends, entry.lease.id);
+  deadlines_.erase({entry.deadline, entry.lease.id});
+  entry.deadline = now + Stretched(left);
+  deadlines_.emplace(entry.deadline, entry.lease.id);
   ScheduleCheckpoint(entry, now);
 }
 
 void Lessor::ScheduleCheckpoint(Entry& entry, absl::Duration now) {
   checkpoints_.erase({entry.checkpoint, entry.lease.id});
   entry.checkpoint = now + CheckpointInterval(entry.lease);
-  if (entry.checkpoint >= entry.ends) {
+  if (entry.checkpoint >= entry.deadline) {
     entry.checkpoint = absl::InfiniteDuration();
   } else {
     checkpoints_.emplace(entry.checkpoint, entry.lease.id);
   }
 }
 
-void Lessor::Forget(const Entry& entry) {
-  ends_.erase({entry.ends, entry.lease.id});
+void Lessor::Unschedule(const Entry& entry) {
+  deadlines_.erase({entry.deadline, entry.lease.id});
   checkpoints_.erase({entry.checkpoint, entry.lease.id});
 }
 

@@ -78,7 +78,7 @@ class Lessor {
   struct Entry {
     Lease lease;  // `remaining` holds the lowest checkpoint that hasn't been cleared.
     // The deadline, including the drift margin. Listed in deadlines_ unless `taken` is set.
-    absl::Duration ends = absl::ZeroDuration();
+    absl::Duration deadline = absl::ZeroDuration();
     absl::Duration checkpoint = absl::InfiniteDuration();  // Listed in checkpoints_ if finite.
     bool taken = false;                                    // TakeExpired has returned the lease.
     uint64_t checkpoints = 0;  // Number of checkpoints with less than the full TTL.
@@ -86,11 +86,11 @@ class Lessor {
   };
   void Set(Entry& entry, absl::Duration left, absl::Duration now);
   void ScheduleCheckpoint(Entry& entry, absl::Duration now);
-  void Forget(const Entry& entry);
+  void Unschedule(const Entry& entry);
 
   const absl::Duration election_timeout_;
   std::map<int64_t, Entry> leases_;
-  Times ends_;
+  Times deadlines_;
   Times checkpoints_;
 };
 

@@ -180,8 +180,8 @@ absl::Status Permissions::Check(const CommandView& command) const {
   switch (command.kind) {
     case kvd::internal::PUT: {
       const std::optional<PutView> put = ReadPut(command.body);
-      return put ? CheckPut(put->key, put->lease, put->prev_kv)
-                 : MalformedCommandError("PutRequest");
+      if (!put) return MalformedCommandError("PutRequest");
+      return CheckPut(put->key, put->lease, put->prev_kv);
     }
     case kvd::internal::DELETE_RANGE:
       return check(BodyOf<etcdserverpb::DeleteRangeRequest>(command));

@@ -10,32 +10,35 @@
 namespace kv {
 namespace {
 
-bool Passes(int64_t use, int64_t limit) { return limit > 0 && use > limit; }
+bool ExceedsLimit(int64_t usage, int64_t limit) { return limit > 0 && usage > limit; }
 
-absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_view step,
+absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_view advice,
                         std::string_view flag) {
   return kQuotaExceededTag.AddTo(
       ResourceExhausted("quota exceeded for prefix \"{}\": {}{}{}, or have root raise {} with "
                         "\"kvctl quota set\"",
-                        absl::CHexEscape(quota.prefix), why, kBeforeAdviceText, step, flag),
+                        absl::CHexEscape(quota.prefix), why, kBeforeAdviceText, advice, flag),
       quota.prefix);
 }
 
-absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& use, int64_t more) {
+absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& usage, int64_t more) {
   const std::string share =
       quota.measured ? fmt::format("{} % of the use is history",
-                                   100 * use.history_bytes / std::max<int64_t>(use.bytes(), 1))
+                                   100 * usage.history_bytes / std::max<int64_t>(usage.bytes(), 1))
                      : "its older data is still being measured";
-  const char* step = more > quota.bytes                    ? "write less at once"
-                     : use.live_bytes + more > quota.bytes ? "delete keys and compact the history"
-                                                           : "compact the history";
+  const char* advice = "compact the history";
+  if (more > quota.bytes) {
+    advice = "write less at once";
+  } else if (usage.live_bytes + more > quota.bytes) {
+    advice = "delete keys and compact the history";
+  }
   return QuotaError(quota,
                     fmt::format("it uses {} of {} bytes, and the request needs {} more; {}",
-                                use.bytes(), quota.bytes, more, share),
-                    step, "--bytes");
+                                usage.bytes(), quota.bytes, more, share),
+                    advice, "--bytes");
 }
 
-absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& use,
+absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& usage,
                          const ReadSource& source, const Writes& writes, int64_t bytes) {
   int64_t keys = 0;
   std::set<std::string_view> seen;
@@ -45,17 +48,17 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& use,
     if (seen.insert(put.key).second && old == nullptr) ++keys;
     if (old != nullptr && put.ignore_value) bytes += static_cast<int64_t>(old->value_bytes());
   }
-  if (Passes(use.bytes() + bytes, quota.bytes)) return BytesError(quota, use, bytes);
+  if (ExceedsLimit(usage.bytes() + bytes, quota.bytes)) return BytesError(quota, usage, bytes);
   for (const KeyRange& range : writes.deletions) {
     const std::string& key = range.first;
     if (!key.starts_with(quota.prefix) || range != KeyRange::FromRequest(key, {})) continue;
     ASSIGN_OR_RETURN(const KeyRecordPtr old, source.Get(key));
     if (seen.insert(key).second && old != nullptr) --keys;
   }
-  if (keys <= 0 || !Passes(use.keys + keys, quota.keys)) return absl::OkStatus();
+  if (keys <= 0 || !ExceedsLimit(usage.keys + keys, quota.keys)) return absl::OkStatus();
   return QuotaError(
       quota,
-      fmt::format("it has {} of {} keys, and the request adds {}", use.keys, quota.keys, keys),
+      fmt::format("it has {} of {} keys, and the request adds {}", usage.keys, quota.keys, keys),
       "delete keys", "--keys");
 }
 
@@ -76,16 +79,17 @@ QuotaDemands DemandsOf(const Quotas& quotas, const Writes& writes) {
 }
 
 bool SurelyFits(const Quotas& quotas, const QuotaDemand& demand) {
-  const QuotaUsage& use = quotas.use(demand.quota);
-  return !demand.keeps_values && !Passes(use.bytes() + demand.bytes, quotas[demand.quota].bytes) &&
-         !Passes(use.keys + demand.puts, quotas[demand.quota].keys);
+  const QuotaUsage& usage = quotas.usage(demand.quota);
+  return !demand.keeps_values &&
+         !ExceedsLimit(usage.bytes() + demand.bytes, quotas[demand.quota].bytes) &&
+         !ExceedsLimit(usage.keys + demand.puts, quotas[demand.quota].keys);
 }
 
 absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const Writes& writes) {
   for (const QuotaDemand& demand : DemandsOf(quotas, writes)) {
     if (SurelyFits(quotas, demand)) continue;
-    RETURN_IF_ERROR(
-        CheckDemand(quotas[demand.quota], quotas.use(demand.quota), source, writes, demand.bytes));
+    RETURN_IF_ERROR(CheckDemand(quotas[demand.quota], quotas.usage(demand.quota), source, writes,
+                                demand.bytes));
   }
   return absl::OkStatus();
 }

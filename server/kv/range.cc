@@ -18,11 +18,11 @@ using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 
 // Whether to apply the limit before sorting. etcd 3.7.3 does if no sort order is set (tested).
-bool CutsBeforeSort(const RangeRequest& request) {
+bool LimitsBeforeSort(const RangeRequest& request) {
   return request.limit() > 0 && request.sort_order() == RangeRequest::NONE && !IsFiltered(request);
 }
 
-bool Passes(const RangeRequest& request, const RecordView& record) {
+bool MatchesFilters(const RangeRequest& request, const RecordView& record) {
   const auto at_most = [](int64_t value, int64_t max) { return max == 0 || value <= max; };
   const auto at_least = [](int64_t value, int64_t min) { return min == 0 || value >= min; };
   return at_most(record.mod, request.max_mod_revision()) &&
@@ -100,14 +100,14 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
                          const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
   const bool filtered = IsFiltered(request);
   const int64_t limit = request.limit();
-  KeyIterator iterator = source.NewIterator(range, request.sort_order() == RangeRequest::DESCEND
-                                                       ? Direction::kDescending
-                                                       : Direction::kAscending);
-  int64_t passed = 0;
+  const bool descending = request.sort_order() == RangeRequest::DESCEND;
+  KeyIterator iterator =
+      source.NewIterator(range, descending ? Direction::kDescending : Direction::kAscending);
+  int64_t count_in_range = 0;
   int64_t taken = 0;
   while (iterator.Next()) {
-    ++passed;
-    if (filtered && !Passes(request, iterator.record())) continue;
+    ++count_in_range;
+    if (filtered && !MatchesFilters(request, iterator.record())) continue;
     if (limit > 0 && taken == limit) {
       response.set_more(true);
       break;
@@ -119,9 +119,9 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
   }
   RETURN_IF_ERROR(iterator.status());
   if (response.more()) {
-    ASSIGN_OR_RETURN(passed, source.Count(range));
+    ASSIGN_OR_RETURN(count_in_range, source.Count(range));
   }
-  response.set_count(passed);
+  response.set_count(count_in_range);
   return absl::OkStatus();
 }
 
@@ -131,13 +131,13 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
                           const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
   const bool filtered = IsFiltered(request);
   const int64_t limit = request.limit();
-  const bool cut_first = CutsBeforeSort(request);
+  const bool limit_first = LimitsBeforeSort(request);
   const bool with_value = !request.keys_only() || request.sort_target() == RangeRequest::VALUE;
   const auto order = std::bind_front(SortsBefore, std::cref(request));
   std::vector<SortEntry> entries;
   uint64_t bytes = 0;
   uint64_t charged = 0;  // The high-water mark of `bytes`.
-  int64_t passed = 0;
+  int64_t count_in_range = 0;
   int64_t matching = 0;
   const auto cost = [](const SortEntry& each) {
     return each.key.size() + each.value.size() + kKeyValueFrameBytes;
@@ -145,8 +145,8 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
 
   KeyIterator iterator = source.NewIterator(range, Direction::kAscending);
   while (iterator.Next()) {
-    ++passed;
-    if (filtered && !Passes(request, iterator.record())) continue;
+    ++count_in_range;
+    if (filtered && !MatchesFilters(request, iterator.record())) continue;
     ++matching;
     SortEntry next{.key = std::string(iterator.key()), .record = iterator.record(), .value = {}};
     next.record.value = {};
@@ -166,13 +166,15 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
     }
     RETURN_IF_ERROR(builder.CheckFits(bytes));
     // Charge twice, because the response copies the entries.
-    if (bytes > charged)
-      RETURN_IF_ERROR(source.Charge(2 * (bytes - std::exchange(charged, bytes))));
-    if (cut_first && matching > limit) break;
+    if (bytes > charged) {
+      RETURN_IF_ERROR(source.Charge(2 * (bytes - charged)));
+      charged = bytes;
+    }
+    if (limit_first && matching > limit) break;
   }
   RETURN_IF_ERROR(iterator.status());
-  if (cut_first && matching > limit) {
-    ASSIGN_OR_RETURN(passed, source.Count(range));
+  if (limit_first && matching > limit) {
+    ASSIGN_OR_RETURN(count_in_range, source.Count(range));
   }
   std::sort(entries.begin(), entries.end(), order);
   for (SortEntry& each : entries) {
@@ -180,7 +182,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
     RETURN_IF_ERROR(builder.Add(each.key, each.record));
   }
   response.set_more(limit > 0 && matching > limit);
-  response.set_count(passed);
+  response.set_count(count_in_range);
   return absl::OkStatus();
 }
 
@@ -235,7 +237,7 @@ absl::Status AnswerOneKey(const KeyRecord* record, const RangeRequest& request, 
   if (record == nullptr) return absl::OkStatus();
   response.set_count(1);
   const RecordView view = ViewOf(*record);
-  if (request.count_only() || !Passes(request, view)) return absl::OkStatus();
+  if (request.count_only() || !MatchesFilters(request, view)) return absl::OkStatus();
   return ResponseBuilder(request, bytes_max, response).Add(request.key(), view);
 }
 
@@ -244,7 +246,7 @@ absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, 
   if (request.range_end().empty()) {
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(request.key()));
     const bool returned =
-        record != nullptr && !request.count_only() && Passes(request, ViewOf(*record));
+        record != nullptr && !request.count_only() && MatchesFilters(request, ViewOf(*record));
     if (returned && !request.keys_only()) record = source.WithValue(std::move(record));
     if (returned)
       RETURN_IF_ERROR(source.Charge(BytesInResponse(request, request.key(), ViewOf(*record))));
@@ -271,14 +273,14 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
   const bool descending = request.sort_order() == RangeRequest::DESCEND;
   const int64_t limit = request.limit() > 0 ? request.limit() : INT64_MAX;
   // If the limit applies after sorting, the returned keys are unknown here, so count no bytes.
-  const bool picked_by_sort = sorted && request.limit() > 0 && !CutsBeforeSort(request);
+  const bool picked_by_sort = sorted && request.limit() > 0 && !LimitsBeforeSort(request);
   KeyIterator iterator =
       view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
                        descending && !sorted ? Direction::kDescending : Direction::kAscending);
   for (int64_t taken = 0; taken < limit && iterator.Next();) {
     size.keys += RowMeter::RowsOf(iterator.key());
     if (size.keys > most.keys) break;
-    if (picked_by_sort || !Passes(request, iterator.record())) continue;
+    if (picked_by_sort || !MatchesFilters(request, iterator.record())) continue;
     ++taken;
     size.bytes += BytesInResponse(request, iterator.key(), iterator.record());
     if (size.bytes > most.bytes) break;
@@ -355,8 +357,11 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
     }
     const RecordView& record = iterator.record();
     bytes += BytesInResponse(*request_, iterator.key(), record);
-    RETURN_IF_ERROR(keys_only ? builder.Add(iterator.key(), record)
-                              : values.Add(iterator.key(), record));
+    if (keys_only) {
+      RETURN_IF_ERROR(builder.Add(iterator.key(), record));
+    } else {
+      RETURN_IF_ERROR(values.Add(iterator.key(), record));
+    }
   }
   RETURN_IF_ERROR(iterator.status());
   RETURN_IF_ERROR(values.Flush());

@@ -9,12 +9,12 @@
 
 namespace kv {
 
-std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate then) {
+std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate action) {
   kvd::internal::Command more;
   for (const QuotaDemand& demand : demands) {
     if (quotas[demand.quota].writes_per_second == 0) continue;
     std::string& charges = *more.mutable_rate_charges();
-    if (charges.empty()) PutU8(charges, static_cast<uint8_t>(then));
+    if (charges.empty()) PutU8(charges, static_cast<uint8_t>(action));
     PutBytes(charges, quotas[demand.quota].prefix);
     PutU32(charges, static_cast<uint32_t>(demand.puts));
   }
@@ -28,7 +28,7 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
   if (quotas == nullptr) return absl::OkStatus();
   if (buckets_.size() > 2 * kQuotasMax) buckets_.clear();  // Most belong to removed quotas.
   ByteReader charges(view->rate_charges);
-  const auto then = static_cast<OverRate>(charges.U8());
+  const auto action = static_cast<OverRate>(charges.U8());
   absl::InlinedVector<std::pair<Bucket*, double>, 1> due;
   for (size_t i = 0; i < kQuotasMax && charges.ok() && !charges.AtEnd(); ++i) {
     const std::optional<size_t> index = quotas->FindPrefix(charges.Bytes());
@@ -38,12 +38,12 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     const auto rate = static_cast<double>(quota.writes_per_second);
     Bucket& bucket = buckets_[quota.prefix];
     // Refill the bucket when the rate changes, or a lower rate could block writes for a long time.
-    const double left = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
-    bucket = {rate, rate == bucket.rate ? std::max(left, 0.0) : 0, now};
+    const double still_taken = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
+    bucket = {rate, rate == bucket.rate ? std::max(still_taken, 0.0) : 0, now};
     due.emplace_back(&bucket, puts);
     // A full bucket admits a transaction of any size, and then takes longer to refill.
     if (bucket.taken == 0 || bucket.taken + puts <= rate) continue;
-    if (then == OverRate::kRefuse) return RateError(quota);
+    if (action == OverRate::kRefuse) return RateError(quota);
     kvd::internal::Command mark;
     mark.set_over_rate(true);
     command += mark.SerializeAsString();

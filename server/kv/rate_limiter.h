@@ -22,7 +22,7 @@ enum class OverRate : uint8_t { kRefuse, kMark };
 
 // Returns a command suffix that lists the puts to charge, so that the Raft loop doesn't have to
 // parse the request. The suffix is empty if no rate limit applies.
-std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate then);
+std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate action);
 
 class RateLimiter {
  public:

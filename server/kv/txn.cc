@@ -85,7 +85,7 @@ bool NeedsValue(const Compare& compare, const RecordView& record) {
 }
 
 // Evaluates `compare`. As in etcd, an unset operand is zero, and an unknown operator yields true.
-bool Holds(const Compare& compare, const RecordView& record) {
+bool EvaluateCompare(const Compare& compare, const RecordView& record) {
   std::strong_ordering order = std::strong_ordering::equal;
   switch (compare.target()) {
     case Compare::VERSION:
@@ -121,19 +121,20 @@ bool Holds(const Compare& compare, const RecordView& record) {
   }
 }
 
-bool HoldsForMissingKey(const Compare& compare) {
-  return compare.target() != Compare::VALUE && Holds(compare, RecordView{});
+bool EvaluateForMissingKey(const Compare& compare) {
+  return compare.target() != Compare::VALUE && EvaluateCompare(compare, RecordView{});
 }
 
-absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, CommandWork& work) {
+absl::StatusOr<bool> EvaluateCompare(const ReadSource& source, const Compare& compare,
+                                     CommandWork& work) {
   if (compare.range_end().empty()) {
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(compare.key()));
-    if (record == nullptr) return HoldsForMissingKey(compare);
+    if (record == nullptr) return EvaluateForMissingKey(compare);
     if (NeedsValue(compare, ViewOf(*record))) {
       RETURN_IF_ERROR(work.CompareBytes(record->value_bytes()));
       record = source.WithValue(std::move(record));
     }
-    return Holds(compare, ViewOf(*record));
+    return EvaluateCompare(compare, ViewOf(*record));
   }
   KeyIterator iterator = source.NewIterator(
       KeyRange::FromRequest(compare.key(), compare.range_end()), Direction::kAscending);
@@ -147,10 +148,10 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
       RETURN_IF_ERROR(work.CompareBytes(iterator.record().value_bytes()));
       if (!iterator.ReadValue()) break;
     }
-    if (!Holds(compare, iterator.record())) return false;
+    if (!EvaluateCompare(compare, iterator.record())) return false;
   }
   RETURN_IF_ERROR(source.Require(iterator.status()));
-  return any || HoldsForMissingKey(compare);
+  return any || EvaluateForMissingKey(compare);
 }
 
 // The branch that each nested or outer transaction takes, in pre-order. True means `success`.
@@ -160,7 +161,7 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
                               CommandWork& work, Path& path) {
   bool succeeded = true;
   for (const Compare& compare : request.compare()) {
-    ASSIGN_OR_RETURN(succeeded, Holds(source, compare, work));
+    ASSIGN_OR_RETURN(succeeded, EvaluateCompare(source, compare, work));
     if (!succeeded) break;
   }
   path.push_back(succeeded);
@@ -223,7 +224,8 @@ PutView ViewOf(const etcdserverpb::PutRequest& put) {
 // Checks the operations in order and returns the first error.
 absl::Status Check(const ReadSource& source, const AppliedState& state, const TxnRequest& request,
                    PathReader& path, CommandWork& work) {
-  for (const RequestOp& op : *path++ ? request.success() : request.failure()) {
+  const bool succeeded = *path++;
+  for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
     switch (op.request_case()) {
       case RequestOp::kRequestRange:
         RETURN_IF_ERROR(CheckRead(op.request_range(), state));
@@ -246,7 +248,11 @@ absl::Status Check(const ReadSource& source, const AppliedState& state, const Tx
 
 // Adds the writes of the branches on `path`, or of all branches if that is null.
 void AddWrites(const TxnRequest& request, PathReader* path, Writes& writes) {
-  const bool succeeded = path != nullptr && *(*path)++;
+  bool succeeded = false;
+  if (path != nullptr) {
+    succeeded = **path;
+    ++*path;
+  }
   for (const bool branch : {true, false}) {
     if (path != nullptr && branch != succeeded) continue;
     for (const RequestOp& op : branch ? request.success() : request.failure()) {
@@ -405,7 +411,7 @@ void Execute(Batch& batch, const TxnRequest& request, PathReader& path, ReplyBud
 }
 
 template <typename Response>
-Reply Replied(const ReplyBudget& budget, const Response& response) {
+Reply ReplyWithinBudget(const ReplyBudget& budget, const Response& response) {
   if (!budget.wanted) return {};
   RETURN_IF_ERROR(budget.refusal);
   return Reply(response.SerializeAsString());
@@ -418,7 +424,8 @@ class ReplyEstimate {
       : view_(view), bytes_max_(bytes_max), left_{.bytes = bytes_max, .keys = kReadRowsMax} {}
 
   absl::Status Add(const TxnRequest& request, PathReader& path) {
-    for (const RequestOp& op : *path++ ? request.success() : request.failure()) {
+    const bool succeeded = *path++;
+    for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
       if (op.has_request_range()) RETURN_IF_ERROR(Add(op.request_range()));
       if (op.has_request_delete_range()) RETURN_IF_ERROR(Add(op.request_delete_range()));
       if (op.has_request_txn()) RETURN_IF_ERROR(Add(op.request_txn(), path));
@@ -523,8 +530,9 @@ absl::StatusOr<Trial> TryWrite(const View& view, const Request& request, const W
     if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request, estimated));
     PathReader checked = path.begin();
     trial.refusal = Check(source, view.applied_state(), request, checked, work);
-    const bool is_own = absl::IsInvalidArgument(trial.refusal) || absl::IsOutOfRange(trial.refusal);
-    if (!is_own) RETURN_IF_ERROR(trial.refusal);
+    const bool is_command_error =
+        absl::IsInvalidArgument(trial.refusal) || absl::IsOutOfRange(trial.refusal);
+    if (!is_command_error) RETURN_IF_ERROR(trial.refusal);
     trial.writes = WritesOnPath(request, path);
   } else {
     trial.writes = WritesOf(request);
@@ -559,7 +567,7 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
   ReplyBudget budget(wants_reply);
   PutResponse response;
   Put(batch, put, budget, response);
-  return Replied(budget, response);
+  return ReplyWithinBudget(budget, response);
 }
 
 Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, const WorkLimits& limits,
@@ -572,7 +580,7 @@ Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, const WorkL
   ReplyBudget budget(wants_reply);
   DeleteRangeResponse response;
   DeleteRange(batch, request, budget, response, std::move(found));
-  return Replied(budget, response);
+  return ReplyWithinBudget(budget, response);
 }
 
 Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, bool over_rate,
@@ -602,7 +610,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
   Execute(batch, request, taken, budget, response);
   batch.AddCost((kReadRowsMax - budget.rows) * Batch::kRowCost);
   response.mutable_header()->set_revision(batch.read_revision());
-  return Replied(budget, response);
+  return ReplyWithinBudget(budget, response);
 }
 
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,

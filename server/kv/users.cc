@@ -32,7 +32,11 @@ absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
 }
 
 absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
-  if (std::exchange(state.enabled, false)) state.disabled_revision = ++state.revision;
+  if (state.enabled) {
+    state.enabled = false;
+    ++state.revision;
+    state.disabled_revision = state.revision;
+  }
   state.signing_key = {};  // Drop the secret, because any client may now download a snapshot.
   return absl::OkStatus();
 }
@@ -47,8 +51,8 @@ absl::Status AddUser(Users& state, const kvd::internal::Password& request) {
 
 absl::Status DeleteUser(Users& state, const etcdserverpb::AuthUserDeleteRequest& request) {
   if (state.enabled && request.name() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
-  return state.users.erase(request.name()) == 0 ? ToStatus(api::Error::kUserNotFound)
-                                                : Changed(state);
+  if (state.users.erase(request.name()) == 0) return ToStatus(api::Error::kUserNotFound);
+  return Changed(state);
 }
 
 absl::Status ChangePassword(Users& state, const kvd::internal::Password& request) {

@@ -15,7 +15,7 @@ namespace {
 // bounds the size of the copy of their keys and the running time of SendPage.
 constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
-constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
+constexpr absl::Duration kMemoryPollInterval = absl::Milliseconds(5);
 // The most bytes for which one poll unblocks streams. Any more would just block again.
 constexpr size_t kBytesPerPoll = size_t{16} << 20;
 
@@ -47,14 +47,14 @@ class PageIndex {
         begin, by_key_.end(), [&](size_t i) { return watcher.Covers(events_[i]->key()); });
     std::vector<size_t> found(begin, end);
     std::ranges::sort(found);
-    std::vector<const SharedEvent*> lacking;
+    std::vector<const SharedEvent*> missing;
     for (const size_t i : found) {
       const SharedEvent* const event = events_[i];
       if (event->revision() >= watcher.next && watcher.Wants(event->deletion())) {
-        lacking.push_back(event);
+        missing.push_back(event);
       }
     }
-    return lacking;
+    return missing;
   }
 
  private:
@@ -154,7 +154,7 @@ WatchHub::Counts WatchHub::counts() const {
           .watchers = watchers_open_,
           .slow = watchers_slow_,
           .unheard = inbox_->unheard,
-          .told = events_told_};
+          .told = events_sent_};
 }
 
 void WatchHub::FindLagging(size_t most,
@@ -241,13 +241,13 @@ std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
 void WatchHub::CheckPermissions() {
   Post([this] {
     loop_->AssertCurrent();
-    EndForbidden();
+    CancelUnauthorized();
   });
 }
 
 // Cancels watchers that have lost their read permission. Call it after reading events and before
 // sending them, so that no event written after a revocation is sent.
-void WatchHub::EndForbidden() {
+void WatchHub::CancelUnauthorized() {
   std::shared_ptr<const Users> newest = store_->users();
   if (newest == users_) return;
   users_ = std::move(newest);
@@ -256,7 +256,8 @@ void WatchHub::EndForbidden() {
     const Permissions permissions(users_, *stream->principal);
     if (permissions.unlimited()) continue;
     for (auto next = stream->watchers.begin(); next != stream->watchers.end();) {
-      Watcher& watcher = *next++->second;
+      Watcher& watcher = *next->second;
+      ++next;  // Advance first, because Erase invalidates the iterator.
       const absl::Status allowed =
           watcher.one_key
               ? permissions.CheckKeys(Permissions::Access::kRead, watcher.range.first, {})
@@ -269,7 +270,7 @@ void WatchHub::EndForbidden() {
 }
 
 void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
-  EndForbidden();
+  CancelUnauthorized();
   // Ask for events before reading the state, so that the hub is notified of every later revision.
   SetWantsEvents(true);
   const AppliedState state = store_->applied_state();
@@ -285,8 +286,8 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
     return;
   }
 
-  auto made = std::make_unique<Watcher>();
-  Watcher& watcher = *made;
+  auto owned = std::make_unique<Watcher>();
+  Watcher& watcher = *owned;
   watcher.one_key = IsOneKey(spec.range);
   watcher.range = std::move(spec.range);
   if (watcher.one_key) watcher.range.end = {};
@@ -304,7 +305,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
     while (stream.watchers.contains(stream.next_id)) ++stream.next_id;
     watcher.id = stream.next_id++;
   }
-  stream.watchers.emplace(watcher.id, std::move(made));
+  stream.watchers.emplace(watcher.id, std::move(owned));
   watcher_bytes_ += CostOf(watcher.range);
   ++watchers_open_;
   ++watchers_slow_;
@@ -317,11 +318,11 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   } else if (watcher.next > revision_) {
     Move(watcher, Watcher::State::kSynced);
   } else {
-    StepLater();
+    ScheduleSync();
   }
   if (spec.reports && !stream.reports) {
     stream.reports = true;
-    ReportLater(stream.id, stream.report_every);
+    ScheduleProgress(stream.id, stream.report_every);
   }
   stream.sink->Handled();
 }
@@ -355,17 +356,17 @@ void WatchHub::AskProgress(StreamId stream) {
   });
 }
 
-void WatchHub::ReportLater(StreamId id, absl::Duration every) {
+void WatchHub::ScheduleProgress(StreamId id, absl::Duration every) {
   loop_->PostAfter(every, [this, id, every] {
     loop_->AssertCurrent();
     WatchStream* stream = Find(id);
     if (stream == nullptr) return;
-    Report(*stream);
-    ReportLater(id, every);
+    NotifyProgress(*stream);
+    ScheduleProgress(id, every);
   });
 }
 
-void WatchHub::Report(WatchStream& stream) {
+void WatchHub::NotifyProgress(WatchStream& stream) {
   for (const auto& [id, watcher] : stream.watchers) {
     if (!watcher->reports) continue;
     if (watcher->report_due && IsCurrent(*watcher) && revision_ >= stream.header_revision &&
@@ -412,14 +413,14 @@ WatcherList& WatchHub::ListOf(const Watcher& watcher) {
   return unsynced_;
 }
 
-void WatchHub::Leave(Watcher& watcher) {
+void WatchHub::Unlink(Watcher& watcher) {
   if (watcher.state == Watcher::State::kSynced) return synced_.Remove(watcher);
   ListOf(watcher).Remove(watcher);
   --watchers_slow_;
 }
 
 void WatchHub::Move(Watcher& watcher, Watcher::State state) {
-  Leave(watcher);
+  Unlink(watcher);
   watcher.state = state;
   if (state == Watcher::State::kSynced) return synced_.Add(watcher);
   ListOf(watcher).PushBack(watcher);
@@ -427,9 +428,10 @@ void WatchHub::Move(Watcher& watcher, Watcher::State state) {
 }
 
 void WatchHub::Erase(Watcher& watcher) {
-  Leave(watcher);
+  Unlink(watcher);
   watcher_bytes_ -= CostOf(watcher.range);
-  if (--watchers_open_ == 0) SetWantsEvents(false);
+  const size_t remaining = --watchers_open_;
+  if (remaining == 0) SetWantsEvents(false);
   watcher.stream->watchers.erase(watcher.id);
 }
 
@@ -441,31 +443,32 @@ bool WatchHub::MaySend(const Watcher& watcher, std::span<const SharedEvent* cons
   for (const SharedEvent* event : events) bytes += event->EncodedBytesMax(watcher.previous);
   if (bytes == 0 || stream.sink->HasRoom(bytes)) return true;
   COVER("watch.waits_for_room");
-  if (without_room_.empty()) PollForRoom();
-  if (std::exchange(stream.wanted_bytes, bytes) == 0) without_room_.push_back(stream.id);
+  if (waiting_for_memory_.empty()) PollForMemory();
+  if (stream.wanted_bytes == 0) waiting_for_memory_.push_back(stream.id);
+  stream.wanted_bytes = bytes;
   return false;
 }
 
 void WatchHub::Unblock(WatchStream& stream) {
   while (Watcher* watcher = stream.blocked.front()) Move(*watcher, Watcher::State::kUnsynced);
-  StepLater();
+  ScheduleSync();
 }
 
-void WatchHub::PollForRoom() {
-  loop_->PostAfter(kRoomPoll, [this] {
+void WatchHub::PollForMemory() {
+  loop_->PostAfter(kMemoryPollInterval, [this] {
     loop_->AssertCurrent();
     size_t bytes = 0;
-    for (const StreamId id : std::exchange(without_room_, {})) {
+    for (const StreamId id : std::exchange(waiting_for_memory_, {})) {
       WatchStream* const stream = Find(id);
       if (stream == nullptr) continue;
       if (bytes < kBytesPerPoll && stream->sink->HasRoom(stream->wanted_bytes)) {
         bytes += std::exchange(stream->wanted_bytes, 0);
         Unblock(*stream);
       } else {
-        without_room_.push_back(id);
+        waiting_for_memory_.push_back(id);
       }
     }
-    if (!without_room_.empty()) PollForRoom();
+    if (!waiting_for_memory_.empty()) PollForMemory();
   });
 }
 
@@ -482,12 +485,12 @@ void WatchHub::OnApplied(AppliedRevisions applied) {
 }
 
 void WatchHub::CatchUp() {
-  if (hub_reads_ || applied_ <= revision_) return;
+  if (reading_for_hub_ || applied_ <= revision_) return;
   COVER("watch.hub_reads_history");
-  hub_reads_ = true;
+  reading_for_hub_ = true;
   ReadPage(WatchedKeys(), revision_ + 1, applied_, [this](Page page) {
     loop_->AssertCurrent();
-    hub_reads_ = false;
+    reading_for_hub_ = false;
     if (!page.status.ok()) {
       // Skip the unreadable page. Each watcher rereads its own keys, and fails if it cannot.
       if (page.through > revision_) SkipBelow(page.through + 1);
@@ -498,7 +501,7 @@ void WatchHub::CatchUp() {
       Advance(std::move(page.revisions), page.through);
     }
     CatchUp();
-    StepLater();
+    ScheduleSync();
   });
 }
 
@@ -516,9 +519,9 @@ void WatchHub::SkipBelow(Revision next) {
 }
 
 void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {
-  EndForbidden();
+  CancelUnauthorized();
   const Revision sent = revision_;
-  gathering_ = 0;
+  gathered_count_ = 0;
   for (RevisionEvents& revision : revisions) {
     if (revision.revision <= sent) continue;
     for (KeyEvent& event : revision.events) {
@@ -528,16 +531,18 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
     }
   }
   revision_ = through;
-  for (size_t i = 0; i < gathering_; ++i) {
+  for (size_t i = 0; i < gathered_count_; ++i) {
     Gathered& gathered = gathered_[i];
     Watcher& watcher = *gathered.watcher;
     watcher.gathered = 0;
-    if (const bool full = !MaySend(watcher, gathered.events); full || gathered.events.empty()) {
+    const bool full = !MaySend(watcher, gathered.events);
+    const bool dropped_by_gather = gathered.events.empty();
+    if (full || dropped_by_gather) {
       COVER("watch.stalls_in_step");
       watcher.next = std::max(watcher.next, sent + 1);
       watcher.begun = true;
       Move(watcher, full ? Watcher::State::kBlocked : Watcher::State::kUnsynced);
-      if (!full) StepLater();
+      if (!full) ScheduleSync();
     } else {
       Send(watcher, gathered.events, through);
     }
@@ -552,9 +557,9 @@ void WatchHub::Gather(const SharedEvent& event) {
     loop_->AssertCurrent();
     if (event.revision() < watcher.next || !watcher.Wants(event.deletion())) return;
     if (watcher.gathered == 0) {
-      if (gathering_ == gathered_.size()) gathered_.emplace_back();
-      gathered_[gathering_].watcher = &watcher;
-      watcher.gathered = static_cast<uint32_t>(++gathering_);
+      if (gathered_count_ == gathered_.size()) gathered_.emplace_back();
+      gathered_[gathered_count_].watcher = &watcher;
+      watcher.gathered = static_cast<uint32_t>(++gathered_count_);
     } else if (gathered_[watcher.gathered - 1].events.empty()) {
       return;
     }
@@ -562,7 +567,7 @@ void WatchHub::Gather(const SharedEvent& event) {
     events.push_back(&event);
     // Drop a list that grows too long. Its watcher becomes unsynced and catches up page by page.
     if (events.size() > options_.page_events &&
-        events.size() * gathering_ > options_.gathered_events_max) {
+        events.size() * gathered_count_ > options_.gathered_events_max) {
       events = std::vector<const SharedEvent*>();
     }
   });
@@ -580,13 +585,13 @@ void WatchHub::TrimRecent() {
 
 // ---- Unsynced watchers ----
 
-void WatchHub::StepLater() {
-  if (step_posted_ || watchers_read_ || unsynced_.empty()) return;
-  step_posted_ = true;
+void WatchHub::ScheduleSync() {
+  if (sync_posted_ || reading_for_watchers_ || unsynced_.empty()) return;
+  sync_posted_ = true;
   loop_->Post([this] {
     loop_->AssertCurrent();
-    step_posted_ = false;
-    Step();
+    sync_posted_ = false;
+    SyncWatchers();
   });
 }
 
@@ -603,8 +608,8 @@ std::vector<Watcher*> WatchHub::FirstUnsynced() const {
 }
 
 // Handles one page, so that other tasks of the loop can run between steps.
-void WatchHub::Step() {
-  if (watchers_read_) return;
+void WatchHub::SyncWatchers() {
+  if (reading_for_watchers_) return;
   std::vector<const Watcher*> behind;
   for (Watcher* watcher : FirstUnsynced()) {
     if (watcher->next > revision_) {
@@ -615,7 +620,7 @@ void WatchHub::Step() {
       behind.push_back(watcher);
     }
   }
-  if (behind.empty()) return StepLater();
+  if (behind.empty()) return ScheduleSync();
   // Alternate between the watcher that is furthest behind, so that it catches up with the others
   // and can share their pages, and round-robin order, so that it can't starve them.
   oldest_first_ = !oldest_first_;
@@ -629,15 +634,15 @@ void WatchHub::Step() {
   });
   if (first > recent_after_) {
     SendRecent(WatchedKeys(behind), first);
-    return StepLater();
+    return ScheduleSync();
   }
-  watchers_read_ = true;
+  reading_for_watchers_ = true;
   ReadPage(WatchedKeys(behind), first, revision_, [this, shared = behind.size() > 1](Page page) {
     loop_->AssertCurrent();
-    watchers_read_ = false;
+    reading_for_watchers_ = false;
     page.shared = shared;
     SendHistory(std::move(page));
-    StepLater();
+    ScheduleSync();
   });
 }
 
@@ -663,7 +668,7 @@ void WatchHub::SendRecent(WatchedKeys keys, Revision first) {
 
 // Sends a page that was read from the store.
 void WatchHub::SendHistory(Page page) {
-  EndForbidden();
+  CancelUnauthorized();
   std::deque<SharedEvent> shared;
   std::vector<const SharedEvent*> events;
   for (RevisionEvents& revision : page.revisions) {
@@ -697,12 +702,12 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
       Erase(watcher);
       continue;
     }
-    const std::vector<const SharedEvent*> lacking = index.EventsFor(watcher);
-    if (!MaySend(watcher, lacking)) {
+    const std::vector<const SharedEvent*> missing = index.EventsFor(watcher);
+    if (!MaySend(watcher, missing)) {
       Move(watcher, Watcher::State::kBlocked);
       continue;
     }
-    Send(watcher, lacking, page.through);
+    Send(watcher, missing, page.through);
     watcher.next = page.through + 1;
     Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
   }
@@ -712,17 +717,16 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
 // that the watcher lacks up to `through`, which becomes the last header's revision.
 void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events,
                     Revision through) {
-  events_told_ += events.size();
+  events_sent_ += events.size();
   size_t begin = 0;
   size_t bytes = 0;
   for (size_t i = 0; i < events.size(); ++i) {
     bytes += events[i]->bytes();
-    if (i + 1 < events.size() &&
-        (bytes < options_.page_bytes || events[i + 1]->revision() == events[i]->revision())) {
-      continue;
-    }
+    const bool is_last = i + 1 == events.size();
+    if (!is_last && bytes < options_.page_bytes) continue;
+    if (!is_last && events[i + 1]->revision() == events[i]->revision()) continue;
     watcher.report_due = false;
-    const Revision revision = i + 1 < events.size() ? events[i]->revision() : through;
+    const Revision revision = is_last ? through : events[i]->revision();
     watcher.stream->header_revision = std::max(watcher.stream->header_revision, revision);
     watcher.stream->sink->OnEvents({.id = watcher.id,
                                     .revision = revision,

@@ -177,9 +177,9 @@ class WatchHub {
   void OnCreateWatcher(WatchStream& stream, WatchSpec spec) KV_HUB_LOOP;
   std::optional<WatchRefusal> CheckSpec(const WatchStream& stream,
                                         const WatchSpec& spec) const KV_HUB_LOOP;
-  void EndForbidden() KV_HUB_LOOP;
-  void ReportLater(StreamId id, absl::Duration every) KV_HUB_LOOP;
-  void Report(WatchStream& stream) KV_HUB_LOOP;
+  void CancelUnauthorized() KV_HUB_LOOP;
+  void ScheduleProgress(StreamId id, absl::Duration every) KV_HUB_LOOP;
+  void NotifyProgress(WatchStream& stream) KV_HUB_LOOP;
   bool IsCurrent(const Watcher& watcher) const KV_HUB_LOOP;
 
   void OnApplied(AppliedRevisions applied) KV_HUB_LOOP;
@@ -193,13 +193,13 @@ class WatchHub {
   void SkipTo(Revision revision) KV_HUB_LOOP;
   WatcherList& ListOf(const Watcher& watcher) KV_HUB_LOOP;
   void Move(Watcher& watcher, Watcher::State state) KV_HUB_LOOP;
-  void Leave(Watcher& watcher) KV_HUB_LOOP;
+  void Unlink(Watcher& watcher) KV_HUB_LOOP;
   void Erase(Watcher& watcher) KV_HUB_LOOP;
   bool MaySend(const Watcher& watcher, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
   void Unblock(WatchStream& stream) KV_HUB_LOOP;
-  void PollForRoom() KV_HUB_LOOP;
-  void StepLater() KV_HUB_LOOP;
-  void Step() KV_HUB_LOOP;
+  void PollForMemory() KV_HUB_LOOP;
+  void ScheduleSync() KV_HUB_LOOP;
+  void SyncWatchers() KV_HUB_LOOP;
   std::vector<Watcher*> FirstUnsynced() const KV_HUB_LOOP;
   void SendRecent(WatchedKeys keys, Revision first) KV_HUB_LOOP;
   void SendHistory(Page page) KV_HUB_LOOP;
@@ -218,15 +218,15 @@ class WatchHub {
   std::atomic<size_t> streams_open_ = 0;
   std::atomic<size_t> watchers_open_ = 0;
   std::atomic<size_t> watchers_slow_ = 0;
-  std::atomic<uint64_t> events_told_ = 0;
+  std::atomic<uint64_t> events_sent_ = 0;
 
   Revision revision_ ABSL_GUARDED_BY(*loop_) = 0;  // Synced watchers have everything up to it.
   Revision applied_ ABSL_GUARDED_BY(*loop_) = 0;  // The newest applied revision that the hub knows.
   std::unordered_map<StreamId, std::unique_ptr<WatchStream>> streams_ ABSL_GUARDED_BY(*loop_);
   WatcherIndex synced_ ABSL_GUARDED_BY(*loop_);
   WatcherList unsynced_ ABSL_GUARDED_BY(*loop_);
-  // Streams waiting for memory, oldest first. PollForRoom's timer runs while this is non-empty.
-  std::vector<StreamId> without_room_ ABSL_GUARDED_BY(*loop_);
+  // Streams waiting for memory, oldest first. PollForMemory's timer runs while this is non-empty.
+  std::vector<StreamId> waiting_for_memory_ ABSL_GUARDED_BY(*loop_);
   size_t watcher_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
   // All events of the revisions (recent_after_, revision_], in order.
   std::deque<SharedEvent> recent_ ABSL_GUARDED_BY(*loop_);
@@ -234,12 +234,13 @@ class WatchHub {
   size_t recent_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
   // The events that Advance is about to send, by watcher. Kept between calls to save allocations.
   std::vector<Gathered> gathered_ ABSL_GUARDED_BY(*loop_);
-  size_t gathering_ ABSL_GUARDED_BY(*loop_) = 0;
-  bool hub_reads_ ABSL_GUARDED_BY(*loop_) = false;  // A page is being read for the hub itself.
+  size_t gathered_count_ ABSL_GUARDED_BY(*loop_) = 0;
+  bool reading_for_hub_ ABSL_GUARDED_BY(*loop_) =
+      false;  // A page is being read for the hub itself.
   // A page is being read for the unsynced watchers.
-  bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;
-  bool step_posted_ ABSL_GUARDED_BY(*loop_) = false;
-  bool oldest_first_ ABSL_GUARDED_BY(*loop_) = false;  // Alternates on each page; see Step.
+  bool reading_for_watchers_ ABSL_GUARDED_BY(*loop_) = false;
+  bool sync_posted_ ABSL_GUARDED_BY(*loop_) = false;
+  bool oldest_first_ ABSL_GUARDED_BY(*loop_) = false;  // Alternates on each page; see SyncWatchers.
   // The users and roles against which all watchers were last checked.
   std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);
 

@@ -55,12 +55,15 @@ class WatcherList {
   void PushBack(Watcher& watcher) {
     watcher.before = back_;
     watcher.after = nullptr;
-    (back_ == nullptr ? front_ : back_->after) = &watcher;
+    Watcher*& link = back_ == nullptr ? front_ : back_->after;
+    link = &watcher;
     back_ = &watcher;
   }
   void Remove(Watcher& watcher) {
-    (watcher.before == nullptr ? front_ : watcher.before->after) = watcher.after;
-    (watcher.after == nullptr ? back_ : watcher.after->before) = watcher.before;
+    Watcher*& forward_link = watcher.before == nullptr ? front_ : watcher.before->after;
+    Watcher*& backward_link = watcher.after == nullptr ? back_ : watcher.after->before;
+    forward_link = watcher.after;
+    backward_link = watcher.before;
     watcher.before = watcher.after = nullptr;
   }
 

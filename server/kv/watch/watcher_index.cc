@@ -17,8 +17,9 @@ void WatcherIndex::Add(Watcher& watcher) {
     auto made = std::make_unique<Node>();
     node = made.get();
     node->range = watcher.range;
-    ++drawn_;
-    node->priority = hash_({reinterpret_cast<const char*>(&drawn_), sizeof(drawn_)});
+    ++priority_counter_;
+    node->priority =
+        hash_({reinterpret_cast<const char*>(&priority_counter_), sizeof(priority_counter_)});
     Refresh(*node);
     Insert(root_, std::move(made));
   }
@@ -51,10 +52,10 @@ bool WatcherIndex::Less(const KeyRange& a, const KeyRange& b) {
 }
 
 void WatcherIndex::Refresh(Node& node) {
-  node.last_end = &node.range.end;
+  node.max_end = &node.range.end;
   for (const Node* below : {node.left.get(), node.right.get()}) {
-    if (below == nullptr || node.last_end->empty()) continue;
-    if (EndsBehind(*below->last_end, *node.last_end)) node.last_end = below->last_end;
+    if (below == nullptr || node.max_end->empty()) continue;
+    if (EndsAfter(*below->max_end, *node.max_end)) node.max_end = below->max_end;
   }
 }
 

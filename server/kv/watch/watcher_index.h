@@ -38,7 +38,7 @@ class WatcherIndex {
   // random priorities keep it balanced for any input, because no client can guess them.
   struct Node {
     KeyRange range;
-    const std::string* last_end = nullptr;  // The greatest range end in this node's subtree.
+    const std::string* max_end = nullptr;  // The greatest range end in this node's subtree.
     WatcherList watchers;
     uint64_t priority = 0;
     std::unique_ptr<Node> left;
@@ -46,7 +46,7 @@ class WatcherIndex {
   };
   using NodePtr = std::unique_ptr<Node>;
 
-  static bool EndsBehind(const std::string& end, std::string_view key) {
+  static bool EndsAfter(const std::string& end, std::string_view key) {
     return end.empty() || end > key;
   }
   static bool Less(const KeyRange& a, const KeyRange& b);
@@ -59,10 +59,10 @@ class WatcherIndex {
 
   template <typename Visit>
   static void VisitTree(const Node* node, std::string_view key, const Visit& visit) {
-    for (; node != nullptr && EndsBehind(*node->last_end, key); node = node->right.get()) {
+    for (; node != nullptr && EndsAfter(*node->max_end, key); node = node->right.get()) {
       VisitTree(node->left.get(), key, visit);
       if (node->range.first > key) return;
-      if (!EndsBehind(node->range.end, key)) continue;
+      if (!EndsAfter(node->range.end, key)) continue;
       for (Watcher* each = node->watchers.front(); each != nullptr; each = each->after) {
         visit(*each);
       }
@@ -74,7 +74,7 @@ class WatcherIndex {
   // watcher. Do not iterate over the map, because its order is not deterministic.
   std::unordered_map<std::string_view, WatcherList, KeyedHash> keys_;
   NodePtr root_;
-  uint64_t drawn_ = 0;  // A counter that is hashed to get each new node's priority.
+  uint64_t priority_counter_ = 0;  // A counter that is hashed to get each new node's priority.
 };
 
 }  // namespace kv

@@ -10,7 +10,7 @@
 
 namespace kv::recovery {
 
-std::string NewOrder(const Disk& disk, uint64_t given_up, std::string_view suffix) {
+std::string NewForceRequest(const Disk& disk, uint64_t given_up, std::string_view suffix) {
   const std::string order = fmt::format("{:x}{}", given_up, suffix);
   const uint32_t number = disk.recovery().next_force_number();
   return number == 0 ? order : fmt::format("{}:{}", order, number);
@@ -21,7 +21,7 @@ const kvd::v1::Ancestor* FindAncestor(const Ancestors& ancestors, uint64_t clust
   return found == ancestors.end() ? nullptr : &*found;
 }
 
-std::vector<const Disk*> DisksAmong(const Facts& facts) {
+std::vector<const Disk*> ResponsesWithLog(const Facts& facts) {
   std::vector<const Disk*> disks;
   for (const Process& process : facts.processes()) {
     if (process.node_status().has_log()) disks.push_back(&process.node_status());
@@ -33,7 +33,7 @@ std::vector<const Disk*> DisksAmong(const Facts& facts) {
 
 const Disk* NewestDisk(const Facts& facts, uint64_t cluster_id) {
   const Disk* newest = nullptr;
-  for (const Disk* disk : DisksAmong(facts)) {
+  for (const Disk* disk : ResponsesWithLog(facts)) {
     if (disk->cluster_id() != cluster_id) continue;
     if (newest == nullptr || IsNewer(LastOf(*disk), LastOf(*newest))) newest = disk;
     if (LastOf(*disk) == LastOf(*newest) && newest->recovery().state_corrupt()) newest = disk;

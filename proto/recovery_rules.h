@@ -24,7 +24,7 @@ using Ancestors = google::protobuf::RepeatedPtrField<kvd::v1::Ancestor>;
 // Suffix of --force-new-cluster that accepts losing newer data on other disks and in the backup.
 inline constexpr std::string_view kDiscardNewer = ":discard-newer";
 // Returns the part after "NAME=" of a --force-new-cluster value that `disk` has not yet rejected.
-std::string NewOrder(const Disk& disk, uint64_t given_up, std::string_view suffix);
+std::string NewForceRequest(const Disk& disk, uint64_t given_up, std::string_view suffix);
 
 // Returns the position of the last log entry of a Disk or a Backup.
 template <typename Source>
@@ -36,7 +36,7 @@ Position LastOf(const Source& source) {
 const kvd::v1::Ancestor* FindAncestor(const Ancestors& ancestors, uint64_t cluster_id);
 
 // Returns the disks that a recovery can use. Abandoned disks count only if there are no others.
-std::vector<const Disk*> DisksAmong(const Facts& facts);
+std::vector<const Disk*> ResponsesWithLog(const Facts& facts);
 // Returns the disk that has the newest log of `cluster_id`, or null.
 const Disk* NewestDisk(const Facts& facts, uint64_t cluster_id);
 

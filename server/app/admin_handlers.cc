@@ -47,7 +47,7 @@ bool NeedsTls(const std::vector<Url>& ports) {
 kvd::v1::MemberSettings SettingsOf(const Config& config) {
   kvd::v1::MemberSettings settings;
   if (config.node.member.discovery) {
-    settings.set_join(cluster::ListText(config.node.member.discovery->slots));
+    settings.set_join(cluster::ListText(config.node.member.discovery->join_list));
   } else if (!config.node.bootstrap.cluster_exists && !config.as_etcd) {
     // When kvd runs as etcd, a deployment tool owns the flags. For example, kubeadm's first node
     // always lists only itself.

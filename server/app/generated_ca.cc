@@ -37,8 +37,8 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
                           OnLoop(parts_.loop, std::bind_front(&GeneratedCa::Finish, this)));
   }
   if (ca_.empty() && ticks_to_create_ > 0) {
-    cluster::MarkerStore* const marker = parts_.platform.marker.get();
-    if (marker == nullptr) return OnMarker(cluster::Marker());
+    cluster::BootstrapMarkerStore* const marker = parts_.platform.marker.get();
+    if (marker == nullptr) return OnMarker(cluster::BootstrapMarker());
     return marker->Read(OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnMarker, this)));
   }
   secret->data = ca_;  // If the Secret was emptied, a new CA would lock the clients out.
@@ -57,9 +57,10 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
 
 // Called when a process without the CA finds the Secret empty. If a cluster or a certificate
 // exists, other members may still have the CA, so give them time to write it back.
-void GeneratedCa::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
+void GeneratedCa::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker) {
   if (!marker.ok()) return Finish(marker.status());
-  if (marker->phase != cluster::Marker::Phase::kFormed && parts_.port.context() == nullptr) {
+  if (marker->phase != cluster::BootstrapMarker::Phase::kFormed &&
+      parts_.port.context() == nullptr) {
     ticks_to_create_ = 0;
     return Finish(absl::OkStatus());
   }

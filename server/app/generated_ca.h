@@ -37,7 +37,7 @@ class GeneratedCa {
 
   // The steps of one poll.
   void OnSecret(absl::StatusOr<kube::Secret::Content> secret);
-  void OnMarker(const absl::StatusOr<cluster::Marker>& marker);
+  void OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker);
   absl::Status Sign(Entries ca);
   void Finish(const absl::Status& result);
 

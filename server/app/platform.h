@@ -23,9 +23,9 @@ struct Platform {
   absl::Status status;  // An error if the API server is needed, but its address is unknown.
   kube::Worker worker;
   std::unique_ptr<kube::ApiClient> client;
-  std::unique_ptr<cluster::DesiredSource> desired;
-  std::unique_ptr<cluster::NamesSource> names;
-  std::unique_ptr<cluster::MarkerStore> marker;
+  std::unique_ptr<cluster::DesiredCountSource> desired;
+  std::unique_ptr<cluster::PodNameSource> names;
+  std::unique_ptr<cluster::BootstrapMarkerStore> marker;
   std::unique_ptr<kube::Secret> peer_secret;  // The keys that authenticate peers.
   std::unique_ptr<kube::Secret> root_secret;  // The root password.
   std::unique_ptr<kube::Secret> ca_secret;    // The CA of the client ports.

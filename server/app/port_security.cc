@@ -236,9 +236,9 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
 
 // Called when a process with an empty data directory finds the Secret empty. If a cluster exists,
 // gives its members time to write their keys back, because a new key would lock them out.
-void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
+void PortSecurity::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
-  const bool formed = marker->phase == cluster::Marker::Phase::kFormed;
+  const bool formed = marker->phase == cluster::BootstrapMarker::Phase::kFormed;
   if (formed) ++empty_polls_;
   if (formed && empty_polls_ * kFilePoll <= 2 * kSecretPoll) {
     return ReadSecretLater(absl::OkStatus());

@@ -61,7 +61,7 @@ class PortSecurity {
   // The steps of one poll of the Kubernetes Secret.
   void ReadSecret();
   void OnSecret(const absl::StatusOr<kube::Secret::Content>& content);
-  void OnMarker(const absl::StatusOr<cluster::Marker>& marker);
+  void OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker);
   absl::Status UseKeys(const std::string& keys);
   void ReadSecretLater(const absl::Status& result);
 

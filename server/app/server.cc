@@ -496,12 +496,12 @@ void Server::Stop(std::function<void()> stopped) {
   if (!config_.stop.waits() || !platform_.status.ok()) return ShutDown(std::move(stopped));
   cluster::ShutdownDriver::Parts parts{
       .runtime = &runtime_,
-      .desired = config_.stop.slot ? platform_.desired.get() : nullptr,
+      .desired = config_.stop.ordinal ? platform_.desired.get() : nullptr,
       .facts = [this]() -> cluster::ShutdownPolicy::Facts {
         if (!serving_ || removed_) return {};
         return {.member = true, .leaderless = node_.replica().leaderless()};
       },
-      .ask_permit = std::bind_front(&Node::AskPermit, &node_),
+      .request_restart_lock = std::bind_front(&Node::RequestRestartLock, &node_),
       .log = [](std::string_view line) { spdlog::info("{}", line); },
       .stop_being_ready =
           [this] {

@@ -35,7 +35,7 @@ std::optional<CommandTraits> TraitsOf(uint32_t kind) {
     case LEASE_CHECKPOINT:       return Row<own::LeaseCheckpoints>(kLeases, kMember);
     case ALARM:                  return Row<etcd::AlarmRequest>(kMaintenance, kMember);
     case DOWNGRADE:              return Row<etcd::DowngradeRequest>(kMaintenance, kAdmin);
-    case STOP_PERMIT:            return Row<own::StopPermit>(kMaintenance, kMember);
+    case STOP_PERMIT:            return Row<own::RestartLock>(kMaintenance, kMember);
     case ACKNOWLEDGED:           return Row<own::Acknowledged>(kMaintenance, kMember);
     case REQUIRE_TLS:            return Row<own::RequireTls>(kMaintenance, kMember);
     case STATE_CHECK:            return Row<own::StateCheck>(kCheck, kMember);

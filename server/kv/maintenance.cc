@@ -59,9 +59,9 @@ void InsertAlarm(MaintenanceState& state, int32_t type, MemberId member) {
 
 // Takes or releases the permit. Taking fails if another member holds it. Releasing a permit that is
 // not held does nothing.
-Reply DoStopPermit(MaintenanceState& state, const CommandView& command) {
-  ASSIGN_OR_RETURN(const auto& request, BodyOf<StopPermit>(command));
-  const StopPermit& held = state.permit();
+Reply DoRestartLock(MaintenanceState& state, const CommandView& command) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<RestartLock>(command));
+  const RestartLock& held = state.permit();
   const bool same_member = held.member_id() == request.member_id();
   if (request.given_back()) {
     if (same_member && held.boot_epoch() == request.boot_epoch()) state.clear_permit();
@@ -139,7 +139,7 @@ bool HasAlarm(const MaintenanceState& state, int32_t type, MemberId member) {
   return FindAlarm(state, type, member) != state.alarms().end();
 }
 
-std::optional<StopPermit> HeldPermit(const MaintenanceState& state) {
+std::optional<RestartLock> HeldRestartLock(const MaintenanceState& state) {
   if (!state.has_permit()) return std::nullopt;
   return state.permit();
 }
@@ -158,7 +158,7 @@ std::string EndAlarmCommand(int32_t type, MemberId member) {
   return AlarmCommand(etcdserverpb::AlarmRequest::DEACTIVATE, type, member);
 }
 
-std::string StopPermitCommand(StopPermit permit, bool given_back) {
+std::string RestartLockCommand(RestartLock permit, bool given_back) {
   permit.set_given_back(given_back);
   return EncodeCommand(kvd::internal::STOP_PERMIT, permit.SerializeAsString());
 }
@@ -178,7 +178,7 @@ std::string RequireTlsCommand(uint64_t cluster_id) {
 Reply ChangeMaintenance(MaintenanceState& state, const CommandView& command, Revision revision) {
   if (command.kind == kvd::internal::ALARM) return DoAlarm(state, command, revision);
   if (command.kind == kvd::internal::DOWNGRADE) return DoDowngrade(state, command, revision);
-  if (command.kind == kvd::internal::STOP_PERMIT) return DoStopPermit(state, command);
+  if (command.kind == kvd::internal::STOP_PERMIT) return DoRestartLock(state, command);
   if (command.kind == kvd::internal::ACKNOWLEDGED) return DoAcknowledged(state, command);
   if (command.kind == kvd::internal::REQUIRE_TLS) return DoRequireTls(state, command);
   return UnknownKindError(command.kind);

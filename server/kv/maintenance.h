@@ -21,13 +21,13 @@ inline constexpr size_t kAlarmsMax = 256;
 
 // The state is kept in memory as the same message that is stored in the database.
 using kvd::internal::MaintenanceState;
-using kvd::internal::StopPermit;
+using kvd::internal::RestartLock;
 using RaisedAlarm = MaintenanceState::Alarm;
 
 // Whether any member has an alarm of this etcdserverpb.AlarmType.
 bool HasAlarm(const MaintenanceState& state, int32_t type);
 bool HasAlarm(const MaintenanceState& state, int32_t type, MemberId member);
-std::optional<StopPermit> HeldPermit(const MaintenanceState& state);
+std::optional<RestartLock> HeldRestartLock(const MaintenanceState& state);
 // Returns a log index that `member` is known to have acknowledged, or 0. If its log ends before
 // that index, it has lost data.
 Index AcknowledgedIndex(const MaintenanceState& state, MemberId member);
@@ -37,7 +37,7 @@ std::string RaiseAlarmCommand(int32_t type, MemberId member);
 std::string EndAlarmCommand(int32_t type, MemberId member);
 
 // Makes a command that takes the permit, or gives it back.
-std::string StopPermitCommand(StopPermit permit, bool given_back);
+std::string RestartLockCommand(RestartLock permit, bool given_back);
 
 // Makes a command that replaces MaintenanceState.acknowledged. Members not listed are dropped.
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);

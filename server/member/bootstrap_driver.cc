@@ -112,7 +112,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
     case Kind::kHello:
       return call(
           cluster::kHelloCall, cluster::EncodeHello(bootstrap_.node_status(), request.to),
-          cluster::DecodeHelloAnswer,
+          cluster::DecodeHelloResponse,
           std::bind_front(&Bootstrap::OnHelloResponse, &bootstrap_, request.to, request.round));
     case Kind::kPrepare:
       return call(

@@ -23,7 +23,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_manager.h"
 #include "server/member/cluster/bootstrap.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 #include "server/member/process_hooks.h"
 #include "server/replica/replica.h"
 #include "storage/disk/disk_error.h"
@@ -46,9 +46,9 @@ struct MemberOptions {
   // process that finds an inconsistency stays up as HALTED instead of exiting.
   std::optional<cluster::Discovery> discovery;
   // Each is null if the platform does not provide it. They must outlive the node.
-  cluster::DesiredSource* desired = nullptr;
-  cluster::NamesSource* names = nullptr;
-  cluster::MarkerStore* marker = nullptr;
+  cluster::DesiredCountSource* desired = nullptr;
+  cluster::PodNameSource* names = nullptr;
+  cluster::BootstrapMarkerStore* marker = nullptr;
 
   std::function<absl::Time()> now = absl::UnixEpoch;  // The wall clock.
 };
@@ -116,7 +116,7 @@ class NodeContext {
     return Await<T>([this, start](auto done) { start(OnLoop(handle, std::move(done))); });
   }
   auto ReadMarker() {  // Requires `config.marker`.
-    return AwaitOnLoop<absl::StatusOr<cluster::Marker>>(
+    return AwaitOnLoop<absl::StatusOr<cluster::BootstrapMarker>>(
         [this](auto done) { config.marker->Read(std::move(done)); });
   }
 

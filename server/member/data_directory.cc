@@ -129,7 +129,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   unreadable_ = plan.unreadable;
   holding_ = unreadable_ ? std::nullopt : facts.holds;
   ancestors_ = facts.ancestors;
-  refused_orders_ = facts.refused_orders;
+  rejected_force_requests_ = facts.rejected_force_requests;
   restores_automatically_ = facts.automatic_restore.has_value();
   backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
   halted_ = !plan.acts();
@@ -169,10 +169,12 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   return plan.acts() && !plan.corruption_confirmed ? Write(identity_) : absl::OkStatus();
 }
 
-absl::Status DataDirectory::RefuseOrder(const std::string& order) {
-  if (std::ranges::count(refused_orders_, order) == 0) refused_orders_.push_back(order);
-  const std::string lines = fmt::format("{}", fmt::join(refused_orders_, "\n"));
-  return WriteRecord(env_, Path(kRefusedOrdersFile), {.kind = kRefusedOrdersKind, .body = lines});
+absl::Status DataDirectory::RejectForceRequest(const std::string& order) {
+  if (std::ranges::count(rejected_force_requests_, order) == 0)
+    rejected_force_requests_.push_back(order);
+  const std::string lines = fmt::format("{}", fmt::join(rejected_force_requests_, "\n"));
+  return WriteRecord(env_, Path(kRejectedForceRequestsFile),
+                     {.kind = kRejectedForceRequestsKind, .body = lines});
 }
 
 // Log and state.
@@ -213,7 +215,7 @@ absl::Status DataDirectory::ReplayLog() {
 void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.set_superseded_by(identity_.superseded_by);
   status.set_unreadable(unreadable_ || (identity_.initialized && history_.unreadable()));
-  status.set_next_order(cluster::NextOrder(refused_orders_));
+  status.set_next_force_number(cluster::NextForceNumber(rejected_force_requests_));
   // Report no data until log and state are created. Any existing files will be replaced.
   if (!identity_.initialized) return;
   if (!status.has_holds()) {
@@ -263,7 +265,7 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   if (record) identity_.published_urls = record->peer_urls;
   // In a StatefulSet, the marker and the pod names already guard against a second cluster.
   identity_.on_probation = identity_.record && identity_.record->initial_members_size() == 1 &&
-                           !restore && !(config_.discovery && config_.discovery->counts_slots());
+                           !restore && !(config_.discovery && config_.discovery->in_stateful_set());
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);

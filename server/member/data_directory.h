@@ -60,7 +60,7 @@ class DataDirectory {
   // Applies the committed entries so that Describe knows the revision. The replica must be stopped.
   absl::Status ReplayLog();
   // Durably records that this --force-new-cluster value must never take effect.
-  absl::Status RefuseOrder(const std::string& order);
+  absl::Status RejectForceRequest(const std::string& order);
 
   const cluster::Identity& identity() const { return identity_; }
   // Stores the identity durably. After an error, identity() is unchanged.
@@ -134,12 +134,12 @@ class DataDirectory {
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;
   std::string backup_;
-  std::vector<std::string> refused_orders_;
+  std::vector<std::string> rejected_force_requests_;
   bool corruption_confirmed_ = false;
   bool had_state_corruption_ = false;
   bool halted_ = false;      // The plan passed to Load forbids changing data.
   bool unreadable_ = false;  // See StartPlan.
-  std::optional<cluster::Holding> holding_;
+  std::optional<cluster::LogSummary> holding_;
   cluster::Ancestors ancestors_;
   bool restores_automatically_ = false;
   bool copies_removed_ = false;

@@ -103,7 +103,8 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
   ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, storage.Path(kHistoryFile)));
-  const auto orders = ReadRecord(env, storage.Path(kRefusedOrdersFile), kRefusedOrdersKind);
+  const auto orders =
+      ReadRecord(env, storage.Path(kRejectedForceRequestsFile), kRejectedForceRequestsKind);
   // Fail and retry, because the next write would overwrite the requests recorded in this file.
   if (force.cluster_id != 0 && IsTransientDiskError(orders.status())) {
     return Annotate(orders.status(),
@@ -111,16 +112,16 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
                     Message(orders.status()));
   }
   // A corrupt file may have listed the current request, so assume that it did.
-  const std::string lines = orders.ok() ? orders->value_or(Record()).body : force.order;
-  facts.refused_orders = absl::StrSplit(lines, '\n', absl::SkipEmpty());
+  const std::string lines = orders.ok() ? orders->value_or(Record()).body : force.request;
+  facts.rejected_force_requests = absl::StrSplit(lines, '\n', absl::SkipEmpty());
   return absl::OkStatus();
 }
 
 }  // namespace
 
-cluster::Holding MemberData::Summary() const {
+cluster::LogSummary MemberData::Summary() const {
   const Position last = stored.entries.empty() ? stored.base : stored.entries.back()->position();
-  cluster::Holding holding = cluster::MakeHolding(
+  cluster::LogSummary holding = cluster::MakeLogSummary(
       stored.hard_state.term, last, std::max(stored.applied, stored.commit), NewestMembers(stored));
   if (const AppliedState state = machine->store().applied_state();
       state.applied.index >= stored.commit) {

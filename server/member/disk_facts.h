@@ -23,8 +23,8 @@ namespace kv {
 
 // Names in the data directory (data_directory.h).
 inline constexpr char kHistoryFile[] = "repairs";
-inline constexpr char kRefusedOrdersFile[] = "refused-orders";
-inline constexpr char kRefusedOrdersKind[] = "kvd refused";
+inline constexpr char kRejectedForceRequestsFile[] = "refused-orders";
+inline constexpr char kRejectedForceRequestsKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
 inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has fetched it.
 inline constexpr char kWatermarkFile[] = "member/log/FLOOR";
@@ -65,7 +65,7 @@ struct MemberData {
   std::unique_ptr<KvMachine> machine;
   cluster::Unconfirmed unconfirmed{};  // Empty unless this member is the sole voter.
 
-  cluster::Holding Summary() const;  // `machine` must be set.
+  cluster::LogSummary Summary() const;  // `machine` must be set.
 };
 
 // Opens the log and its watermark into `data`, and reads the log into `contents`. If only the
@@ -91,7 +91,7 @@ struct DiskFacts {
   cluster::Identity identity;
   absl::Status identity_error;
   repair::History history;
-  std::vector<std::string> refused_orders;  // See cluster::ForceOptions::order.
+  std::vector<std::string> rejected_force_requests;  // See cluster::ForceOptions::request.
 
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is intact.
   // Set if kvd chose that backup automatically: the last member list of the backed-up cluster.
@@ -103,7 +103,7 @@ struct DiskFacts {
   // The remaining fields are set only for an initialized MEMBER or STALE directory.
   absl::Status log_error;
   absl::Status state_error;
-  std::optional<cluster::Holding> holds;  // Not set if the state cannot be opened.
+  std::optional<cluster::LogSummary> holds;  // Not set if the state cannot be opened.
   raft::Members members;  // As in `holds`, or else the newest that the log records, if any.
   cluster::Ancestors ancestors;
   bool was_written = false;  // A client has written data, perhaps only into the log.

@@ -101,7 +101,7 @@ void Membership::Tick() {
   if (!publishing_ && status.core.leader != 0) Publish(status.core);
   if (!publishing_) leader_.Tick();
   ReuseAddresses(status.core.members);
-  ReturnOwnPermit();
+  ReleaseOwnRestartLock();
   AskWhetherRemoved(status);
   LogMissingLeader(status);
   const raft::Members& members = status.core.members;
@@ -117,7 +117,7 @@ void Membership::LogMissingLeader(const ReplicaStatus& status) {
   if (!leaderless_log_limit_.Allow(context_.runtime.Uptime())) return;
   context_.Warn(
       fmt::format("no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
-                  cluster::DescribeQuorum(options_.reconciler.slot_prefix, status.core.members)));
+                  cluster::DescribeQuorum(options_.reconciler.pod_prefix, status.core.members)));
 }
 
 // Proposes an update of this member's record if its name, URLs or voter limit have changed.
@@ -287,22 +287,22 @@ void Membership::AskWhetherRemoved(MemberId other) {
                         request_.SerializeAsString(), kAskTimeout, OnLoop(context_.handle, done));
 }
 
-void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
+void Membership::RequestRestartLock(cluster::StopReason reason, Answered done) {
   context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
-    const bool leaves = reason == cluster::PermitReason::kLeave;
+    const bool leaves = reason == cluster::StopReason::kLeave;
     if (leaves && (removed_ || replica_.Status().core.removed))
       return caller.Answer(absl::PermissionDeniedError("this member was removed"));
     kvd::internal::MemberRequest request = request_;
-    request.set_unknown_reason(reason == cluster::PermitReason::kUnknown);
-    leader_.Ask(leaves ? cluster::kLeaveCall : cluster::kPermitCall, request.SerializeAsString(),
-                kAskTimeout, std::move(caller));
+    request.set_unknown_reason(reason == cluster::StopReason::kUnknown);
+    leader_.Ask(leaves ? cluster::kLeaveCall : cluster::kRestartLockCall,
+                request.SerializeAsString(), kAskTimeout, std::move(caller));
   });
 }
 
 // Releases the restart lock that this member acquired before it restarted, after a linearizable
 // read has shown that the member has caught up.
-void Membership::ReturnOwnPermit() {
-  const std::optional<StopPermit> permit = HeldPermit(*machine_.store().maintenance());
+void Membership::ReleaseOwnRestartLock() {
+  const std::optional<RestartLock> permit = HeldRestartLock(*machine_.store().maintenance());
   if (!permit || permit->member_id() != replica_.id() ||
       permit->boot_epoch() >= request_.boot_epoch())
     return;
@@ -312,7 +312,7 @@ void Membership::ReturnOwnPermit() {
     returning_permit_ = read.error == ReplicaError::kNone;
     if (!returning_permit_) return;
     replica_.Propose(
-        StopPermitCommand(*permit, true), kProposalTimeout,
+        RestartLockCommand(*permit, true), kProposalTimeout,
         OnLoop(context_.handle, [this](const ProposalResult&) { returning_permit_ = false; }));
   };
   replica_.Read(kProposalTimeout, OnLoop(context_.handle, caught_up));
@@ -327,7 +327,7 @@ void Membership::TickMarker() {
                  [this] { TickMarker(); });
 }
 
-void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
+void Membership::CarryOut(const cluster::BootstrapMarkerProtocol::Output& output) {
   if (!context_.active()) return;
   if (!output.halt.ok()) return formed_(output.halt);
   if (output.superseded_by != 0) return superseded_(output.superseded_by);
@@ -342,7 +342,7 @@ void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
   }
   if (output.read) {
     context_.config.marker->Read(
-        OnLoop(context_.handle, [this](const absl::StatusOr<cluster::Marker>& marker) {
+        OnLoop(context_.handle, [this](const absl::StatusOr<cluster::BootstrapMarker>& marker) {
           CarryOut(marker_protocol_->OnMarkerRead(marker));
         }));
   }

@@ -3,8 +3,8 @@
 // before a shutdown, and exits the process once the member has been removed. It also owns the
 // leader-side logic (membership_leader.h).
 //
-// It runs on the node's loop. AskPermit is thread-safe; it calls `done` once, on that loop or
-// when the loop stops.
+// It runs on the node's loop. RequestRestartLock is thread-safe; it calls `done` once, on that loop
+// or when the loop stops.
 #pragma once
 
 #include <functional>
@@ -40,7 +40,7 @@ class Membership {
   // leader responds.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
   // Requests the restart lock. With kLeave, it succeeds once the member has been removed.
-  void AskPermit(cluster::PermitReason reason, Answered done);
+  void RequestRestartLock(cluster::StopReason reason, Answered done);
 
  private:
   void Tick();
@@ -54,9 +54,9 @@ class Membership {
   std::string FindEvidence(const Seen& seen);
   void AskWhetherRemoved(const ReplicaStatus& status);
   void AskWhetherRemoved(MemberId other);
-  void ReturnOwnPermit();
+  void ReleaseOwnRestartLock();
   void TickMarker();
-  void CarryOut(const cluster::MarkerProtocol::Output& output);
+  void CarryOut(const cluster::BootstrapMarkerProtocol::Output& output);
 
   NodeContext& context_;
   const MembershipOptions& options_;
@@ -75,7 +75,7 @@ class Membership {
   cluster::Unconfirmed unconfirmed_;
   int open_callers_ = 0;  // Status requests to callers that are still in flight.
   LogLimit quarantine_log_limit_;
-  std::optional<cluster::MarkerProtocol> marker_protocol_;  // Empty if there is no marker.
+  std::optional<cluster::BootstrapMarkerProtocol> marker_protocol_;  // Empty if there is no marker.
   std::function<void(absl::Status)> formed_;
   std::function<void(uint64_t)> superseded_;
   LogLimit marker_log_limit_;

@@ -47,7 +47,7 @@ void MembershipLeader::Start(std::function<bool()> is_formed) {
   for (const char* method : {cluster::kJoinCall, cluster::kRemovedCall}) {
     context_.network.Handle(method, handler(method));
   }
-  for (const char* method : {kAdmitCall, cluster::kLeaveCall, cluster::kPermitCall}) {
+  for (const char* method : {kAdmitCall, cluster::kLeaveCall, cluster::kRestartLockCall}) {
     replica_.AnswerAsLeader(method, handler(method));
   }
 }
@@ -67,7 +67,8 @@ void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
     return caller.Answer(InvalidArgument("malformed call: {}", method));
   }
   if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
-  if (method == cluster::kPermitCall) return OnPermit(*request, timeout, std::move(caller));
+  if (method == cluster::kRestartLockCall)
+    return OnRestartLockRequest(*request, timeout, std::move(caller));
   // The remaining method is kRemovedCall, which followers answer too.
   const bool removed = machine_.members().IsRemoved(request->member_id());
   caller.Answer(MemberAnswer(removed, {}, replica_.cluster_id()));
@@ -94,7 +95,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   // Check whether the members that the new disk would replace still answer. They may run although
   // the leader has no Raft connection to them.
   std::vector<cluster::ListedMember> holders;
-  for (const MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), request))
+  for (const MemberRecord& holder : cluster::MembersToReplace(machine_.members(), request))
     holders.push_back({.name = holder.name, .peer_urls = holder.peer_urls});
   const Seen seen = co_await Await<Seen>(
       [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
@@ -114,7 +115,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
     if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
   }
   const raft::Members members = machine_.members();
-  const auto decision = cluster::DecideAdmission(options_.reconciler, members, request, facts);
+  const auto decision = cluster::DecideJoin(options_.reconciler, members, request, facts);
   cluster::JoinAnswer answer;
   answer.set_kind(decision.kind);
   answer.set_reason(decision.reason);
@@ -158,21 +159,22 @@ void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion call
   caller.Answer(MemberAnswer(false, leadership_->reconciler.WhyNotRemoved(id)));
 }
 
-void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration timeout,
-                                PeerCompletion caller) {
+void MembershipLeader::OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,
+                                            PeerCompletion caller) {
   Tick();  // Updates which members are active.
   if (!Leads()) return caller.Answer(NotLeading());
-  StopPermit wanted;
+  RestartLock wanted;
   wanted.set_member_id(request.member_id());
   wanted.set_boot_epoch(request.boot_epoch());
   wanted.set_unknown_reason(request.unknown_reason());
-  const auto [verdict, why_not] = leadership_->permits.DecidePermit(wanted, PermitFacts());
-  if (verdict != cluster::Permits::Verdict::kRecord) {
-    return caller.Answer(MemberAnswer(verdict == cluster::Permits::Verdict::kGranted, why_not));
+  const auto [verdict, why_not] = leadership_->permits.DecideRequest(wanted, RestartLockFacts());
+  if (verdict != cluster::RestartLockManager::Verdict::kRecord) {
+    return caller.Answer(
+        MemberAnswer(verdict == cluster::RestartLockManager::Verdict::kGranted, why_not));
   }
   caller.SetDefaultResult(OutcomeUnknown());
   replica_.Propose(
-      StopPermitCommand(wanted, false), timeout,
+      RestartLockCommand(wanted, false), timeout,
       [caller = std::move(caller)](ProposalResult result) mutable {
         if (result.error != ReplicaError::kNone)
           return caller.Answer(Unavailable(Describe(result.error)));
@@ -181,19 +183,19 @@ void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration tim
       Replica::Route::kThisLeader);
 }
 
-cluster::Permits::Facts MembershipLeader::PermitFacts() const {
+cluster::RestartLockManager::Facts MembershipLeader::RestartLockFacts() const {
   return {.now = context_.runtime.Uptime(),
           .members = machine_.members(),
           .activities = leadership_->reconciler.activities(),
-          .held = HeldPermit(*machine_.store().maintenance())};
+          .held = HeldRestartLock(*machine_.store().maintenance())};
 }
 
-void MembershipLeader::RevokeOverduePermit() {
-  const std::optional<StopPermit> overdue = leadership_->permits.Overdue(PermitFacts());
+void MembershipLeader::RevokeOverdueRestartLock() {
+  const std::optional<RestartLock> overdue = leadership_->permits.Overdue(RestartLockFacts());
   if (!overdue || revoking_) return;
   revoking_ = true;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member_id()));
-  replica_.Propose(StopPermitCommand(*overdue, true), kLeaderTimeout,
+  replica_.Propose(RestartLockCommand(*overdue, true), kLeaderTimeout,
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
                    Replica::Route::kThisLeader);
 }
@@ -215,7 +217,7 @@ void MembershipLeader::Tick() {
       leadership_->reconciler.WantsCount()) {
     ReadCount();
   }
-  RevokeOverduePermit();
+  RevokeOverdueRestartLock();
   if (now - leadership_->acknowledged_at >= options_.acknowledged_interval) {
     leadership_->acknowledged_at = now;
     RecordAcknowledged(status);
@@ -224,7 +226,7 @@ void MembershipLeader::Tick() {
 
 void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   const raft::CoreStatus& core = status.core;
-  const std::optional<StopPermit> held = HeldPermit(*machine_.store().maintenance());
+  const std::optional<RestartLock> held = HeldRestartLock(*machine_.store().maintenance());
   cluster::Reconciler::Facts facts{.now = context_.runtime.Uptime(),
                                    .self = replica_.id(),
                                    .members = core.members,
@@ -232,7 +234,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
                                               core.successor == 0 && !changing_,
                                    .commit = status.commit,
                                    .followers = status.followers,
-                                   .permitted = held ? held->member_id() : 0};
+                                   .restart_lock_holder = held ? held->member_id() : 0};
   for (const MemberId id : core.members.All()) {
     if (!core.members.IsVoter(id) && !IsStandby(core.members, id)) continue;
     const bool known = status.health_stats && status.health_stats->members.contains(id);
@@ -264,7 +266,7 @@ void MembershipLeader::Change(raft::MemberChange change, const std::string& desc
   replica_.ChangeMembers(std::move(change), kLeaderTimeout, OnLoop(context_.handle, done));
 }
 
-cluster::DesiredSource* MembershipLeader::CountSource() const {
+cluster::DesiredCountSource* MembershipLeader::CountSource() const {
   return options_.count_decides ? context_.config.desired : nullptr;
 }
 

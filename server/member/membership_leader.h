@@ -14,9 +14,9 @@
 
 #include "base/log_limit.h"
 #include "proto/internal/peer.pb.h"
-#include "server/member/cluster/admission.h"
-#include "server/member/cluster/permits.h"
+#include "server/member/cluster/join_policy.h"
 #include "server/member/cluster/reconciler.h"
+#include "server/member/cluster/restart_lock.h"
 #include "server/member/peer_watch.h"
 #include "server/replica/serve_on_loop.h"
 
@@ -53,7 +53,7 @@ class MembershipLeader {
     Term term = 0;
     cluster::Reconciler reconciler;
     absl::Duration acknowledged_at;  // When RecordAcknowledged last ran.
-    cluster::Permits permits{};
+    cluster::RestartLockManager permits{};
     absl::Duration count_read_at = -absl::InfiniteDuration();
     std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
   };
@@ -64,13 +64,14 @@ class MembershipLeader {
 
   Task<std::string> OnJoin(std::string bytes, absl::Duration timeout);  // Yields a JoinAnswer.
   void OnLeave(const MemberRequest& request, PeerCompletion caller);
-  void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCompletion caller);
-  cluster::Permits::Facts PermitFacts() const;
-  void RevokeOverduePermit();
+  void OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,
+                            PeerCompletion caller);
+  cluster::RestartLockManager::Facts RestartLockFacts() const;
+  void RevokeOverdueRestartLock();
 
   void Reconcile(const ReplicaStatus& status);
   void Change(raft::MemberChange change, const std::string& description);
-  cluster::DesiredSource* CountSource() const;  // Null if membership follows no desired count.
+  cluster::DesiredCountSource* CountSource() const;  // Null if membership follows no desired count.
   void ReadCount();
   void RecordAcknowledged(const ReplicaStatus& status);
 

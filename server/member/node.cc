@@ -234,7 +234,7 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
             : "no member of the new cluster confirms that it has all writes of this disk"));
     // If no successor answers, take its id from the marker, because a restore may have replaced it.
     if (successor == nullptr && context_.config.marker != nullptr) {
-      const absl::StatusOr<cluster::Marker> marker = co_await context_.ReadMarker();
+      const absl::StatusOr<cluster::BootstrapMarker> marker = co_await context_.ReadMarker();
       if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id))
         disk_.SetSupersededBy(marker->cluster_id);
     }
@@ -344,8 +344,9 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
     awaited_ = {std::min(status.last.index, status.applied.index + 1), now};
   node_status.set_stuck(now - awaited_.second > kStuckAfter);
   *node_status.mutable_ancestors() = cluster::DecodeAncestors(machine_->store().Ancestors());
-  cluster::Holding& holds = *node_status.mutable_holds();
-  holds = cluster::MakeHolding(status.core.term, status.last, status.commit, status.core.members);
+  cluster::LogSummary& holds = *node_status.mutable_holds();
+  holds =
+      cluster::MakeLogSummary(status.core.term, status.last, status.commit, status.core.members);
   holds.set_revision(machine_->store().applied_state().revision);
   holds.set_time_ms(machine_->store().applied_state().time_ms);
   disk_.Describe(node_status);

@@ -85,8 +85,8 @@ class Node {
 
   // Asks the leader for the restart lock, or to remove this member. The process may exit if `done`
   // gets OK, and should retry otherwise. Thread-safe once Start has succeeded.
-  void AskPermit(cluster::PermitReason reason, Membership::Answered done) {
-    membership_->AskPermit(reason, std::move(done));
+  void RequestRestartLock(cluster::StopReason reason, Membership::Answered done) {
+    membership_->RequestRestartLock(reason, std::move(done));
   }
 
   // The following accessors are valid once Start has succeeded.

@@ -70,7 +70,7 @@ void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
     for (const auto& [i, answer] : answers) {
       seen.push_back(
           {.who = others[i],
-           .node_status = answer.ok() ? cluster::DecodeHelloAnswer(*answer) : answer.status()});
+           .node_status = answer.ok() ? cluster::DecodeHelloResponse(*answer) : answer.status()});
     }
     std::move(done)(std::move(seen));
   };
@@ -88,7 +88,7 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
   const ListedMember own = cluster::ListingOf(self);
   SurveyRest(context, own, more, {}, [&context, own, done = std::move(done)](Seen seen) mutable {
     std::vector<ListedMember> named;
-    for (const auto* disk : DisksAmong(seen)) AddMembers(cluster::MembersOf(*disk), named);
+    for (const auto* disk : ResponsesWithLog(seen)) AddMembers(cluster::MembersOf(*disk), named);
     SurveyRest(context, own, named, std::move(seen), std::move(done));
   });
 }

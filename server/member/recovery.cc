@@ -41,7 +41,7 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
     restore.above =
         std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
   }
-  for (const cluster::NodeStatus* other : DisksAmong(facts.others.processes)) {
+  for (const cluster::NodeStatus* other : ResponsesWithLog(facts.others.processes)) {
     restore.above = std::max(restore.above, other->holds().revision());
   }
   restore.bump = restore.BumpFor(restore.revision);
@@ -106,7 +106,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
     const Seen seen = co_await AwaitSurvey(context, self);
     facts.others.processes = seen;
     if (context.config.marker != nullptr) {
-      const absl::StatusOr<cluster::Marker> marker = co_await context.ReadMarker();
+      const absl::StatusOr<cluster::BootstrapMarker> marker = co_await context.ReadMarker();
       if (!marker.ok()) {
         context.Report(cluster::StateOf(self),
                        {fmt::format("the marker cannot be read: {}", Message(marker.status()))});

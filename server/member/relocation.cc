@@ -19,11 +19,11 @@ std::vector<std::string> PeerUrlsOf(const std::vector<cluster::ListedMember>& me
 std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
                                                const std::vector<cluster::ListedMember>& members) {
   if (!config.discovery) return config.initial_cluster;
-  if (!config.discovery->counts_slots()) return config.discovery->slots;
+  if (!config.discovery->in_stateful_set()) return config.discovery->join_list;
   std::vector<cluster::ListedMember> pods;  // Their namespace may have changed.
   for (const cluster::ListedMember& member : members) {
-    if (cluster::SlotNumber(config.discovery->slot_prefix, member.name))
-      pods.push_back(config.discovery->Slot(member.name));
+    if (cluster::PodOrdinal(config.discovery->pod_prefix, member.name))
+      pods.push_back(config.discovery->Pod(member.name));
   }
   return pods;
 }

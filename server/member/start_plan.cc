@@ -43,7 +43,7 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
   const State state = identity.state;
   const bool renamed = state != State::kBlank && identity.name != config.member.name;
   const auto& list =
-      config.member.discovery ? config.member.discovery->slots : config.member.initial_cluster;
+      config.member.discovery ? config.member.discovery->join_list : config.member.initial_cluster;
   const bool listed = std::ranges::count(list, identity.name, &cluster::ListedMember::name) > 0;
   // Allow a rename if the old name is no longer listed: with --join, names default to the host.
   const bool has_moved = identity.initialized && !list.empty() && !listed;
@@ -137,7 +137,7 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
   const bool renamed = initial_member.name() != config.member.name;
   if (config.member.discovery) {
     // Without data and with an unchanged name, assume that --join bootstrapped this cluster.
-    return !config.member.discovery->counts_slots() && (identity.initialized || renamed);
+    return !config.member.discovery->in_stateful_set() && (identity.initialized || renamed);
   }
   if (config.member.initial_cluster.size() < 2) return false;
   const auto listed = std::ranges::find(config.member.initial_cluster, initial_member.name(),
@@ -275,7 +275,7 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   const std::string who =
       fmt::format("member {:x} of cluster {:x}", identity.member_id, identity.cluster_id);
   if (identity.state == State::kRemoved) {
-    const bool returns = config.member.discovery && config.member.discovery->counts_slots();
+    const bool returns = config.member.discovery && config.member.discovery->in_stateful_set();
     return {Step::kRejoin,
             who + " was removed; it joins again " +
                 (returns ? "when its slot is wanted" : "only with an empty directory")};
@@ -284,7 +284,8 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   const bool forked = identity.superseded_by != 0;
   const bool force_requested =
       config.force.cluster_id == (forked ? identity.superseded_by : identity.cluster_id);
-  const bool rejected_before = std::ranges::count(facts.refused_orders, config.force.order) > 0;
+  const bool rejected_before =
+      std::ranges::count(facts.rejected_force_requests, config.force.request) > 0;
   if (force_requested && !rejected_before) {
     for (const absl::Status& part : {error, facts.log_error, facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);

@@ -184,7 +184,8 @@ void Startup::Force() {
         if (!context_.active()) return;
         if (outcome.ok() && !disk_.identity().initialized) return OpenData();
         if (IsTransientDiskError(outcome)) return Fail(outcome);
-        if (const absl::Status recorded = disk_.RefuseOrder(options_.force.order); !recorded.ok())
+        if (const absl::Status recorded = disk_.RejectForceRequest(options_.force.request);
+            !recorded.ok())
           return done_(recorded);
         if (outcome.ok()) {  // Already superseded, so plan again without the request.
           plan_.reset();
@@ -313,7 +314,7 @@ void Startup::OpenData(const std::optional<raft::Members>& joined) {
   absl::Status ready = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
   // A --force-new-cluster value that predates this membership must not take effect later.
   if (options_.force.cluster_id == identity.cluster_id)
-    ready.Update(disk_.RefuseOrder(options_.force.order));
+    ready.Update(disk_.RejectForceRequest(options_.force.request));
   absl::StatusOr<MemberData> data =
       ready.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : ready;
   if (!data.ok()) return Fail(data.status());
@@ -387,7 +388,8 @@ absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
     return cluster::EncodeHello(node_status());
   }
   // The process has called itself, for example through NAT or an alias of its host.
-  if (hello.self().name() == config.name && config.discovery && !config.discovery->counts_slots()) {
+  if (hello.self().name() == config.name && config.discovery &&
+      !config.discovery->in_stateful_set()) {
     return NotFound(
         "the address belongs to \"{}\", which is the name of this process; if the entry of --join "
         "means this machine, set --name={}",
@@ -408,8 +410,8 @@ cluster::NodeStatus Startup::node_status() const {
 std::vector<cluster::ListedMember> Startup::likely_peers() const {
   if (bootstrap_) return bootstrap_->bootstrap().peers();
   const std::optional<cluster::Discovery>& discovery = context_.config.discovery;
-  if (!discovery || !discovery->counts_slots()) return {};
-  return discovery->Slots(0, discovery->max_initial_members);
+  if (!discovery || !discovery->in_stateful_set()) return {};
+  return discovery->Pods(0, discovery->max_initial_members);
 }
 
 void Startup::Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done) {

@@ -188,7 +188,7 @@ void Peers(std::string_view input) {
   if (const auto message = ParseMessage<pb::ChangeMembersRequest>(input)) DecodeChange(*message);
   if (const auto message = ParseMessage<pb::ChangeMembersResponse>(input)) DecodeResult(*message);
   const auto each = [input](auto... decode) { (static_cast<void>(decode(input)), ...); };
-  each(cluster::DecodeHello, cluster::DecodeHelloAnswer, cluster::DecodeRecordRequest,
+  each(cluster::DecodeHello, cluster::DecodeHelloResponse, cluster::DecodeRecordRequest,
        cluster::DecodeVerdict, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
        DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeUsers,
        DecodeTokenEnds);

@@ -34,7 +34,7 @@ constexpr size_t kTimelineMax = 400;
 const std::string kDataDir = "/data";
 
 // Settings of pods, as in the chart.
-constexpr char kSlotPrefix[] = "kvd";
+constexpr char kPodPrefix[] = "kvd";
 constexpr absl::Duration kServeOn = absl::Seconds(1);
 constexpr absl::Duration kGuardMaxWait = absl::Seconds(120);
 constexpr absl::Duration kGracePeriod = absl::Seconds(180);
@@ -189,12 +189,12 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.storage.data_dir = kDataDir;
   if (options_.pods) {
     config.member.discovery.emplace();
-    config.member.discovery->slot_prefix = kSlotPrefix;
-    config.member.discovery->slot_urls = [](const std::string& name) {
+    config.member.discovery->pod_prefix = kPodPrefix;
+    config.member.discovery->pod_urls = [](const std::string& name) {
       return std::vector{UrlOf(name)};
     };
     config.member.discovery->max_initial_members = options_.max_initial_members;
-    config.membership.reconciler.slot_prefix = kSlotPrefix;
+    config.membership.reconciler.pod_prefix = kPodPrefix;
     config.membership.reconciler.standby_learners = options_.standbys;
     if (options_.standbys) config.membership.reconciler.max_voters = 3;
     config.member.desired = platform_.desired();
@@ -212,7 +212,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   std::ranges::sort(config.member.initial_cluster, {}, &cluster::ListedMember::name);
   if (options_.join) {
     config.member.discovery.emplace();
-    config.member.discovery->slots = std::exchange(config.member.initial_cluster, {});
+    config.member.discovery->join_list = std::exchange(config.member.initial_cluster, {});
     config.member.discovery->max_initial_members = options_.max_initial_members;
   }
   config.bootstrap.cluster_exists = host.joins;
@@ -432,7 +432,7 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
   Process* const process = host.process.get();
   if (process->terminating) return;
   if (tracing()) Note(&host, "gets SIGTERM");
-  cluster::ShutdownOptions options{.slot = cluster::SlotNumber(kSlotPrefix, host.name),
+  cluster::ShutdownOptions options{.ordinal = cluster::PodOrdinal(kPodPrefix, host.name),
                                    .delay = kServeOn,
                                    .guard_max_wait = kGuardMaxWait,
                                    .grace_period = kGracePeriod,
@@ -446,8 +446,8 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
     if (facts.member) facts.leaderless = process->node->replica().leaderless();
     return facts;
   };
-  parts.ask_permit = [process](cluster::PermitReason reason, Membership::Answered done) {
-    process->node->AskPermit(reason, std::move(done));
+  parts.request_restart_lock = [process](cluster::StopReason reason, Membership::Answered done) {
+    process->node->RequestRestartLock(reason, std::move(done));
   };
   parts.log = [this, number = host.number, said = std::move(said)](std::string_view line) {
     if (tracing()) Note(&this->host(number), std::string(line));

@@ -60,9 +60,10 @@ void SimPlatform::Names::Read(
   });
 }
 
-void SimPlatform::Markers::Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) {
+void SimPlatform::Markers::Read(
+    absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) {
   platform->Later([this, done = std::move(done)]() mutable {
-    absl::StatusOr<cluster::Marker> read = NoAnswer();
+    absl::StatusOr<cluster::BootstrapMarker> read = NoAnswer();
     if (!platform->marker_is_down && !platform->Fails()) read = platform->stored_;
     platform->Later([read = std::move(read), done = std::move(done)]() mutable {
       std::move(done)(std::move(read));
@@ -70,7 +71,7 @@ void SimPlatform::Markers::Read(absl::AnyInvocable<void(absl::StatusOr<cluster::
   });
 }
 
-void SimPlatform::Markers::Write(cluster::Marker marker,
+void SimPlatform::Markers::Write(cluster::BootstrapMarker marker,
                                  absl::AnyInvocable<void(absl::Status) &&> done) {
   platform->Later([this, marker = std::move(marker), done = std::move(done)]() mutable {
     absl::Status status = NoAnswer();

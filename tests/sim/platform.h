@@ -22,9 +22,9 @@ class SimPlatform {
   SimPlatform(const SimPlatform&) = delete;
   SimPlatform& operator=(const SimPlatform&) = delete;
 
-  cluster::DesiredSource* desired() { return &desired_; }
-  cluster::NamesSource* names() { return &names_; }
-  cluster::MarkerStore* marker() { return &marker_; }
+  cluster::DesiredCountSource* desired() { return &desired_; }
+  cluster::PodNameSource* names() { return &names_; }
+  cluster::BootstrapMarkerStore* marker() { return &marker_; }
 
   // Sets what the platform answers from now on.
   void SetDesired(cluster::DesiredCount count);
@@ -34,25 +34,26 @@ class SimPlatform {
 
   // Returns the names of all pods. Empty: the platform cannot tell.
   std::function<std::vector<std::string>()> pod_names;
-  const cluster::Marker& stored_marker() const { return stored_; }
+  const cluster::BootstrapMarker& stored_marker() const { return stored_; }
   bool unreliable = false;      // Answers are late or lost.
   bool marker_is_down = false;  // The marker cannot be read or written.
 
  private:
-  struct Desired final : cluster::DesiredSource {
+  struct Desired final : cluster::DesiredCountSource {
     explicit Desired(SimPlatform* owner) : platform(owner) {}
     void Read(absl::AnyInvocable<void(cluster::DesiredCount) &&> done) override;
     SimPlatform* const platform;
   };
-  struct Names final : cluster::NamesSource {
+  struct Names final : cluster::PodNameSource {
     explicit Names(SimPlatform* owner) : platform(owner) {}
     void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) override;
     SimPlatform* const platform;
   };
-  struct Markers final : cluster::MarkerStore {
+  struct Markers final : cluster::BootstrapMarkerStore {
     explicit Markers(SimPlatform* owner) : platform(owner) {}
-    void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
-    void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;
+    void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
+    void Write(cluster::BootstrapMarker marker,
+               absl::AnyInvocable<void(absl::Status) &&> done) override;
     SimPlatform* const platform;
   };
 
@@ -64,7 +65,8 @@ class SimPlatform {
   Scheduler* const scheduler_;
   cluster::DesiredCount says_;
   std::vector<std::pair<Time, uint64_t>> said_;  // All counts, with the time since when they held.
-  cluster::Marker stored_{.phase = cluster::Marker::Phase::kNone, .cluster_id = 0, .version = "0"};
+  cluster::BootstrapMarker stored_{
+      .phase = cluster::BootstrapMarker::Phase::kNone, .cluster_id = 0, .version = "0"};
   int version_ = 0;
   Desired desired_;
   Names names_;

@@ -7,7 +7,7 @@
 
 #include "base/check.h"
 #include "server/member/cluster/identity.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 #include "server/replica/forward.h"
 
 namespace kv::sim {
@@ -60,7 +60,7 @@ size_t Spares(const raft::Members& members) { return (members.voters.size() - 1)
 // leader doesn't wait for a standby that is down, because a voter without a pod adds no safety.
 bool AwaitsStandby(const raft::Members& before, const raft::Members& after, uint64_t count) {
   const auto stays_or_is_surplus = [&](MemberId id) {
-    return after.IsVoter(id) || cluster::SlotNumber("kvd", RecordOf(before, id)->name) >= count;
+    return after.IsVoter(id) || cluster::PodOrdinal("kvd", RecordOf(before, id)->name) >= count;
   };
   const auto is_standby = [&](MemberId id) { return RecordOf(after, id)->standby; };
   return std::ranges::all_of(before.voters, stays_or_is_surplus) &&

@@ -107,7 +107,7 @@ RecoveryRun::RecoveryRun(uint64_t seed, bool trace, bool trace_wire)
 
 void RecoveryRun::Configure(const Host& host, NodeConfig& config) {
   config.force.cluster_id = SiteOf(host).force;
-  config.force.order = SiteOf(host).order;
+  config.force.request = SiteOf(host).order;
   if (has_marker_) config.member.marker = cluster_.platform().marker();
   if (!has_backup_) return;
   backup::Options member;

@@ -58,7 +58,7 @@ RepairRun::RepairRun(uint64_t seed, bool trace, bool trace_wire)
     if (backups) backups(host, config);
     config.repair.scrub_interval = absl::Nanoseconds(kScrubInterval);
     if (forced_.contains(host.number)) config.force.cluster_id = cluster_.id();
-    config.force.order = "order";
+    config.force.request = "order";
   };
 }
 
@@ -112,7 +112,7 @@ void RepairRun::Corruption(Host& host) {
   }
   std::vector<std::string> files = host.disk->Files();
   std::erase_if(files, [loses_id](const std::string& file) {
-    if (file.ends_with(kRefusedOrdersFile)) return true;  // Nothing reveals its deletion.
+    if (file.ends_with(kRejectedForceRequestsFile)) return true;  // Nothing reveals its deletion.
     // RotDatabase stands for the files of the databases.
     if (file.ends_with("/STORE") || file.find("/state-") != std::string::npos) return true;
     return loses_id != (file.ends_with("/identity") || file.ends_with("/FLOOR"));

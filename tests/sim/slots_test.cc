@@ -173,8 +173,8 @@ class Run {
     config.member.name = host.name;
     config.storage.data_dir = kDataDir;
     config.member.discovery.emplace();
-    config.member.discovery->slot_prefix = "kvd";
-    config.member.discovery->slot_urls = UrlsOf;
+    config.member.discovery->pod_prefix = "kvd";
+    config.member.discovery->pod_urls = UrlsOf;
     config.member.discovery->may_bootstrap_alone = !marked_;
     config.member.desired = platform_.desired();
     config.member.names = platform_.names();

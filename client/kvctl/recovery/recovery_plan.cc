@@ -26,7 +26,7 @@ using recovery::kDiscardNewer;
 using recovery::LastOf;
 using recovery::NewerBackup;
 using recovery::NewestDisk;
-using recovery::NewOrder;
+using recovery::NewForceRequest;
 using recovery::Process;
 
 Position KeptOf(const kvd::v1::Ancestor& ancestor) {
@@ -641,12 +641,12 @@ class RecoveryPlanner {
     }
     if (!on_kubernetes()) {
       return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name(),
-                  NewOrder(disk, given_up, suffix));
+                  NewForceRequest(disk, given_up, suffix));
     }
     AddHelmUpgrade(
         fmt::format("--set recovery.forceNewCluster.pod={} --set-string "
                     "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
-                    disk.name(), NewOrder(disk, given_up, suffix)));
+                    disk.name(), NewForceRequest(disk, given_up, suffix)));
     Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace(), disk.name());
   }
 
@@ -749,7 +749,7 @@ class RecoveryPlanner {
 
   const Facts& facts_;
   const Facts::Deployment& deployment_ = facts_.deployment();
-  const std::vector<const Disk*> disks_ = recovery::DisksAmong(facts_);
+  const std::vector<const Disk*> disks_ = recovery::ResponsesWithLog(facts_);
   RecoveryPlan plan_;
   std::string indent_;
 };

@@ -11,7 +11,7 @@
 #include "base/status.h"
 #include "server/app/config/values.h"
 #include "server/member/cluster/force.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 #include "server/raft/members.h"
 
 namespace kv {
@@ -130,8 +130,8 @@ FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
 // Reads NAME=CLUSTER[:discard-newer][:NUMBER], which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
   if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // "false" is etcd's default.
-  config.node.force.order = text;
-  if (cluster::NumberOfOrder(text)) text = text.substr(0, text.rfind(':'));
+  config.node.force.request = text;
+  if (cluster::ForceRequestNumber(text)) text = text.substr(0, text.rfind(':'));
   config.node.force.discards_newer = text.ends_with(cluster::kDiscardNewer);
   if (config.node.force.discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
   const size_t equals = text.rfind('=');
@@ -152,7 +152,7 @@ const ListedMember* Find(const std::vector<ListedMember>& list, std::string_view
 }
 
 // Finds this process in --join: by --name, by its advertised address, or by the host name.
-const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) {
+const ListedMember* OwnJoinEntry(const ConfigSources& sources, const Config& config) {
   const std::vector<ListedMember>& join = config.discovery.join;
   if (!config.name.empty()) return Find(join, config.name);
   for (const ListedMember& listed : join) {
@@ -223,7 +223,7 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
   const bool all_local = std::ranges::all_of(config.discovery.join, [](const ListedMember& listed) {
     return listed.peer_urls.front().IsLocal();
   });
-  const ListedMember* slot = OwnSlot(sources, config);
+  const ListedMember* slot = OwnJoinEntry(sources, config);
   if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
     ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
     // A start without --join names the data directory after the host, so keep using that one.
@@ -271,7 +271,7 @@ std::string PodHost(const DiscoveryConfig& discovery, std::string_view pod) {
 
 absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   DiscoveryConfig& discovery = config.discovery;
-  if (cluster::SlotNumber(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {
+  if (cluster::PodOrdinal(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {
     return InvalidArgument(
         "--name=\"{}\" must be the name of the pod, {}-N; set KVD_NAME from metadata.name",
         config.name, discovery.statefulset);
@@ -412,13 +412,13 @@ void DeriveDiscovery(Config& config) {
   NodeConfig& node = config.node;
   cluster::Discovery& discovery = node.member.discovery.emplace();
   for (const ListedMember& listed : settings.join) {
-    discovery.slots.push_back({.name = listed.name, .peer_urls = UrlStrings(listed.peer_urls)});
+    discovery.join_list.push_back({.name = listed.name, .peer_urls = UrlStrings(listed.peer_urls)});
   }
-  discovery.slot_prefix = node.membership.reconciler.slot_prefix = settings.statefulset;
-  discovery.slot_urls =
-      [settings, own = config.initial_advertise_peer_urls.front()](const std::string& name) {
-        return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
-      };
+  discovery.pod_prefix = node.membership.reconciler.pod_prefix = settings.statefulset;
+  discovery.pod_urls = [settings,
+                        own = config.initial_advertise_peer_urls.front()](const std::string& name) {
+    return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
+  };
   discovery.max_initial_members =
       std::min(discovery.max_initial_members, node.membership.reconciler.max_voters);
   // Only one member restores the backup; the others replicate its data.
@@ -430,7 +430,7 @@ void DeriveDiscovery(Config& config) {
   node.membership.count_decides =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
   if (node.membership.count_decides)
-    config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);
+    config.stop.ordinal = cluster::PodOrdinal(settings.statefulset, config.name);
 }
 
 }  // namespace kv

@@ -51,14 +51,14 @@ InitialMembers ChooseInitialMembers(InitialMembers disks, size_t count) {
 
 }  // namespace
 
-ListedMember Discovery::Slot(const std::string& name) const {
-  return {.name = name, .peer_urls = slot_urls(name)};
+ListedMember Discovery::Pod(const std::string& name) const {
+  return {.name = name, .peer_urls = pod_urls(name)};
 }
 
-std::vector<ListedMember> Discovery::Slots(uint64_t first, uint64_t count) const {
+std::vector<ListedMember> Discovery::Pods(uint64_t first, uint64_t count) const {
   std::vector<ListedMember> counted;
   for (uint64_t ordinal = first; ordinal < first + count; ++ordinal) {
-    counted.push_back(Slot(fmt::format("{}-{}", slot_prefix, ordinal)));
+    counted.push_back(Pod(fmt::format("{}-{}", pod_prefix, ordinal)));
   }
   return counted;
 }
@@ -128,7 +128,7 @@ bool Bootstrap::IsRequired(std::string_view name) const {
 
 std::string_view Bootstrap::Source() const {
   if (!discovery_) return "--initial-cluster";
-  return discovery_->counts_slots() ? "the names of the peer Service" : "--join";
+  return discovery_->in_stateful_set() ? "the names of the peer Service" : "--join";
 }
 
 // Returns false for a disk that was admitted, but crashed before creating its log and state. That
@@ -369,8 +369,8 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
 
 absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
   if (node_status.config_hash() == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
-  const bool counts_slots = discovery_ && discovery_->counts_slots();
-  if (!counts_slots && !node_status.list().empty()) {
+  const bool in_stateful_set = discovery_ && discovery_->in_stateful_set();
+  if (!in_stateful_set && !node_status.list().empty()) {
     if (const std::string own = ListText(required_); node_status.list() != own) {
       return FailedPrecondition(
           "has a different {}: it lists {}, but this member lists {}; make them equal", Source(),
@@ -385,8 +385,8 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
   if (node_status.config_hash().empty())
     return FailedPrecondition("does not know yet how many members are wanted");
   return absl::FailedPreconditionError(
-      counts_slots ? "has a different number of wanted members or of founders"
-                   : "has a different --join, --max-voters or --restore-from");
+      in_stateful_set ? "has a different number of wanted members or of founders"
+                      : "has a different --join, --max-voters or --restore-from");
 }
 
 std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {

@@ -57,9 +57,9 @@ namespace kv::cluster {
 struct Discovery {
   // The --join entries, in order. Only these processes can bootstrap a cluster. Empty in a
   // StatefulSet, where pods are named `<pod_prefix>-<ordinal>` and the platform provides the count.
-  std::vector<ListedMember> slots;
-  std::string slot_prefix;
-  std::function<std::vector<std::string>(const std::string& name)> slot_urls;
+  std::vector<ListedMember> join_list;
+  std::string pod_prefix;
+  std::function<std::vector<std::string>(const std::string& name)> pod_urls;
   size_t max_initial_members = 3;  // Any further processes join afterwards.
   bool has_marker = false;
   // Lets a single process bootstrap without a bootstrap marker (--initial-cluster-state=new).
@@ -68,10 +68,10 @@ struct Discovery {
   bool replaces_ephemeral = false;
   VoterLimit limit{};  // Sent with each request to join.
 
-  bool counts_slots() const { return slots.empty(); }
+  bool in_stateful_set() const { return join_list.empty(); }
   // Return one pod of the StatefulSet, or `count` pods starting at ordinal `first`.
-  ListedMember Slot(const std::string& name) const;
-  std::vector<ListedMember> Slots(uint64_t first, uint64_t count) const;
+  ListedMember Pod(const std::string& name) const;
+  std::vector<ListedMember> Pods(uint64_t first, uint64_t count) const;
 };
 
 struct BootstrapOptions {
@@ -120,11 +120,11 @@ class Bootstrap {
     // The response to a Prepare or Forget request. A rejection is FAILED_PRECONDITION.
     absl::Status verdict;
     std::vector<Request> requests;
-    std::string warning;                 // A line to log, unless it is empty.
-    std::optional<Marker> write_marker;  // Answered by OnMarkerWritten.
-    bool read_marker = false;            // Answered by OnMarkerRead.
-    bool read_desired = false;           // Answered by OnDesiredCount.
-    bool read_names = false;             // Answered by OnNames.
+    std::string warning;                          // A line to log, unless it is empty.
+    std::optional<BootstrapMarker> write_marker;  // Answered by OnMarkerWritten.
+    bool read_marker = false;                     // Answered by OnMarkerRead.
+    bool read_desired = false;                    // Answered by OnDesiredCount.
+    bool read_names = false;                      // Answered by OnNames.
     // A former member must reset its data directory. If this is set, no other field is.
     bool begin_anew = false;
     // The process must restore a backup and start over. The value is the ID of the cluster to
@@ -154,7 +154,7 @@ class Bootstrap {
   // Only discovery uses these inputs. Each read or write of the marker gets exactly one result.
   Output OnDesiredCount(const DesiredCount& desired);
   Output OnNames(const absl::StatusOr<std::vector<std::string>>& names);
-  Output OnMarkerRead(const absl::StatusOr<Marker>& marker);
+  Output OnMarkerRead(const absl::StatusOr<BootstrapMarker>& marker);
   Output OnMarkerWritten(const absl::Status& status);
 
   // The response to Hello.
@@ -249,7 +249,7 @@ class Bootstrap {
   // Discovery (discovery_bootstrap.cc).
   void StartDiscovery();
   void TickDiscovery(Output& output);
-  void SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates);
+  void SetDiscoveryPeers(std::vector<ListedMember> required, std::vector<ListedMember> candidates);
   void ReadPlatform(Output& output);
   bool IsNamed(std::string_view name) const;
   bool MustKnowNames() const;
@@ -265,7 +265,9 @@ class Bootstrap {
   bool MayReplaceMarked() const;  // Whether a new cluster may replace the one in the marker.
   bool MarkerAllowsBootstrap() const;
   // Once a cluster has formed, the coordinator may ignore old promises and propose a new record.
-  bool IsMarkedAsFormed() const { return marker_ && marker_->phase == Marker::Phase::kFormed; }
+  bool IsMarkedAsFormed() const {
+    return marker_ && marker_->phase == BootstrapMarker::Phase::kFormed;
+  }
   bool IsTotalLoss();
   void OnAllPromised(Output& output);
   absl::Status Forget(uint64_t cluster_id, Output& output);  // Sets `output.write_marker`.
@@ -295,8 +297,8 @@ class Bootstrap {
   std::optional<NodeStatus> unlisted_;
   uint64_t unlisted_round_ = 0;
   std::optional<std::vector<std::string>> names_;  // Set if the last read was usable.
-  std::optional<Marker> marker_;                   // Set while its content is known.
-  std::optional<Marker> writing_marker_;           // Set while a write is outstanding.
+  std::optional<BootstrapMarker> marker_;          // Set while its content is known.
+  std::optional<BootstrapMarker> writing_marker_;  // Set while a write is outstanding.
   Waits waits_;
 };
 

@@ -27,7 +27,7 @@ namespace {
 // The marker, the names and the desired count are read once in this many rounds.
 constexpr uint64_t kPlatformRounds = 5;
 // A desired count above this limit must be a mistake.
-constexpr uint64_t kSlotsMax = raft::kMembersMax;
+constexpr uint64_t kDesiredCountMax = raft::kMembersMax;
 
 // Drops the members of a replaced cluster (force.h), because they will soon stop. If any member has
 // a leader, also drops the members that have none.
@@ -54,29 +54,32 @@ absl::Status CheckCount(const DesiredCount& desired) {
       break;
   }
   if (desired.count == 0) return FailedPrecondition("suspended: 0 members are wanted");
-  if (desired.count <= kSlotsMax && desired.first <= UINT32_MAX) return absl::OkStatus();
+  if (desired.count <= kDesiredCountMax && desired.first <= UINT32_MAX) return absl::OkStatus();
   return FailedPrecondition(
       "{} members are wanted, which is more than the {} that a cluster can have", desired.count,
-      kSlotsMax);
+      kDesiredCountMax);
 }
 
 }  // namespace
 
 void Bootstrap::StartDiscovery() {
-  if (discovery_->counts_slots()) waits_.desired = "the number of wanted members was not read yet";
+  if (discovery_->in_stateful_set())
+    waits_.desired = "the number of wanted members was not read yet";
   if (discovery_->has_marker) waits_.marker = "the marker was not read yet";
   waits_.names = "the names of the peer Service were not read yet";
-  SetSlots(discovery_->slots, discovery_->counts_slots()
-                                  ? discovery_->Slots(0, discovery_->max_initial_members)
-                                  : discovery_->slots);
+  SetDiscoveryPeers(discovery_->join_list,
+                    discovery_->in_stateful_set()
+                        ? discovery_->Pods(0, discovery_->max_initial_members)
+                        : discovery_->join_list);
 }
 
-void Bootstrap::SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates) {
+void Bootstrap::SetDiscoveryPeers(std::vector<ListedMember> required,
+                                  std::vector<ListedMember> candidates) {
   const size_t initial_members = std::min(required.size(), discovery_->max_initial_members);
   std::string hash =
-      required.empty() ? "" : HashSlots(options_.token_hash, required, initial_members);
+      required.empty() ? "" : HashDiscoverySettings(options_.token_hash, required, initial_members);
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
-    candidates.push_back(discovery_->Slot(name));
+    candidates.push_back(discovery_->Pod(name));
   }
   SetRequired(std::move(required), initial_members, std::move(hash), candidates);
   for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
@@ -86,7 +89,7 @@ void Bootstrap::TickDiscovery(Output& output) {
   ReadPlatform(output);
   if (identity_.state == State::kRemoved) {
     // Reset and rejoin if the StatefulSet wants this pod again. --join needs an operator.
-    output.begin_anew = discovery_->counts_slots() && IsRequired(options_.name);
+    output.begin_anew = discovery_->in_stateful_set() && IsRequired(options_.name);
     return;
   }
   SayHello(output);
@@ -100,20 +103,21 @@ void Bootstrap::TickDiscovery(Output& output) {
 void Bootstrap::ReadPlatform(Output& output) {
   const bool due = (round_ - 1) % kPlatformRounds == 0;
   output.read_names = MustKnowNames() && (due || !names_);
-  output.read_desired = due && discovery_->counts_slots();
+  output.read_desired = due && discovery_->in_stateful_set();
   output.read_marker = due && discovery_->has_marker;
 }
 
 Bootstrap::Output Bootstrap::OnDesiredCount(const DesiredCount& desired) {
-  if (IsMember() || !discovery_ || !discovery_->counts_slots()) return {};
+  if (IsMember() || !discovery_ || !discovery_->in_stateful_set()) return {};
   const absl::Status counted = CheckCount(desired);
   waits_.desired = Message(counted);
   waits_.finish_update = desired.finish_update;
   std::vector<ListedMember> required;
-  if (counted.ok()) required = discovery_->Slots(desired.first, desired.count);
+  if (counted.ok()) required = discovery_->Pods(desired.first, desired.count);
   if (required == required_) return {};
   const uint64_t asked = std::max<uint64_t>(desired.count, discovery_->max_initial_members);
-  SetSlots(std::move(required), counted.ok() ? discovery_->Slots(desired.first, asked) : peers());
+  SetDiscoveryPeers(std::move(required),
+                    counted.ok() ? discovery_->Pods(desired.first, asked) : peers());
   return {};
 }
 
@@ -124,7 +128,7 @@ bool Bootstrap::IsNamed(std::string_view name) const {
 // Whether bootstrapping must wait for the pod names from DNS. If the marker is absent or ignored,
 // only those names reveal existing members beyond the desired count.
 bool Bootstrap::MustKnowNames() const {
-  if (!discovery_->counts_slots() || !IsCoordinator()) return false;
+  if (!discovery_->in_stateful_set() || !IsCoordinator()) return false;
   return !discovery_->has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
 }
 
@@ -142,7 +146,7 @@ Bootstrap::Output Bootstrap::OnNames(const absl::StatusOr<std::vector<std::strin
   }
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
     if (name == options_.name) continue;
-    peers_.try_emplace(name).first->second.listed = discovery_->Slot(name);
+    peers_.try_emplace(name).first->second.listed = discovery_->Pod(name);
   }
   for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
   return {};
@@ -219,7 +223,7 @@ absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
     return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
                               member.name(), member.cluster_id());
   }
-  if (discovery_->counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
+  if (discovery_->in_stateful_set() && waits_.desired.empty() && !IsRequired(options_.name)) {
     return FailedPrecondition("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
                               options_.name, required_.size(), required_.front().name,
                               required_.back().name);
@@ -288,7 +292,7 @@ void Bootstrap::OnAllPromised(Output& output) {
   if (!HasMarker()) return BecomeInitialMember(record, output);
   if (writing_marker_ || !marker_) return;
   const bool is_named = marker_->cluster_id == record.cluster_id();
-  if (is_named && marker_->phase == Marker::Phase::kForming)
+  if (is_named && marker_->phase == BootstrapMarker::Phase::kForming)
     return BecomeInitialMember(record, output);
   if (!MarkerAllowsBootstrap() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
   if (IsMarkedAsFormed() && !HoldsBackup(record.initial_members())) {
@@ -297,11 +301,11 @@ void Bootstrap::OnAllPromised(Output& output) {
         "data next time, use persistent volumes or set --backup-url",
         marker_->cluster_id);
   }
-  writing_marker_ = marker_->Naming(record.cluster_id(), Marker::Phase::kForming);
+  writing_marker_ = marker_->Naming(record.cluster_id(), BootstrapMarker::Phase::kForming);
   output.write_marker = writing_marker_;
 }
 
-Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
+Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<BootstrapMarker>& marker) {
   Output output;
   if (IsMember() || !discovery_ || writing_marker_) return output;
   if (!marker.ok()) {
@@ -317,7 +321,7 @@ Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<Marker>& marker) 
 
 Bootstrap::Output Bootstrap::OnMarkerWritten(const absl::Status& status) {
   Output output;
-  const std::optional<Marker> written = std::exchange(writing_marker_, std::nullopt);
+  const std::optional<BootstrapMarker> written = std::exchange(writing_marker_, std::nullopt);
   if (IsMember() || !written) return output;
   if (status.ok()) {
     marker_ = written;
@@ -353,7 +357,7 @@ absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
     return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
                               cluster_id);
   }
-  writing_marker_ = marker_->Naming(0, Marker::Phase::kNone);
+  writing_marker_ = marker_->Naming(0, BootstrapMarker::Phase::kNone);
   output.write_marker = writing_marker_;
   return absl::OkStatus();
 }
@@ -361,7 +365,7 @@ absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
 std::string Bootstrap::WhyRemoved() const {
   const std::string was = fmt::format("member {:x} was removed from cluster {:x}",
                                       identity_.member_id, identity_.cluster_id);
-  if (!discovery_->counts_slots()) {
+  if (!discovery_->in_stateful_set()) {
     return fmt::format("{}; to join again, start with an empty data directory", was);
   }
   if (!waits_.desired.empty()) return fmt::format("{}; {}", was, waits_.desired);

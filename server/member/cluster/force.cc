@@ -35,7 +35,7 @@ ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
           "and follow "
           "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={}",
           why, facts.self.name(),
-          recovery::NewOrder(ToApi(facts.self), facts.given_up, kDiscardNewer))};
+          recovery::NewForceRequest(ToApi(facts.self), facts.given_up, kDiscardNewer))};
 }
 
 ForceDecision DecideByData(const ForceFacts& facts) {
@@ -81,21 +81,22 @@ ForceDecision DecideByData(const ForceFacts& facts) {
 
 }  // namespace
 
-std::optional<uint16_t> NumberOfOrder(std::string_view order) {
-  const size_t colon = order.rfind(':');
-  return colon == order.npos ? std::nullopt : ParseNumber<uint16_t>(order.substr(colon + 1));
+std::optional<uint16_t> ForceRequestNumber(std::string_view request) {
+  const size_t colon = request.rfind(':');
+  return colon == request.npos ? std::nullopt : ParseNumber<uint16_t>(request.substr(colon + 1));
 }
 
-uint32_t NextOrder(const std::vector<std::string>& refused) {
+uint32_t NextForceNumber(const std::vector<std::string>& refused) {
   uint32_t next = 0;
-  for (const auto& order : refused) next = std::max(next, NumberOfOrder(order).value_or(1) + 1U);
+  for (const auto& request : refused)
+    next = std::max(next, ForceRequestNumber(request).value_or(1) + 1U);
   return next;
 }
 
 ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
-  const std::optional<Marker>& marker = facts.marker;
-  const bool replaced =
-      marker && marker->phase != Marker::Phase::kNone && marker->cluster_id != facts.given_up;
+  const std::optional<BootstrapMarker>& marker = facts.marker;
+  const bool replaced = marker && marker->phase != BootstrapMarker::Phase::kNone &&
+                        marker->cluster_id != facts.given_up;
   if (replaced) return Over(facts, "the marker names", marker->cluster_id);
   const NodeStatus& self = facts.self;
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);

@@ -28,21 +28,21 @@ struct ForceOptions {
   // disk's cluster or, after a fork, the successor.
   uint64_t cluster_id = 0;
   bool discards_newer = false;  // The flag has the suffix kDiscardNewer.
-  std::string order;            // The flag's whole text.
+  std::string request;          // The flag's whole text.
 };
 
 // A rejected request never takes effect later. To retry, the operator appends a number such as ":2"
 // to the flag. Returns that number, if any.
-std::optional<uint16_t> NumberOfOrder(std::string_view order);
+std::optional<uint16_t> ForceRequestNumber(std::string_view request);
 // Returns a number that none of the rejected requests used, or 0 if none was rejected.
-uint32_t NextOrder(const std::vector<std::string>& refused);
+uint32_t NextForceNumber(const std::vector<std::string>& refused);
 
 struct ForceFacts {
   NodeStatus self;        // `self.holds` must be set.
   uint64_t given_up = 0;  // The cluster that the operator has named.
   bool discards_newer = false;
   RecoveryFacts others{};
-  std::optional<Marker> marker{};
+  std::optional<BootstrapMarker> marker{};
 };
 
 struct ForceDecision {

@@ -45,7 +45,7 @@ bool Replaces(const NodeStatus& process, uint64_t cluster_id) {
 
 const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen) {
   const NodeStatus* successor = nullptr;
-  for (const NodeStatus* disk : DisksAmong(seen)) {
+  for (const NodeStatus* disk : ResponsesWithLog(seen)) {
     if (StateOf(*disk) != State::kMember || !Replaces(*disk, cluster_id)) continue;
     if (successor == nullptr || Replaces(*disk, successor->cluster_id())) {
       successor = disk;
@@ -67,7 +67,7 @@ uint64_t SupersededBy(uint64_t cluster_id, const std::vector<PeerStatus>& seen) 
 std::vector<std::string> DescribeForks(const NodeStatus& self,
                                        const std::vector<PeerStatus>& seen) {
   std::map<uint64_t, std::set<std::string>> names;
-  for (const NodeStatus* disk : DisksAmong(seen)) {
+  for (const NodeStatus* disk : ResponsesWithLog(seen)) {
     const Ancestor* ancestor = FindAncestor(self.ancestors(), disk->cluster_id());
     const bool is_behind =
         ancestor != nullptr && !IsNewer(LastOf(*disk), ToPosition(ancestor->kept()));

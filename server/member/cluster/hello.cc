@@ -45,7 +45,7 @@ absl::StatusOr<Hello> DecodeHello(std::string_view bytes) {
   return hello;
 }
 
-absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes) {
+absl::StatusOr<NodeStatus> DecodeHelloResponse(std::string_view bytes) {
   const absl::StatusOr<Hello> answer = DecodeHello(bytes);
   if (!answer.ok()) return Malformed("answer to hello");
   return answer->self();
@@ -94,9 +94,10 @@ std::string HashConfiguration(std::string_view token, const std::vector<ListedMe
   return Hmac(token, "kvd founding 1" + Text(list));
 }
 
-std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
-                      size_t initial_members) {
-  return Hmac(token_hash, fmt::format("kvd survey 1 {}", initial_members) + Text(slots));
+std::string HashDiscoverySettings(std::string_view token_hash,
+                                  const std::vector<ListedMember>& candidates,
+                                  size_t initial_members) {
+  return Hmac(token_hash, fmt::format("kvd survey 1 {}", initial_members) + Text(candidates));
 }
 
 }  // namespace kv::cluster

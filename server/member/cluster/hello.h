@@ -18,7 +18,7 @@ inline constexpr char kPrepareCall[] = "prepare";
 using Hello = kvd::internal::HelloRequest;
 std::string EncodeHello(const NodeStatus& from, const std::string& to_name = "");
 absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
-absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
+absl::StatusOr<NodeStatus> DecodeHelloResponse(std::string_view bytes);
 
 // Prepare sends a bootstrap record and returns a status. Rejections decode as FAILED_PRECONDITION.
 std::string EncodeRecordRequest(const BootstrapRecord& record);
@@ -34,7 +34,8 @@ std::string HashToken(std::string_view token);
 // Hashes what all initial members must share: the token, protocol version and --initial-cluster.
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
 // The same for discovery: the token, the candidate processes and the number of initial members.
-std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
-                      size_t initial_members);
+std::string HashDiscoverySettings(std::string_view token_hash,
+                                  const std::vector<ListedMember>& candidates,
+                                  size_t initial_members);
 
 }  // namespace kv::cluster

@@ -1,5 +1,5 @@
 // The calls with which members join, leave and restart:
-//   join     a process without data asks any member to add it (admission.h)
+//   join     a process without data asks any member to add it (join_policy.h)
 //   leave    a member that was scaled down asks to be removed
 //   removed  a member asks the others whether it was removed
 //   permit   a member that is about to stop requests the restart lock
@@ -20,13 +20,13 @@ namespace kv::cluster {
 inline constexpr char kJoinCall[] = "join";
 inline constexpr char kLeaveCall[] = "leave";
 inline constexpr char kRemovedCall[] = "removed";
-inline constexpr char kPermitCall[] = "permit";
+inline constexpr char kRestartLockCall[] = "permit";
 
 using JoinRequest = kvd::internal::JoinRequest;
 using JoinAnswer = kvd::internal::JoinResponse;
 
 // Why a member asks the leader whether its process may stop.
-enum class PermitReason {
+enum class StopReason {
   kRestart,
   kUnknown,  // The platform did not say why the process is to stop.
   kLeave,    // The member was scaled down, so it must be removed from the cluster first.

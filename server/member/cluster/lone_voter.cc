@@ -72,8 +72,8 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     others.listed.push_back(listed);
     if (!exists) others.doubtful.insert(listed.name);
   };
-  if (!discovery.counts_slots()) {
-    for (const ListedMember& candidate : discovery.slots) add(candidate, false);
+  if (!discovery.in_stateful_set()) {
+    for (const ListedMember& candidate : discovery.join_list) add(candidate, false);
     return others;
   }
   // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
@@ -81,10 +81,10 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
   const bool counted = desired && desired->kind == DesiredCount::Kind::kCount &&
                        desired->count > 0 && desired->count <= raft::kMembersMax;
   if (names.ok()) {
-    for (const std::string& each : *names) add(discovery.Slot(each), true);
+    for (const std::string& each : *names) add(discovery.Pod(each), true);
   }
   if (counted) {
-    for (const ListedMember& candidate : discovery.Slots(desired->first, desired->count))
+    for (const ListedMember& candidate : discovery.Pods(desired->first, desired->count))
       add(candidate, !named);
   }
   if (counted) return others;

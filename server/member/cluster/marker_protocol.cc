@@ -14,7 +14,7 @@ constexpr uint64_t kFormedTicks = 60;
 
 }  // namespace
 
-MarkerProtocol::Output MarkerProtocol::Tick(bool leads) {
+BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::Tick(bool leads) {
   leads_ = leads;
   const uint64_t tick = ticks_++;
   if (asking_ || (formed_ && tick % kFormedTicks != 0)) return {};
@@ -22,19 +22,21 @@ MarkerProtocol::Output MarkerProtocol::Tick(bool leads) {
   return {.read = true};
 }
 
-MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
+BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerRead(
+    const absl::StatusOr<BootstrapMarker>& marker) {
   asking_ = false;
   if (!marker.ok()) {
     reason_ = fmt::format("the marker cannot be read: {}", Message(marker.status()));
     return {};
   }
-  const bool own = marker->phase != Marker::Phase::kNone && marker->cluster_id == cluster_id_;
-  if (own && marker->phase == Marker::Phase::kFormed)
+  const bool own =
+      marker->phase != BootstrapMarker::Phase::kNone && marker->cluster_id == cluster_id_;
+  if (own && marker->phase == BootstrapMarker::Phase::kFormed)
     return {.formed = !std::exchange(formed_, true)};
   if (IsSupersededIn(*marker)) return {.superseded_by = marker->cluster_id};
-  const bool takes_over = supersedes_ != 0 && marker->phase == Marker::Phase::kFormed &&
+  const bool takes_over = supersedes_ != 0 && marker->phase == BootstrapMarker::Phase::kFormed &&
                           marker->cluster_id == supersedes_;
-  if (marker->phase != Marker::Phase::kNone && !own && !takes_over) {
+  if (marker->phase != BootstrapMarker::Phase::kNone && !own && !takes_over) {
     const std::string names =
         fmt::format("the marker names cluster {:x}, and this is a member of {:x}",
                     marker->cluster_id, cluster_id_);
@@ -51,16 +53,17 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
   reason_ = "the leader to commit an entry and to write the marker";
   if (!leads_) return {};
   asking_ = true;
-  return {.write = marker->Naming(cluster_id_, Marker::Phase::kFormed)};
+  return {.write = marker->Naming(cluster_id_, BootstrapMarker::Phase::kFormed)};
 }
 
 // Whether `marker` names another cluster that replaced `cluster_id_` or its predecessor.
-bool MarkerProtocol::IsSupersededIn(const Marker& marker) const {
-  return marker.phase != Marker::Phase::kNone && marker.cluster_id != cluster_id_ &&
+bool BootstrapMarkerProtocol::IsSupersededIn(const BootstrapMarker& marker) const {
+  return marker.phase != BootstrapMarker::Phase::kNone && marker.cluster_id != cluster_id_ &&
          (marker.Supersedes(cluster_id_) || (supersedes_ != 0 && marker.Supersedes(supersedes_)));
 }
 
-MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& status) {
+BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerWritten(
+    const absl::Status& status) {
   asking_ = false;
   if (status.ok()) return {.formed = !std::exchange(formed_, true)};
   // The write may still have succeeded. The next read of the marker will tell.
@@ -68,6 +71,6 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& statu
   return {};
 }
 
-std::string MarkerProtocol::Waits() const { return formed_ ? "" : reason_; }
+std::string BootstrapMarkerProtocol::Waits() const { return formed_ ? "" : reason_; }
 
 }  // namespace kv::cluster

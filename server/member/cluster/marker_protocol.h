@@ -1,5 +1,5 @@
-// MarkerProtocol keeps a new member from serving clients until the bootstrap marker (platform.h)
-// says that its cluster has formed. The leader records that after its first commit.
+// BootstrapMarkerProtocol keeps a new member from serving clients until the bootstrap marker
+// (platform.h) says that its cluster has formed. The leader records that after its first commit.
 //
 // If two clusters are accidentally bootstrapped with the same marker, only one can ever acknowledge
 // writes, because only one compare-and-swap from "forming" succeeds. The members of the other see a
@@ -22,25 +22,25 @@
 
 namespace kv::cluster {
 
-class MarkerProtocol {
+class BootstrapMarkerProtocol {
  public:
   struct Output {
-    bool read = false;              // Answered by OnMarkerRead.
-    std::optional<Marker> write{};  // Answered by OnMarkerWritten.
-    bool formed = false;            // Identity::formed must be stored now, before serving.
-    std::string warning{};          // A line to log, unless it is empty.
-    absl::Status halt{};            // If this is an error, the member must stop.
+    bool read = false;                       // Answered by OnMarkerRead.
+    std::optional<BootstrapMarker> write{};  // Answered by OnMarkerWritten.
+    bool formed = false;                     // Identity::formed must be stored now, before serving.
+    std::string warning{};                   // A line to log, unless it is empty.
+    absl::Status halt{};                     // If this is an error, the member must stop.
     // If this is not 0, that cluster has replaced the member's cluster, and the member must stop.
     uint64_t superseded_by = 0;
   };
 
   // The arguments are the fields of the member's Identity.
-  MarkerProtocol(uint64_t cluster_id, bool formed, uint64_t supersedes = 0)
+  BootstrapMarkerProtocol(uint64_t cluster_id, bool formed, uint64_t supersedes = 0)
       : cluster_id_(cluster_id), supersedes_(supersedes), formed_(formed) {}
 
   // Call it periodically. `leads` is true on a leader that has committed an entry of its term.
   Output Tick(bool leads);
-  Output OnMarkerRead(const absl::StatusOr<Marker>& marker);
+  Output OnMarkerRead(const absl::StatusOr<BootstrapMarker>& marker);
   Output OnMarkerWritten(const absl::Status& status);
 
   bool formed() const { return formed_; }
@@ -48,7 +48,7 @@ class MarkerProtocol {
   std::string Waits() const;
 
  private:
-  bool IsSupersededIn(const Marker& marker) const;
+  bool IsSupersededIn(const BootstrapMarker& marker) const;
 
   const uint64_t cluster_id_;
   const uint64_t supersedes_;

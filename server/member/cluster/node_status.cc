@@ -31,8 +31,8 @@ NodeStatus BlankStatus() {
   return status;
 }
 
-Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members) {
-  Holding holding;
+LogSummary MakeLogSummary(Term term, Position last, Index commit, const raft::Members& members) {
+  LogSummary holding;
   holding.set_term(term);
   *holding.mutable_last() = ToMessage(last);
   holding.set_commit(commit);
@@ -64,7 +64,7 @@ std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self) 
   return others;
 }
 
-std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen) {
+std::vector<const NodeStatus*> ResponsesWithLog(const std::vector<PeerStatus>& seen) {
   std::vector<const NodeStatus*> disks;
   for (const auto& [who, status] : seen) {
     if (status.ok() && status->has_holds()) disks.push_back(&*status);

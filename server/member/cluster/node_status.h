@@ -12,13 +12,13 @@
 namespace kv::cluster {
 
 using NodeStatus = kvd::internal::NodeStatus;
-using Holding = kvd::internal::Holding;
+using LogSummary = kvd::internal::LogSummary;
 using Ancestors = kvd::internal::Ancestors;  // The clusters that this one replaced (fork.h).
 using Ancestor = Ancestors::Cluster;
 
 // Returns a status with default values, from which every other status is built.
 NodeStatus BlankStatus();
-Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members);
+LogSummary MakeLogSummary(Term term, Position last, Index commit, const raft::Members& members);
 Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
 // Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
 Ancestors DecodeAncestors(std::string_view bytes);
@@ -62,6 +62,6 @@ inline bool IsGivenUp(const NodeStatus& disk) {
 }
 // Returns the responses that describe a log (`holds`), from running or halted processes. Stale
 // disks of a superseded cluster are left out, unless there are no other disks.
-std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen);
+std::vector<const NodeStatus*> ResponsesWithLog(const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

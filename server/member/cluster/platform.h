@@ -40,28 +40,28 @@ struct DesiredCount {
   friend bool operator==(const DesiredCount&, const DesiredCount&) = default;
 };
 
-class DesiredSource {
+class DesiredCountSource {
  public:
-  virtual ~DesiredSource() = default;
+  virtual ~DesiredCountSource() = default;
   virtual void Read(absl::AnyInvocable<void(DesiredCount) &&> done) = 0;
 };
 
 // Lists the pods that currently exist, including those beyond the desired count.
-class NamesSource {
+class PodNameSource {
  public:
-  virtual ~NamesSource() = default;
+  virtual ~PodNameSource() = default;
   virtual void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) = 0;
 };
 
 // Calls source->Read. If `source` is null, `done` gets an error at once.
 template <typename Done>
-void ReadNames(NamesSource* source, Done done) {
+void ReadNames(PodNameSource* source, Done done) {
   if (source != nullptr) return source->Read(std::move(done));
   done(absl::UnavailableError("the peers have no DNS service"));
 }
 
 // Records which cluster the pods belong to. It is stored outside their volumes to outlive them.
-struct Marker {
+struct BootstrapMarker {
   enum class Phase {
     kNone,     // The marker names no cluster.
     kForming,  // A cluster is being bootstrapped. Another one may still replace it.
@@ -76,16 +76,16 @@ struct Marker {
   // The platform has confirmed that it deletes each pod's data together with the pod, so no volume
   // of a lost cluster can turn up again. Not stored; only ReadForBootstrap sets it.
   bool ephemeral = false;
-  friend bool operator==(const Marker&, const Marker&) = default;
+  friend bool operator==(const BootstrapMarker&, const BootstrapMarker&) = default;
 
   bool Supersedes(uint64_t cluster) const {
     return std::ranges::find(superseded, cluster) != superseded.end();
   }
   // Returns a marker that names the cluster `next`, which may be 0. If the current marker names
   // another formed cluster, the result lists that cluster as superseded.
-  Marker Naming(uint64_t next, Phase next_phase) const {
+  BootstrapMarker Naming(uint64_t next, Phase next_phase) const {
     constexpr size_t kRemembered = 16;
-    Marker marker{
+    BootstrapMarker marker{
         .phase = next_phase, .cluster_id = next, .version = version, .superseded = superseded};
     if (phase == Phase::kFormed && cluster_id != next) marker.superseded.push_back(cluster_id);
     std::erase(marker.superseded, next);
@@ -94,17 +94,17 @@ struct Marker {
   }
 };
 
-class MarkerStore {
+class BootstrapMarkerStore {
  public:
-  virtual ~MarkerStore() = default;
-  virtual void Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) = 0;
+  virtual ~BootstrapMarkerStore() = default;
+  virtual void Read(absl::AnyInvocable<void(absl::StatusOr<BootstrapMarker>) &&> done) = 0;
   // Like Read, but also determines Marker::ephemeral, which may take another request.
-  virtual void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+  virtual void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<BootstrapMarker>) &&> done) {
     Read(std::move(done));
   }
   // Writes the marker, or fails with ABORTED if the stored version is no longer `marker.version`.
   // After any other error the outcome is unknown, so the caller must read again.
-  virtual void Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) = 0;
+  virtual void Write(BootstrapMarker marker, absl::AnyInvocable<void(absl::Status) &&> done) = 0;
 };
 
 }  // namespace kv::cluster

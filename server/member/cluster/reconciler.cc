@@ -35,7 +35,7 @@ std::string Names(const raft::Members& members, const std::vector<MemberId>& ids
 auto VoteRank(const ReconcilerOptions& options, const Reconciler::Facts& facts, MemberId id) {
   const std::string name = RecordOf(facts.members, id)->name;
   return std::tuple(id != facts.self, facts.weak.contains(id),
-                    SlotNumber(options.slot_prefix, name).value_or(UINT64_MAX), name);
+                    PodOrdinal(options.pod_prefix, name).value_or(UINT64_MAX), name);
 }
 
 }  // namespace
@@ -109,7 +109,7 @@ void Reconciler::Track(const Facts& facts) {
   last_commit_ = facts.commit;
   activities_[facts.self] = {.active = true, .acknowledged = true, .caught_up = true};
   for (auto& [id, activity] : activities_) {
-    activity.stopping = id == facts.permitted;
+    activity.stopping = id == facts.restart_lock_holder;
     activity.leaving = leave_requests_.contains(id);
   }
 }
@@ -157,7 +157,7 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   Candidate candidate{.id = id,
                       .ready_since = *keeps_up_since + kKeepsUpFor,
                       .limit = LimitFor(options_, facts.members, *record)};
-  for (const MemberId holder : SlotHolders(facts.members, record->name)) {
+  for (const MemberId holder : ManagedMembersNamed(facts.members, record->name)) {
     if (!facts.members.IsVoter(holder)) continue;
     const MemberActivity& held = ActivityOf(activities_, holder);
     const bool is_lost = !held.active && held.silent_for >= options_.membership_timeout;
@@ -225,7 +225,7 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
     const MemberActivity& activity = ActivityOf(activities_, id);
     return record && record->managed && activity.active && !activity.caught_up &&
            !activity.leaving && MayBeDesired(record->name) &&
-           SlotHolders(facts.members, record->name).size() == 1 &&
+           ManagedMembersNamed(facts.members, record->name).size() == 1 &&
            voters < LimitFor(options_, facts.members, *record).max_voters;
   });
 }
@@ -276,7 +276,7 @@ void Reconciler::AddStandby(const Facts& facts, Output& output) const {
   for (const MemberId id : members.learners) {
     std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || !record->managed || record->standby || !ActivityOf(activities_, id).caught_up ||
-        SlotHolders(members, record->name).size() > 1)
+        ManagedMembersNamed(members, record->name).size() > 1)
       continue;
     const VoterLimit limit = LimitFor(options_, members, *record);
     if (!limit.standbys || members.voters.size() < limit.max_voters) continue;
@@ -296,7 +296,7 @@ void Reconciler::DemoteSurplus(const Facts& facts, Output& output) const {
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || !record->managed) continue;
-    if (!record->limit.standbys || SlotHolders(members, record->name).size() > 1) return;
+    if (!record->limit.standbys || ManagedMembersNamed(members, record->name).size() > 1) return;
     limit = std::max(limit, record->limit.max_voters);
     if (members.IsVoter(id)) surplus.push_back(id);
   }
@@ -338,7 +338,7 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const auto request = leave_requests_.find(id);
   const bool asked = request != leave_requests_.end();
-  if (!record || !record->managed || !SlotNumber(options_.slot_prefix, record->name)) {
+  if (!record || !record->managed || !PodOrdinal(options_.pod_prefix, record->name)) {
     if (asked) why_not_removed_[id] = "it was not added automatically; use \"kvctl member remove\"";
     return false;
   }
@@ -370,7 +370,8 @@ std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
     if (!leave_requests_.contains(id)) continue;
     // Also remove the lost voter that this member was to replace. If it stayed, the remaining
     // voters could tolerate fewer failures.
-    for (const MemberId holder : SlotHolders(facts.members, RecordOf(facts.members, id)->name)) {
+    for (const MemberId holder :
+         ManagedMembersNamed(facts.members, RecordOf(facts.members, id)->name)) {
       removable.insert(holder);
     }
   }
@@ -435,7 +436,7 @@ void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
     const MemberActivity& activity = ActivityOf(activities_, id);
     if (!record || !record->managed || activity.acknowledged ||
         activity.silent_for < options_.removal_timeout() ||
-        std::ranges::none_of(SlotHolders(facts.members, record->name), votes))
+        std::ranges::none_of(ManagedMembersNamed(facts.members, record->name), votes))
       continue;
     output.change.emplace().from = facts.members;
     output.change->targets = {{.id = id, .role = raft::TargetRole::kRemoved, .record = {}}};

@@ -8,7 +8,8 @@
 // Guarantees:
 // - A change never lowers the number of voters that may fail, unless the desired count fell or
 //   every managed member has published a lower voter limit.
-// - The published limits decide how many members vote (LimitFor in slots.h), not the leader's own.
+// - The published limits decide how many members vote (LimitFor in membership_rules.h), not the
+// leader's own.
 // - Nobody is scaled down while the desired count is unknown or 0, or during an uninstall.
 // - A change leaves an active majority.
 // - A member that an operator added is never replaced or removed. It is promoted only if it was
@@ -22,7 +23,7 @@
 #include <vector>
 
 #include "absl/time/time.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 #include "server/raft/core.h"
 
 namespace kv::cluster {
@@ -37,9 +38,9 @@ class Reconciler {
     bool settled = false;  // `members` are committed and not joint, and no change is in progress.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers;
-    MemberId permitted = 0;         // The holder of the restart lock (permits.h), or 0.
-    std::set<MemberId> unfit = {};  // Members that should not vote, such as corrupt ones.
-    std::set<MemberId> weak = {};   // Slow or low on space, so chosen last as voters.
+    MemberId restart_lock_holder = 0;  // The holder of the restart lock (restart_lock.h), or 0.
+    std::set<MemberId> unfit = {};     // Members that should not vote, such as corrupt ones.
+    std::set<MemberId> weak = {};      // Slow or low on space, so chosen last as voters.
   };
   struct Output {
     std::optional<raft::MemberChange> change;

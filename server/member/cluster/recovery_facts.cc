@@ -17,7 +17,7 @@ void AddAncestors(const Ancestors& ancestors, recovery::Ancestors& out) {
 
 // Sets the fields that only a process with a log has.
 void AddLogSummary(const NodeStatus& status, recovery::Disk& out) {
-  const Holding& holds = status.holds();
+  const LogSummary& holds = status.holds();
   kvd::v1::Log& log = *out.mutable_log();
   log.set_term(holds.term());
   log.set_last_index(holds.last().index());
@@ -79,7 +79,7 @@ recovery::Disk ToApi(const NodeStatus& status) {
   details.set_superseded_by(status.superseded_by());
   AddAncestors(status.ancestors(), *details.mutable_ancestors());
   details.set_stuck(status.stuck());
-  details.set_next_force_number(status.next_order());
+  details.set_next_force_number(status.next_force_number());
   if (status.has_holds()) AddLogSummary(status, out);
   return out;
 }

@@ -65,11 +65,12 @@ void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
       Perform(policy_.DesiredRead(Now(), count));
     }));
   }
-  if (const std::optional<PermitReason> reason = output.ask_permit) {
-    parts_.ask_permit(*reason, OnLoop(handle_, [this, reason](const absl::Status& answer) {
-      loop_->AssertCurrent();
-      Perform(policy_.PermitAnswered(Now(), *reason, answer));
-    }));
+  if (const std::optional<StopReason> reason = output.request_restart_lock) {
+    parts_.request_restart_lock(*reason,
+                                OnLoop(handle_, [this, reason](const absl::Status& answer) {
+                                  loop_->AssertCurrent();
+                                  Perform(policy_.OnLeaderResponse(Now(), *reason, answer));
+                                }));
   }
   if (output.shut_down) parts_.shut_down();
 }

@@ -22,14 +22,14 @@ namespace kv::cluster {
 
 class ShutdownDriver {
  public:
-  // Gets the leader's response, as ShutdownPolicy::PermitAnswered describes it.
+  // Gets the leader's response, as ShutdownPolicy::OnLeaderResponse describes it.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
   // Dependencies, which must outlive the driver. Called on its loop; may respond on any thread.
   struct Parts {
     Runtime* runtime = nullptr;
-    DesiredSource* desired = nullptr;  // Null if ShutdownOptions::ordinal is unset.
+    DesiredCountSource* desired = nullptr;  // Null if ShutdownOptions::ordinal is unset.
     std::function<ShutdownPolicy::Facts()> facts;
-    std::function<void(PermitReason reason, Answered done)> ask_permit;
+    std::function<void(StopReason reason, Answered done)> request_restart_lock;
     std::function<void(std::string_view line)> log;
     std::function<void()> stop_being_ready;
     std::function<void()> shut_down;  // Called once.

@@ -42,7 +42,7 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
       return output;
     }
   }
-  if (options_.slot && (!read_ || now - *read_ >= kReadPeriod)) {
+  if (options_.ordinal && (!read_ || now - *read_ >= kReadPeriod)) {
     read_ = now;
     output.read_desired = true;
   }
@@ -57,20 +57,20 @@ void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
   if (step_ == Step::kBegin) {
     step_ = Step::kReadCount;
     step_began_ = now;
-    if (options_.slot) {
+    if (options_.ordinal) {
       waits_for_ = "the desired number of members";
     } else {
-      Begin(now, PermitReason::kRestart, output);
+      Begin(now, StopReason::kRestart, output);
     }
   } else if (step_ == Step::kReadCount && now - step_began_ >= kReadCountMax) {
     output.lines.emplace_back("cannot read the desired number of members; assuming a restart");
-    Begin(now, PermitReason::kUnknown, output);
+    Begin(now, StopReason::kUnknown, output);
   }
 }
 
 ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const DesiredCount& count) {
   Output output;
-  if (step_ == Step::kDone || !options_.slot) return output;
+  if (step_ == Step::kDone || !options_.ordinal) return output;
   if (count.kind == DesiredCount::Kind::kEnding) {
     Finish(fmt::format("all members are being stopped: {}", count.reason), output);
     return output;
@@ -83,7 +83,7 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
           fmt::format("no permission to read the desired number of members, as during an "
                       "uninstall; assuming a restart: {}",
                       count.reason));
-      Begin(now, PermitReason::kUnknown, output);
+      Begin(now, StopReason::kUnknown, output);
     }
     return output;
   }
@@ -91,24 +91,24 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
     Finish("the desired number of members is 0: all stop and remain members", output);
     return output;
   }
-  const PermitReason plan =
-      count.Wants(*options_.slot) ? PermitReason::kRestart : PermitReason::kLeave;
+  const StopReason plan =
+      count.Wants(*options_.ordinal) ? StopReason::kRestart : StopReason::kLeave;
   if (step_ != Step::kReadCount && plan == plan_) return output;
-  if (plan == PermitReason::kLeave) {
+  if (plan == StopReason::kLeave) {
     output.lines.push_back(fmt::format(
         "leaving the cluster: {} members are desired, from slot {} on, and this is slot {}",
-        count.count, count.first, *options_.slot));
+        count.count, count.first, *options_.ordinal));
   }
   Begin(now, plan, output);
   return output;
 }
 
-void ShutdownPolicy::Begin(absl::Duration now, PermitReason plan, Output& output) {
+void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) {
   plan_ = plan;
   step_began_ = now;
   asked_.reset();
   reported_.reset();
-  if (plan == PermitReason::kLeave) {
+  if (plan == StopReason::kLeave) {
     step_ = Step::kLeave;
     waits_for_ = "its removal from the cluster";
     return;
@@ -118,15 +118,15 @@ void ShutdownPolicy::Begin(absl::Duration now, PermitReason plan, Output& output
     BeginDelay(now, "it remains a member", output);
     return;
   }
-  step_ = Step::kPermit;
+  step_ = Step::kRestartLock;
   waits_for_ = "the leader's permit to stop";
 }
 
 void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
-  if (step_ != Step::kPermit && step_ != Step::kLeave) return;
+  if (step_ != Step::kRestartLock && step_ != Step::kLeave) return;
   if (asked_ && now - *asked_ < kAskPeriod) return;
   asked_ = now;
-  output.ask_permit = plan_;
+  output.request_restart_lock = plan_;
 }
 
 absl::Duration ShutdownPolicy::LeaveDeadline() const {
@@ -141,7 +141,7 @@ void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   const bool killed_soon =
       options_.grace_period > kGraceMargin && now >= options_.grace_period - kGraceMargin;
   const absl::Duration waited = now - step_began_;
-  if (step_ == Step::kPermit && (killed_soon || waited >= options_.guard_max_wait)) {
+  if (step_ == Step::kRestartLock && (killed_soon || waited >= options_.guard_max_wait)) {
     BeginDelay(now,
                fmt::format("no permit within {}; last reason: {}", Seconds(waited), waits_for_),
                output);
@@ -154,11 +154,11 @@ void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   }
 }
 
-ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now, PermitReason asked,
-                                                      const absl::Status& answer) {
+ShutdownPolicy::Output ShutdownPolicy::OnLeaderResponse(absl::Duration now, StopReason asked,
+                                                        const absl::Status& answer) {
   Output output;
-  const bool leaves = asked == PermitReason::kLeave;
-  if (step_ != (leaves ? Step::kLeave : Step::kPermit)) return output;
+  const bool leaves = asked == StopReason::kLeave;
+  if (step_ != (leaves ? Step::kLeave : Step::kRestartLock)) return output;
   if (answer.ok()) {
     if (leaves) {
       Finish("it was removed from the cluster", output);
@@ -194,7 +194,7 @@ void ShutdownPolicy::Finish(std::string_view why, Output& output) {
   output.stop_being_ready = true;
   output.shut_down = true;
   output.read_desired = false;
-  output.ask_permit.reset();
+  output.request_restart_lock.reset();
 }
 
 ShutdownPolicy::Output ShutdownPolicy::SkipWaits() {

@@ -25,7 +25,7 @@ namespace kv::cluster {
 
 struct ShutdownOptions {
   // This member's pod ordinal. Unset without a desired count, in which case it never leaves.
-  std::optional<uint64_t> slot{};
+  std::optional<uint64_t> ordinal{};
   // How long to serve clients while reporting "not ready", so that they move to other members.
   absl::Duration delay{};
   absl::Duration guard_max_wait{};  // Timeout for the restart lock. Zero skips the lock.
@@ -33,7 +33,7 @@ struct ShutdownOptions {
   absl::Duration leaderless_max{};  // Stop at once after this long without a leader.
   // Whether the member has to wait for anything before it stops.
   bool waits() const {
-    return slot || guard_max_wait > absl::ZeroDuration() || delay > absl::ZeroDuration();
+    return ordinal || guard_max_wait > absl::ZeroDuration() || delay > absl::ZeroDuration();
   }
 };
 
@@ -48,9 +48,9 @@ class ShutdownPolicy {
   // The actions for the owner, in this order.
   struct Output {
     std::vector<std::string> lines{};  // Write these lines to the log.
-    // Requests to send. Each result goes to DesiredRead or PermitAnswered.
+    // Requests to send. Each result goes to DesiredRead or OnLeaderResponse.
     bool read_desired = false;
-    std::optional<PermitReason> ask_permit{};
+    std::optional<StopReason> request_restart_lock{};
     bool stop_being_ready = false;  // Report "not ready" from now on.
     bool shut_down = false;         // Transfer leadership, finish requests in flight, and exit.
   };
@@ -63,7 +63,7 @@ class ShutdownPolicy {
   // `answer` is the leader's response: OK if the lock was granted or the member was removed, and
   // FAILED_PRECONDITION if the request was rejected. Any other error means that no leader
   // responded.
-  Output PermitAnswered(absl::Duration now, PermitReason asked, const absl::Status& answer);
+  Output OnLeaderResponse(absl::Duration now, StopReason asked, const absl::Status& answer);
   // Stops without further waits, after a second signal.
   Output SkipWaits();
 
@@ -71,10 +71,10 @@ class ShutdownPolicy {
   std::string_view waits_for() const { return waits_for_; }
 
  private:
-  enum class Step { kBegin, kReadCount, kPermit, kLeave, kDelay, kDone };
+  enum class Step { kBegin, kReadCount, kRestartLock, kLeave, kDelay, kDone };
 
   void AwaitCount(absl::Duration now, Output& output);
-  void Begin(absl::Duration now, PermitReason plan, Output& output);
+  void Begin(absl::Duration now, StopReason plan, Output& output);
   void Ask(absl::Duration now, Output& output);
   void CheckTimeouts(absl::Duration now, Output& output);
   void BeginDelay(absl::Duration now, std::string_view why, Output& output);
@@ -83,7 +83,7 @@ class ShutdownPolicy {
 
   const ShutdownOptions options_;
   Step step_ = Step::kBegin;
-  PermitReason plan_ = PermitReason::kRestart;
+  StopReason plan_ = StopReason::kRestart;
   absl::Duration step_began_;
   std::optional<absl::Duration> asked_;  // Time of the last request in this step.
   std::optional<absl::Duration> read_;   // Time of the last read of the desired count.

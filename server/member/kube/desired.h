@@ -1,4 +1,5 @@
-// Sources of the desired number of members (cluster::DesiredSource): the StatefulSet, or a file.
+// Sources of the desired number of members (cluster::DesiredCountSource): the StatefulSet, or a
+// file.
 #pragma once
 
 #include <string>
@@ -12,7 +13,7 @@
 namespace kv::kube {
 
 // Reads spec.replicas and the first ordinal of a StatefulSet, and whether it is being deleted.
-class StatefulSetReplicas final : public cluster::DesiredSource {
+class StatefulSetReplicas final : public cluster::DesiredCountSource {
  public:
   // `client` must outlive this object.
   StatefulSetReplicas(ApiClient* client, std::string_view name_space, std::string_view name);
@@ -27,7 +28,7 @@ class StatefulSetReplicas final : public cluster::DesiredSource {
 cluster::DesiredCount ReadStatefulSet(const absl::StatusOr<ApiAnswer>& answer);
 
 // Reads a file that contains one number, for example from a mounted ConfigMap.
-class ReplicasFile final : public cluster::DesiredSource {
+class ReplicasFile final : public cluster::DesiredCountSource {
  public:
   ReplicasFile(Runtime* runtime, std::string path) : path_(std::move(path)), worker_(runtime) {}
   void Read(absl::AnyInvocable<void(cluster::DesiredCount) &&> done) override;

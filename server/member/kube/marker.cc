@@ -15,7 +15,7 @@
 namespace kv::kube {
 namespace {
 
-using cluster::Marker;
+using cluster::BootstrapMarker;
 
 std::string Text(const nlohmann::json& object, const char* pointer) {
   const nlohmann::json::json_pointer at(pointer);
@@ -25,9 +25,9 @@ std::string Text(const nlohmann::json& object, const char* pointer) {
 // Returns 0 if the text is not a hexadecimal id.
 uint64_t ReadId(std::string_view text) { return ParseNumber<uint64_t>(text, 16).value_or(0); }
 
-absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
+absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& body) {
   const nlohmann::json object = nlohmann::json::parse(body, nullptr, false);
-  Marker marker;
+  BootstrapMarker marker;
   if (object.is_object()) marker.version = Text(object, "/metadata/resourceVersion");
   if (marker.version.empty()) {
     return Unavailable("the API server returned the ConfigMap {} without a resourceVersion", name);
@@ -48,7 +48,8 @@ absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
         name, id, phase, superseded);
   }
   if (!named) return marker;
-  marker.phase = phase == "formed" ? Marker::Phase::kFormed : Marker::Phase::kForming;
+  marker.phase =
+      phase == "formed" ? BootstrapMarker::Phase::kFormed : BootstrapMarker::Phase::kForming;
   return marker;
 }
 
@@ -105,7 +106,7 @@ absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiAnswer>& answer) con
       options_.name, options_.name_space);
 }
 
-void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<BootstrapMarker>) &&> done) {
   client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
     const absl::Status status = Check(answer);
     std::move(done)(status.ok() ? Parse(options_.name, answer->body) : status);
@@ -122,11 +123,14 @@ void ConfigMapMarker::ReadStorage(absl::AnyInvocable<void(Storage) &&> done) {
   });
 }
 
-void ConfigMapMarker::ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+void ConfigMapMarker::ReadForBootstrap(
+    absl::AnyInvocable<void(absl::StatusOr<BootstrapMarker>) &&> done) {
   client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
     const absl::Status status = Check(answer);
-    absl::StatusOr<Marker> marker = status.ok() ? Parse(options_.name, answer->body) : status;
-    if (!marker.ok() || marker->phase != Marker::Phase::kFormed) return std::move(done)(marker);
+    absl::StatusOr<BootstrapMarker> marker =
+        status.ok() ? Parse(options_.name, answer->body) : status;
+    if (!marker.ok() || marker->phase != BootstrapMarker::Phase::kFormed)
+      return std::move(done)(marker);
     // The cluster's volumes may still exist, even if today's StatefulSet no longer mounts them.
     const nlohmann::json object = nlohmann::json::parse(answer->body, nullptr, false);
     if (ReadId(Text(object, "/data/persistentCluster")) == marker->cluster_id) {
@@ -139,21 +143,22 @@ void ConfigMapMarker::ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Ma
   });
 }
 
-void ConfigMapMarker::Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) {
-  if (marker.phase != Marker::Phase::kFormed)
+void ConfigMapMarker::Write(BootstrapMarker marker,
+                            absl::AnyInvocable<void(absl::Status) &&> done) {
+  if (marker.phase != BootstrapMarker::Phase::kFormed)
     return Patch(marker, Storage::kUnknown, std::move(done));
   ReadStorage([this, marker = std::move(marker), done = std::move(done)](Storage storage) mutable {
     Patch(marker, storage, std::move(done));
   });
 }
 
-void ConfigMapMarker::Patch(const Marker& marker, Storage storage,
+void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage,
                             absl::AnyInvocable<void(absl::Status) &&> done) {
   // Null deletes a key (RFC 7396).
   nlohmann::json data = {{"clusterId", nullptr}, {"phase", nullptr}, {"superseded", nullptr}};
-  if (marker.phase != Marker::Phase::kNone) {
+  if (marker.phase != BootstrapMarker::Phase::kNone) {
     data["clusterId"] = fmt::format("{:x}", marker.cluster_id);
-    data["phase"] = marker.phase == Marker::Phase::kFormed ? "formed" : "forming";
+    data["phase"] = marker.phase == BootstrapMarker::Phase::kFormed ? "formed" : "forming";
   }
   // An ID instead of a flag, because 0.3.0 leaves the key in place when it names another cluster.
   if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];

@@ -1,5 +1,5 @@
-// Stores the cluster marker (cluster::MarkerStore) in a ConfigMap: data.clusterId (hexadecimal),
-// data.phase ("forming" or "formed") and data.superseded (ids separated by commas).
+// Stores the cluster marker (cluster::BootstrapMarkerStore) in a ConfigMap: data.clusterId
+// (hexadecimal), data.phase ("forming" or "formed") and data.superseded (ids separated by commas).
 //
 // The Helm chart creates the ConfigMap without these keys, so that applying the chart again does
 // not reset them. This class only updates the ConfigMap and never creates it.
@@ -13,7 +13,7 @@
 
 namespace kv::kube {
 
-class ConfigMapMarker final : public cluster::MarkerStore {
+class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
  public:
   struct Options {
     std::string name_space;
@@ -23,17 +23,19 @@ class ConfigMapMarker final : public cluster::MarkerStore {
   };
   // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, Options options);
-  void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
+  void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
   // A cluster counts as persistent if it was formed on persistent volumes, whatever the StatefulSet
   // says now, and also if the StatefulSet cannot be read.
-  void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
-  void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;
+  void ReadForBootstrap(
+      absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
+  void Write(cluster::BootstrapMarker marker,
+             absl::AnyInvocable<void(absl::Status) &&> done) override;
 
  private:
   enum class Storage : uint8_t { kUnknown, kEphemeral, kPersistent };
 
   void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Reads the StatefulSet.
-  void Patch(const cluster::Marker& marker, Storage storage,
+  void Patch(const cluster::BootstrapMarker& marker, Storage storage,
              absl::AnyInvocable<void(absl::Status) &&> done);
   absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.
 

@@ -1,6 +1,6 @@
-// Finds the pods of a headless Service through DNS (cluster::NamesSource). Kubernetes keeps an SRV
-// record for each ready pod that the Service selects, and for others if publishNotReadyAddresses is
-// set. Source: the DNS specification of kubernetes/dns, 2.4.2.
+// Finds the pods of a headless Service through DNS (cluster::PodNameSource). Kubernetes keeps an
+// SRV record for each ready pod that the Service selects, and for others if
+// publishNotReadyAddresses is set. Source: the DNS specification of kubernetes/dns, 2.4.2.
 #pragma once
 
 #include <string>
@@ -21,7 +21,7 @@ struct ServiceNamesOptions {
   absl::Duration timeout = absl::Seconds(10);
 };
 
-class ServiceNames final : public cluster::NamesSource {
+class ServiceNames final : public cluster::PodNameSource {
  public:
   // `worker` must be stopped before this object is destroyed.
   ServiceNames(Runtime* runtime, Worker* worker, ServiceNamesOptions options)

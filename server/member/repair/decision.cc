@@ -29,7 +29,7 @@ PeerHealth SummarizePeers(const Facts& facts) {
   PeerHealth peers;
   std::set<MemberId> responded = {facts.self.member_id()};
   std::set<MemberId> voting;
-  for (const cluster::NodeStatus* other : DisksAmong(facts.others)) {
+  for (const cluster::NodeStatus* other : ResponsesWithLog(facts.others)) {
     if (other->cluster_id() != facts.self.cluster_id()) {
       peers.other_cluster = other->cluster_id();
       continue;

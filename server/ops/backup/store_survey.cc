@@ -104,7 +104,7 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
     end.absent = keys.ok() && absl::IsNotFound(ids.status());
     const std::string url = options_.store->UrlOf("");
     // Kubernetes starts no pod without its mounts.
-    const bool in_pod = context_.config.discovery && context_.config.discovery->counts_slots();
+    const bool in_pod = context_.config.discovery && context_.config.discovery->in_stateful_set();
     if (end.absent && !in_pod && url.starts_with("file://") &&
         !FileExists(context_.env, url.substr(url.find('/') + 2)).value_or(false)) {
       end.absent = false;

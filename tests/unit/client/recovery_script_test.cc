@@ -96,9 +96,9 @@ class RecoveryVocabulary {
     node_status.set_cluster_id(std::stoull(line.Get("cluster", "1"), nullptr, 16));
     node_status.set_member_id(IdOf(name));
     node_status.set_leader_id(IdOf(line.Get("leader", "")));
-    Holding& holds = *node_status.mutable_holds();
-    holds = MakeHolding(LastOf(line).term, LastOf(line), std::stoull(line.Get("commit", "1")),
-                        members_);
+    LogSummary& holds = *node_status.mutable_holds();
+    holds = MakeLogSummary(LastOf(line).term, LastOf(line), std::stoull(line.Get("commit", "1")),
+                           members_);
     holds.set_revision(std::stoll(line.Get("revision", "1")));
     Say(name, node_status);
     return "ok\n";
@@ -161,11 +161,11 @@ class RecoveryVocabulary {
                      .discards_newer = HasWord(line, "discard-newer"),
                      .others = FactsWithout(name)};
     if (const std::string marker = line.Get("marker", ""); marker == "none") {
-      facts.marker = Marker();
+      facts.marker = BootstrapMarker();
     } else if (!marker.empty()) {
-      facts.marker = Marker{.phase = Marker::Phase::kFormed,
-                            .cluster_id = std::stoull(marker, nullptr, 16),
-                            .version = "1"};
+      facts.marker = BootstrapMarker{.phase = BootstrapMarker::Phase::kFormed,
+                                     .cluster_id = std::stoull(marker, nullptr, 16),
+                                     .version = "1"};
     }
     const ForceDecision decision = DecideForceNewCluster(facts);
     switch (decision.kind) {

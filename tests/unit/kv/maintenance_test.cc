@@ -108,13 +108,13 @@ TEST_CASE(
     "it") {
   MachineFixture fixture;
   const auto permit = [&fixture](MemberId member, uint64_t boot_epoch, bool given_back) {
-    kvd::internal::StopPermit request;
+    kvd::internal::RestartLock request;
     request.set_member_id(member);
     request.set_boot_epoch(boot_epoch);
     request.set_given_back(given_back);
     return fixture.Do(kvd::internal::STOP_PERMIT, request).status;
   };
-  const auto held = [&fixture] { return HeldPermit(*fixture.store().maintenance()); };
+  const auto held = [&fixture] { return HeldRestartLock(*fixture.store().maintenance()); };
   CHECK(permit(7, 3, false).ok());
   CHECK(permit(9, 1, false).code() == absl::StatusCode::kFailedPrecondition);
   fixture.CrashAndRecover();
@@ -163,7 +163,7 @@ TEST_CASE("a permit to stop is given under every alarm") {
   for (const auto alarm : {etcdserverpb::NOSPACE, etcdserverpb::CORRUPT}) {
     REQUIRE(fixture.Do(ALARM, AlarmOf(AlarmRequest::ACTIVATE, alarm, 9)).status.ok());
   }
-  kvd::internal::StopPermit request;
+  kvd::internal::RestartLock request;
   request.set_member_id(7);
   CHECK(fixture.Do(kvd::internal::STOP_PERMIT, request).status.ok());
 }

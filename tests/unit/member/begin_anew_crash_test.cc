@@ -36,8 +36,8 @@ class LonePod {
     config.member.name = "kvd-0";
     config.storage.data_dir = "/data";
     config.member.discovery.emplace();
-    config.member.discovery->slot_prefix = "kvd";
-    config.member.discovery->slot_urls = [](const std::string& name) {
+    config.member.discovery->pod_prefix = "kvd";
+    config.member.discovery->pod_urls = [](const std::string& name) {
       return std::vector<std::string>{"http://" + name + ":2380"};
     };
     config.member.discovery->may_bootstrap_alone = true;

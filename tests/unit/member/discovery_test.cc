@@ -23,7 +23,7 @@
 namespace kv::test {
 namespace {
 
-using cluster::Marker;
+using cluster::BootstrapMarker;
 using cluster::State;
 
 constexpr std::string_view kDataDir = "/data";
@@ -70,8 +70,8 @@ class Slots {
     config.member.name = name;
     config.storage.data_dir = kDataDir;
     config.member.discovery.emplace();
-    config.member.discovery->slot_prefix = "kvd";
-    config.member.discovery->slot_urls = UrlsOf;
+    config.member.discovery->pod_prefix = "kvd";
+    config.member.discovery->pod_urls = UrlsOf;
     config.member.desired = &desired;
     config.member.marker = &marker;
     config.force.cluster_id = force;
@@ -134,7 +134,7 @@ class Slots {
     std::optional<absl::StatusOr<cluster::NodeStatus>> answer;
     asker.Call(UrlsOf(name).front(), cluster::kHelloCall, cluster::EncodeHello(self, name),
                absl::Seconds(2), [&answer](absl::StatusOr<std::string> bytes) {
-                 answer = bytes.ok() ? cluster::DecodeHelloAnswer(*bytes) : bytes.status();
+                 answer = bytes.ok() ? cluster::DecodeHelloResponse(*bytes) : bytes.status();
                });
     REQUIRE(runtime_.RunUntil([&answer] { return answer.has_value(); }));
     return *answer;
@@ -162,7 +162,7 @@ TEST_CASE("the wanted slots found a cluster, and the marker says so before anybo
   slots.StartAll();
   REQUIRE(slots.runtime().RunUntil([&] {
     // Nobody serves while the marker does not say formed.
-    const bool formed = slots.marker.marker().phase == Marker::Phase::kFormed;
+    const bool formed = slots.marker.marker().phase == BootstrapMarker::Phase::kFormed;
     for (const char* name : {"kvd-0", "kvd-1", "kvd-2"}) {
       if (!formed && slots.process(name).serves()) FAIL(name << " serves already");
     }
@@ -207,7 +207,7 @@ TEST_CASE("who is waited for, and why, is said where people look") {
   slots.Start("kvd-2");
   slots.runtime().RunFor(absl::Seconds(30));
   CHECK(slots.StateOf("kvd-2") == State::kBlank);
-  CHECK(slots.marker.marker().phase == Marker::Phase::kNone);
+  CHECK(slots.marker.marker().phase == BootstrapMarker::Phase::kNone);
   slots.marker.down = false;
   slots.AwaitAllServe();
 }
@@ -235,7 +235,7 @@ TEST_CASE("a volume under another slot's name halts, and the process stays to sa
 
 TEST_CASE("all disks lost beside a marker halts, until a person gives the cluster up") {
   Slots slots;
-  slots.marker.Set(Marker::Phase::kFormed, 7);
+  slots.marker.Set(BootstrapMarker::Phase::kFormed, 7);
   slots.StartAll();
   for (const char* name : {"kvd-0", "kvd-1", "kvd-2"}) {
     CHECK(slots.AwaitWaits(name, "no disk holds data, but cluster 7 existed"));
@@ -245,7 +245,7 @@ TEST_CASE("all disks lost beside a marker halts, until a person gives the cluste
   CHECK(slots.Forget("kvd-2", 7) == "");
   CHECK(slots.marker.marker().Supersedes(7));
   slots.AwaitAllServe();
-  CHECK(slots.marker.marker().phase == Marker::Phase::kFormed);
+  CHECK(slots.marker.marker().phase == BootstrapMarker::Phase::kFormed);
   CHECK(slots.marker.marker().cluster_id == slots.IdentityOf("kvd-0").cluster_id);
 }
 
@@ -299,7 +299,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   fresh.StartAll();
   REQUIRE(fresh.AwaitWaits("kvd-0", "/backup.db"));
   CHECK(fresh.StateOf("kvd-0") == State::kHalted);
-  CHECK(fresh.marker.marker().phase == Marker::Phase::kNone);
+  CHECK(fresh.marker.marker().phase == BootstrapMarker::Phase::kNone);
   CHECK(fresh.IdentityOf("kvd-0").state == State::kBlank);
 
   const auto copied = slots.process("kvd-1").node->backend().Copy("/copy");
@@ -324,7 +324,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   SECTION("it has proposed an empty cluster") { identity = identity.Promised("kvd-0", empty); }
   SECTION("0.3.0 has made it a member without the backup") {
     identity = identity.Bootstrapped("kvd-0", empty);
-    fresh.marker.Set(Marker::Phase::kForming, empty.cluster_id());
+    fresh.marker.Set(BootstrapMarker::Phase::kForming, empty.cluster_id());
   }
   REQUIRE(cluster::WriteIdentity(fresh.disk("kvd-0").env(), kIdentity, identity).ok());
   fresh.Start("kvd-0");
@@ -343,9 +343,10 @@ TEST_CASE("a member whose marker names another cluster before it ever served hal
   slots.desired.Set(1);
   slots.Start("kvd-0");
   REQUIRE(slots.runtime().RunUntil(
-      [&] { return slots.marker.marker().phase == Marker::Phase::kForming; }, absl::Seconds(60)));
+      [&] { return slots.marker.marker().phase == BootstrapMarker::Phase::kForming; },
+      absl::Seconds(60)));
   // Its twin was faster.
-  slots.marker.Set(Marker::Phase::kFormed, 7);
+  slots.marker.Set(BootstrapMarker::Phase::kFormed, 7);
   REQUIRE(slots.AwaitWaits("kvd-0", "two clusters were founded"));
   slots.runtime().RunFor(absl::Seconds(15));
   CHECK_FALSE(slots.process("kvd-0").serves());

@@ -10,7 +10,7 @@
 
 namespace kv::test {
 
-class FakeDesired final : public cluster::DesiredSource {
+class FakeDesired final : public cluster::DesiredCountSource {
  public:
   explicit FakeDesired(uint64_t count) { Set(count); }
   void Set(uint64_t count) {
@@ -26,7 +26,7 @@ class FakeDesired final : public cluster::DesiredSource {
 };
 
 // Every process whose name is known.
-class FakeNames final : public cluster::NamesSource {
+class FakeNames final : public cluster::PodNameSource {
  public:
   explicit FakeNames(std::vector<std::string> names) : names_(std::move(names)) {}
   void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) override {
@@ -37,19 +37,20 @@ class FakeNames final : public cluster::NamesSource {
   const std::vector<std::string> names_;
 };
 
-class FakeMarker final : public cluster::MarkerStore {
+class FakeMarker final : public cluster::BootstrapMarkerStore {
  public:
   bool down = false;
 
-  const cluster::Marker& marker() const { return marker_; }
-  void Set(cluster::Marker::Phase phase, uint64_t cluster_id) {
+  const cluster::BootstrapMarker& marker() const { return marker_; }
+  void Set(cluster::BootstrapMarker::Phase phase, uint64_t cluster_id) {
     marker_ = {.phase = phase, .cluster_id = cluster_id, .version = std::to_string(++version_)};
   }
-  void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override {
+  void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override {
     if (down) return std::move(done)(Down());
     std::move(done)(marker_);
   }
-  void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override {
+  void Write(cluster::BootstrapMarker marker,
+             absl::AnyInvocable<void(absl::Status) &&> done) override {
     if (down) return std::move(done)(Down());
     if (marker.version != marker_.version) return std::move(done)(absl::AbortedError("changed"));
     marker.version = std::to_string(++version_);
@@ -62,7 +63,8 @@ class FakeMarker final : public cluster::MarkerStore {
     return MakeStatus(absl::StatusCode::kUnavailable, "the API server does not answer");
   }
 
-  cluster::Marker marker_{.phase = cluster::Marker::Phase::kNone, .cluster_id = 0, .version = "0"};
+  cluster::BootstrapMarker marker_{
+      .phase = cluster::BootstrapMarker::Phase::kNone, .cluster_id = 0, .version = "0"};
   int version_ = 0;
 };
 

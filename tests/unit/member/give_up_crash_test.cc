@@ -34,7 +34,7 @@ NodeConfig ConfigWith(MembersFrom from) {
   config.storage.record_cache_bytes = size_t{64} << 10;
   if (from != MembersFrom::kNowhere) config.member.name = "a";
   std::vector<cluster::ListedMember>& members = from == MembersFrom::kJoin
-                                                    ? config.member.discovery.emplace().slots
+                                                    ? config.member.discovery.emplace().join_list
                                                     : config.member.initial_cluster;
   members.push_back({.name = config.member.name, .peer_urls = config.member.peer_urls});
   if (from != MembersFrom::kNowhere)

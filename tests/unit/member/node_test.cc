@@ -427,7 +427,7 @@ TEST_CASE("a start that must not serve changes no byte, even if a read error hal
   SECTION("an interrupted restore") {
     if (GENERATE(false, true)) use_etcd_layout();
     if (GENERATE(false, true))
-      config.member.discovery.emplace().slots = config.member.initial_cluster;
+      config.member.discovery.emplace().join_list = config.member.initial_cluster;
     fs::create_directories(root + "/restore.part/snapshot");
   }
   SECTION("a cluster of one with data, and a longer list") {

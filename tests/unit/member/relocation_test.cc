@@ -62,8 +62,8 @@ TEST_CASE("new addresses for this member and another replace all that the settin
   }
   SECTION("pods are in another namespace") {
     MemberOptions config;
-    config.discovery.emplace().slot_prefix = "m";
-    config.discovery->slot_urls = [](const std::string& pod) { return PeerUrlsAt({pod}); };
+    config.discovery.emplace().pod_prefix = "m";
+    config.discovery->pod_urls = [](const std::string& pod) { return PeerUrlsAt({pod}); };
     UpdateReplacedUrls(config, PeerUrlsAt({"m-1"}), disk.members, {}, disk.identity);
     CHECK(disk.identity.replaced_urls == PeerUrlsAt({"a", "b", "c"}));
   }

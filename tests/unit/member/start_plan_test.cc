@@ -72,7 +72,7 @@ DiskFacts ChooseFacts(Choices& choose) {
   facts.was_written = choose.Either();
   const raft::Members members{.voters = {1}, .records = {{1, Encode(MemberRecord())}}};
   facts.holds =
-      cluster::MakeHolding(0, {.index = facts.was_written ? 7U : 2U, .term = 1}, 0, members);
+      cluster::MakeLogSummary(0, {.index = facts.was_written ? 7U : 2U, .term = 1}, 0, members);
   facts.holds->set_revision(5);
   return facts;
 }
@@ -82,12 +82,13 @@ StartOptions ChooseSettings(Choices& choose, DiskFacts& facts) {
   config.member.name = "a";
   config.member.initial_cluster = {{"a", {}}, {"b", {}}};
   if (choose.Either()) {
-    config.member.discovery.emplace().slots = std::exchange(config.member.initial_cluster, {});
+    config.member.discovery.emplace().join_list = std::exchange(config.member.initial_cluster, {});
     if (!facts.identity.initialized)
       config.restore.from = choose.Among<const char*>({"", "-", "/file"});
   }
   config.force.cluster_id = choose.Among({0U, 1U, 2U});
-  if (config.force.cluster_id != 0 && choose.Either()) facts.refused_orders = {config.force.order};
+  if (config.force.cluster_id != 0 && choose.Either())
+    facts.rejected_force_requests = {config.force.request};
   return config;
 }
 
@@ -113,7 +114,7 @@ std::string_view Violation(const DiskFacts& facts, const StartPlan& plan,
   if (plan.step == Step::kResume &&
       (!facts.voting_error().ok() || facts.identity.state != cluster::State::kMember))
     return "a member votes with a damaged or outdated log";
-  if (plan.step == Step::kForce && (!facts.refused_orders.empty() || is_io))
+  if (plan.step == Step::kForce && (!facts.rejected_force_requests.empty() || is_io))
     return "a refused order acts, or an unreadable disk is forced";
   const bool too_early = failing_for < absl::Seconds(is_io ? 30 : 1);
   if (too_early && facts.has_member && IsCorruption(facts.voting_error()) &&

@@ -1,7 +1,7 @@
 // Members that an operator added: which disk gets the record, and when it is promoted.
 #include <catch2/catch_test_macros.hpp>
 
-#include "server/member/cluster/admission.h"
+#include "server/member/cluster/join_policy.h"
 #include "server/member/cluster/reconciler.h"
 
 namespace kv::cluster {
@@ -18,7 +18,7 @@ JoinDecision JoinAsAdded(const raft::Members& members, std::string uuid, std::st
   request.set_added(true);
   JoinFacts facts;
   facts.token_hash = "token";
-  return DecideAdmission({}, members, request, facts);
+  return DecideJoin({}, members, request, facts);
 }
 
 // Member 1 votes; member 2 was added at http://d:2380 and has no disk yet.
@@ -92,7 +92,7 @@ TEST_CASE("a blank copy of a voter's disk does not get the voter's id") {
 }
 
 TEST_CASE("an added voter is promoted as soon as it has caught up, whatever the limits") {
-  Reconciler reconciler({.slot_prefix = {}, .max_voters = 1});
+  Reconciler reconciler({.pod_prefix = {}, .max_voters = 1});
   CHECK_FALSE(reconciler.Tick(FactsWith(Added(true), 100000, 0)).change);
   const raft::Members bound = Joined(true);
   CHECK_FALSE(reconciler.Tick(FactsWith(bound, 100000, 50000)).change);

@@ -173,7 +173,7 @@ class BootstrapVocabulary {
   }
 
   std::string SetMarker(const std::string& what) {
-    if (what == "none") cluster_.SetMarker(Marker());
+    if (what == "none") cluster_.SetMarker(BootstrapMarker());
     if (what == "down") cluster_.SetMarker(std::nullopt);
     if (what == "up") cluster_.MarkerUp();
     return "";

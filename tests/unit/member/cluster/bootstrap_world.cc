@@ -49,13 +49,13 @@ std::string_view ToString(BootstrapWorld::PlatformCall platform_call) {
   return "?";
 }
 
-std::string_view ToString(Marker::Phase phase) {
+std::string_view ToString(BootstrapMarker::Phase phase) {
   switch (phase) {
-    case Marker::Phase::kNone:
+    case BootstrapMarker::Phase::kNone:
       return "none";
-    case Marker::Phase::kForming:
+    case BootstrapMarker::Phase::kForming:
       return "forming";
-    case Marker::Phase::kFormed:
+    case BootstrapMarker::Phase::kFormed:
       return "formed";
   }
   return "?";
@@ -104,9 +104,9 @@ BootstrapOptions BootstrapWorld::OptionsOf(const std::string& name, const Flags&
     return options;
   }
   Discovery& discovery = options.discovery.emplace();
-  if (flags.mode == Flags::Mode::kJoin) discovery.slots = std::move(list);
-  discovery.slot_prefix = "kvd";
-  discovery.slot_urls = UrlsOf;
+  if (flags.mode == Flags::Mode::kJoin) discovery.join_list = std::move(list);
+  discovery.pod_prefix = "kvd";
+  discovery.pod_urls = UrlsOf;
   discovery.max_initial_members = flags.max_initial_members;
   discovery.has_marker = flags.marker;
   discovery.may_bootstrap_alone = flags.alone;
@@ -123,7 +123,7 @@ std::string BootstrapWorld::KeyOf(const std::string& name) const {
   return newest == nullptr ? name : newest->first;
 }
 
-void BootstrapWorld::SetMarker(std::optional<Marker> marker) {
+void BootstrapWorld::SetMarker(std::optional<BootstrapMarker> marker) {
   marker_down_ = !marker;
   if (!marker) return;
   forgotten_ = true;
@@ -191,7 +191,8 @@ void BootstrapWorld::TickForming(const std::string& name) {
   const bool commits = CanCommit(identity.cluster_id);
   if (process.flags.marker) {
     if (!process.forming) {
-      process.forming = std::make_unique<MarkerProtocol>(identity.cluster_id, identity.formed);
+      process.forming =
+          std::make_unique<BootstrapMarkerProtocol>(identity.cluster_id, identity.formed);
     }
     CarryForming(name, process.forming->Tick(commits && identity.record.has_value()));
   }
@@ -204,7 +205,7 @@ void BootstrapWorld::TickForming(const std::string& name) {
   }
 }
 
-void BootstrapWorld::CarryForming(const std::string& name, MarkerProtocol::Output output) {
+void BootstrapWorld::CarryForming(const std::string& name, BootstrapMarkerProtocol::Output output) {
   if (output.formed) {
     if (!Effect(name)) return;
     Identity identity = disks_.at(name).identity;
@@ -311,7 +312,7 @@ void BootstrapWorld::Deliver(size_t index) {
     switch (packet.request.kind) {
       case Bootstrap::Request::Kind::kHello: {
         absl::StatusOr<NodeStatus> answer = refused;
-        if (!packet.is_failure) answer = DecodeHelloAnswer(EncodeHello(packet.node_status));
+        if (!packet.is_failure) answer = DecodeHelloResponse(EncodeHello(packet.node_status));
         Carry(to, bootstrap.OnHelloResponse(from, packet.request.round, answer), nullptr);
         return;
       }
@@ -370,7 +371,7 @@ void BootstrapWorld::AnswerJoin(const Packet& packet) {
 }
 
 void BootstrapWorld::AskPlatform(const std::string& name, PlatformCall platform_call,
-                                 std::optional<Marker> marker) {
+                                 std::optional<BootstrapMarker> marker) {
   Packet packet;
   packet.from = name;
   packet.to = "platform";
@@ -397,7 +398,7 @@ void BootstrapWorld::AnswerPlatform(Packet packet) {
   } else if (packet.marker->version != marker_.version) {
     packet.verdict = absl::AbortedError("it changed meanwhile");
   } else {
-    const bool was_formed = marker_.phase == Marker::Phase::kFormed;
+    const bool was_formed = marker_.phase == BootstrapMarker::Phase::kFormed;
     if (was_formed && marker_.cluster_id != packet.marker->cluster_id) forgotten_ = true;
     marker_ = *packet.marker;
     marker_.version = std::to_string(++marker_version_);
@@ -427,8 +428,9 @@ void BootstrapWorld::TellPlatform(const Packet& packet) {
     Carry(packet.to, process.bootstrap->OnNames(names), nullptr);
     return;
   }
-  const absl::StatusOr<Marker> read =
-      status.ok() ? absl::StatusOr<Marker>(*packet.marker) : absl::StatusOr<Marker>(status);
+  const absl::StatusOr<BootstrapMarker> read = status.ok()
+                                                   ? absl::StatusOr<BootstrapMarker>(*packet.marker)
+                                                   : absl::StatusOr<BootstrapMarker>(status);
   const bool reads = packet.platform_call == PlatformCall::kReadMarker;
   if (process.forming) {
     CarryForming(packet.to, reads ? process.forming->OnMarkerRead(read)

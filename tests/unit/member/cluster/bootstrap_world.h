@@ -51,7 +51,7 @@ class BootstrapWorld {
     bool is_failure = false;                           // The call has failed in the network.
     std::optional<absl::Status> verdict;               // The response to Prepare or Join.
     PlatformCall platform_call = PlatformCall::kNone;  // Set for a call to the platform.
-    std::optional<Marker> marker;                      // The marker that is written or read.
+    std::optional<BootstrapMarker> marker;             // The marker that is written or read.
     DesiredCount desired;                              // The count that was read.
     Names names;                                       // The names that were read.
     uint64_t cluster_id = 0;                           // The ids that a join has granted.
@@ -79,7 +79,7 @@ class BootstrapWorld {
 
   // These control the platform. A source that is down responds with an error.
   void SetDesired(DesiredCount desired) { desired_ = std::move(desired); }
-  void SetMarker(std::optional<Marker> marker);  // Without a value, the marker is down.
+  void SetMarker(std::optional<BootstrapMarker> marker);  // Without a value, the marker is down.
   void MarkerUp() { marker_down_ = false; }
   // The platform knows the name of every disk.
   void SetNames(bool up) { names_down_ = !up; }
@@ -87,7 +87,7 @@ class BootstrapWorld {
   void LetMarkerDecide() { marker_decides_ = true; }
   // Applies the invariant of bootstrap.h to single founders too.
   void LetNamesDecide() { names_decide_ = true; }
-  const Marker& marker() const { return marker_; }
+  const BootstrapMarker& marker() const { return marker_; }
 
   void Tick(const std::string& name);
   void Deliver(size_t packet);  // Takes it out of packets().
@@ -115,7 +115,7 @@ class BootstrapWorld {
   struct Process {
     Flags flags;
     std::unique_ptr<Bootstrap> bootstrap;
-    std::unique_ptr<MarkerProtocol> forming;  // Set for a member if there is a marker.
+    std::unique_ptr<BootstrapMarkerProtocol> forming;  // Set for a member if there is a marker.
     uint64_t life = 0;
     absl::Status marker_error{};  // Halts a member.
 
@@ -129,11 +129,11 @@ class BootstrapWorld {
   std::string KeyOf(const std::string& name) const;
   BootstrapOptions OptionsOf(const std::string& name, const Flags& flags) const;
   void AskPlatform(const std::string& name, PlatformCall platform_call,
-                   std::optional<Marker> marker);
+                   std::optional<BootstrapMarker> marker);
   void AnswerPlatform(Packet packet);
   void TellPlatform(const Packet& packet);
   void TickForming(const std::string& name);
-  void CarryForming(const std::string& name, MarkerProtocol::Output output);
+  void CarryForming(const std::string& name, BootstrapMarkerProtocol::Output output);
   void AnswerJoin(const Packet& packet);
   bool CanCommit(uint64_t cluster_id) const;
   void Fail(const Packet& packet);
@@ -160,7 +160,7 @@ class BootstrapWorld {
 
   // The history of all disks.
   std::map<uint64_t, std::set<std::string>> promised_by_;       // Cluster id → uuids.
-  std::map<uint64_t, BootstrapRecord> members_of_;               // Cluster ids that gained a member.
+  std::map<uint64_t, BootstrapRecord> members_of_;              // Cluster ids that gained a member.
   std::set<std::string> wiped_;                                 // The uuids of the emptied disks.
   std::map<uint64_t, std::map<std::string, MemberId>> joined_;  // Cluster id → uuids.
   std::set<uint64_t> served_;
@@ -170,7 +170,7 @@ class BootstrapWorld {
   bool forgotten_ = false;  // A person, or a setting, gave a served cluster up.
 
   DesiredCount desired_{.kind = DesiredCount::Kind::kCount, .count = 3, .first = 0, .reason = {}};
-  Marker marker_{.phase = Marker::Phase::kNone, .cluster_id = 0, .version = "0"};
+  BootstrapMarker marker_{.phase = BootstrapMarker::Phase::kNone, .cluster_id = 0, .version = "0"};
   uint64_t marker_version_ = 0;
   bool marker_down_ = false;
   bool names_down_ = false;

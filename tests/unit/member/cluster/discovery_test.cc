@@ -9,7 +9,7 @@
 #include "server/member/cluster/hello.h"
 #include "server/member/cluster/join.h"
 #include "server/member/cluster/marker_protocol.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 #include "tests/unit/member/cluster/messages.h"
 #include "tests/unit/member/cluster/on_disk.h"
 
@@ -27,7 +27,7 @@ BootstrapOptions OptionsOf(const std::string& name) {
   options.client_urls = {"http://" + name + ":2"};
   options.token_hash = HashToken("t");
   options.version = "test";
-  options.discovery.emplace().slots = kSlots;
+  options.discovery.emplace().join_list = kSlots;
   return options;
 }
 
@@ -278,45 +278,48 @@ TEST_CASE("a crash between the grant and the first files asks again, and wants t
 }
 
 TEST_CASE("slots are named by their number and nothing else") {
-  CHECK(SlotNumber("kvd", "kvd-0") == 0);
-  CHECK(SlotNumber("kvd", "kvd-12") == 12);
+  CHECK(PodOrdinal("kvd", "kvd-0") == 0);
+  CHECK(PodOrdinal("kvd", "kvd-12") == 12);
   for (const char* name : {"kvd", "kvd-", "kvd-01", "kvd-1x", "kvd--1", "other-1", "kvd-1-2"}) {
     INFO(name);
-    CHECK_FALSE(SlotNumber("kvd", name).has_value());
+    CHECK_FALSE(PodOrdinal("kvd", name).has_value());
   }
 }
 
-Marker MarkerOf(Marker::Phase phase, uint64_t cluster_id) {
+BootstrapMarker MarkerOf(BootstrapMarker::Phase phase, uint64_t cluster_id) {
   return {.phase = phase, .cluster_id = cluster_id, .version = "5"};
 }
 
 TEST_CASE("nobody serves before the marker says formed, and only the leader makes it say so") {
-  MarkerProtocol forming(7, false);
+  BootstrapMarkerProtocol forming(7, false);
   CHECK(forming.Tick(false).read);
-  CHECK_FALSE(forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7)).write.has_value());
+  CHECK_FALSE(
+      forming.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kForming, 7)).write.has_value());
   CHECK_FALSE(forming.formed());
   CHECK(forming.Tick(true).read);
   CHECK_FALSE(forming.Tick(true).read);  // Only one read is outstanding at a time.
-  const MarkerProtocol::Output output = forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7));
+  const BootstrapMarkerProtocol::Output output =
+      forming.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kForming, 7));
   REQUIRE(output.write.has_value());
-  CHECK(*output.write == MarkerOf(Marker::Phase::kFormed, 7));
+  CHECK(*output.write == MarkerOf(BootstrapMarker::Phase::kFormed, 7));
   CHECK_FALSE(forming.OnMarkerWritten(absl::AbortedError("changed")).formed);
   CHECK(Contains(forming.Waits(), "was not written"));
   CHECK(forming.Tick(false).read);
-  CHECK(forming.OnMarkerRead(MarkerOf(Marker::Phase::kFormed, 7)).formed);
+  CHECK(forming.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kFormed, 7)).formed);
   CHECK(forming.Waits() == "");
 }
 
 TEST_CASE("a foreign marker halts who never served, and only warns who did") {
-  for (const Marker::Phase phase : {Marker::Phase::kForming, Marker::Phase::kFormed}) {
-    MarkerProtocol young(7, false);
+  for (const BootstrapMarker::Phase phase :
+       {BootstrapMarker::Phase::kForming, BootstrapMarker::Phase::kFormed}) {
+    BootstrapMarkerProtocol young(7, false);
     young.Tick(true);
-    const MarkerProtocol::Output output = young.OnMarkerRead(MarkerOf(phase, 8));
+    const BootstrapMarkerProtocol::Output output = young.OnMarkerRead(MarkerOf(phase, 8));
     CHECK(Contains(Message(output.halt), "the marker names cluster 8"));
     CHECK_FALSE(output.write.has_value());
-    MarkerProtocol old(7, true);
+    BootstrapMarkerProtocol old(7, true);
     CHECK(old.Tick(true).read);
-    const MarkerProtocol::Output warned = old.OnMarkerRead(MarkerOf(phase, 8));
+    const BootstrapMarkerProtocol::Output warned = old.OnMarkerRead(MarkerOf(phase, 8));
     CHECK(warned.halt.ok());
     CHECK(Contains(warned.warning, "the marker names cluster 8"));
     CHECK_FALSE(warned.write.has_value());
@@ -328,7 +331,7 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
   options.discovery->has_marker = true;
   OnDisk bootstrap(options, BlankDisk(0xa), 1);
   bootstrap.Tick();
-  bootstrap.OnMarkerRead(MarkerOf(Marker::Phase::kFormed, 7));
+  bootstrap.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kFormed, 7));
   // Nobody knows what b and c hold.
   const Bootstrap::Output refused = bootstrap.OnForgetRequest(7);
   CHECK(Contains(Message(refused.verdict), "cluster 7 may still have data"));
@@ -347,41 +350,41 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
   const Bootstrap::Output forgotten = bootstrap.OnForgetRequest(7);
   CHECK(forgotten.verdict.ok());
   REQUIRE(forgotten.write_marker.has_value());
-  CHECK(forgotten.write_marker->phase == Marker::Phase::kNone);
+  CHECK(forgotten.write_marker->phase == BootstrapMarker::Phase::kNone);
   CHECK(forgotten.write_marker->Supersedes(7));
 }
 
 TEST_CASE("the marker goes from a lost cluster to the one in its place, once") {
   // Clusters 8 and 9 both replace cluster 7, and both find its marker.
-  MarkerProtocol eight(8, false, 7);
-  MarkerProtocol nine(9, false, 7);
-  const Marker lost = MarkerOf(Marker::Phase::kFormed, 7);
+  BootstrapMarkerProtocol eight(8, false, 7);
+  BootstrapMarkerProtocol nine(9, false, 7);
+  const BootstrapMarker lost = MarkerOf(BootstrapMarker::Phase::kFormed, 7);
   eight.Tick(true);
-  const MarkerProtocol::Output taken = eight.OnMarkerRead(lost);
+  const BootstrapMarkerProtocol::Output taken = eight.OnMarkerRead(lost);
   REQUIRE(taken.write.has_value());
   CHECK(taken.write->cluster_id == 8);
   CHECK(taken.write->superseded == std::vector<uint64_t>{7});
   nine.Tick(true);
   CHECK(nine.OnMarkerRead(*taken.write).superseded_by == 8);
   // Members of cluster 7 that come back must stop. Members of an unrelated cluster must not.
-  MarkerProtocol seven(7, true);
+  BootstrapMarkerProtocol seven(7, true);
   CHECK(seven.Tick(false).read);
   CHECK(seven.OnMarkerRead(*taken.write).superseded_by == 8);
-  MarkerProtocol other(6, true);
+  BootstrapMarkerProtocol other(6, true);
   other.Tick(false);
   CHECK(other.OnMarkerRead(*taken.write).superseded_by == 0);
 }
 
 TEST_CASE("the leader puts a deleted marker back") {
-  MarkerProtocol forming(7, true);
+  BootstrapMarkerProtocol forming(7, true);
   CHECK(forming.Tick(false).read);
-  CHECK_FALSE(forming.OnMarkerRead(MarkerOf(Marker::Phase::kNone, 0)).write.has_value());
-  MarkerProtocol::Output output;
+  CHECK_FALSE(forming.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kNone, 0)).write.has_value());
+  BootstrapMarkerProtocol::Output output;
   for (int i = 0; i < 100 && !output.read; ++i) output = forming.Tick(true);
   REQUIRE(output.read);
-  output = forming.OnMarkerRead(MarkerOf(Marker::Phase::kNone, 0));
+  output = forming.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kNone, 0));
   REQUIRE(output.write.has_value());
-  CHECK(*output.write == MarkerOf(Marker::Phase::kFormed, 7));
+  CHECK(*output.write == MarkerOf(BootstrapMarker::Phase::kFormed, 7));
 }
 
 }  // namespace

@@ -27,7 +27,7 @@ NodeStatus SomeNodeStatus(State state) {
 TEST_CASE("what founders say reads back as it was said") {
   for (const State state : {State::kBlank, State::kPromised, State::kMember, State::kRemoved}) {
     const NodeStatus node_status = SomeNodeStatus(state);
-    const absl::StatusOr<NodeStatus> answer = DecodeHelloAnswer(EncodeHello(node_status));
+    const absl::StatusOr<NodeStatus> answer = DecodeHelloResponse(EncodeHello(node_status));
     REQUIRE(answer.ok());
     CHECK(*answer == node_status);
     const absl::StatusOr<Hello> hello = DecodeHello(EncodeHello(node_status, "b"));
@@ -44,7 +44,7 @@ TEST_CASE("what founders say reads back as it was said") {
 }
 
 TEST_CASE("a stale disk is sent as halted, because 0.3.0 knows no other name for it") {
-  CHECK(DecodeHelloAnswer(EncodeHello(SomeNodeStatus(State::kStale))).value() ==
+  CHECK(DecodeHelloResponse(EncodeHello(SomeNodeStatus(State::kStale))).value() ==
         SomeNodeStatus(State::kHalted));
   Hello stale;
   *stale.mutable_self() = SomeNodeStatus(State::kStale);
@@ -53,21 +53,21 @@ TEST_CASE("a stale disk is sent as halted, because 0.3.0 knows no other name for
 
 TEST_CASE("a log summary whose members cannot be decoded is dropped") {
   NodeStatus member = SomeNodeStatus(State::kMember);
-  *member.mutable_holds() = MakeHolding(2, {.index = 9, .term = 2}, 8, {.voters = {6}});
-  CHECK(DecodeHelloAnswer(EncodeHello(member)).value() == member);
+  *member.mutable_holds() = MakeLogSummary(2, {.index = 9, .term = 2}, 8, {.voters = {6}});
+  CHECK(DecodeHelloResponse(EncodeHello(member)).value() == member);
   member.mutable_holds()->set_members("garbage");
-  CHECK_FALSE(DecodeHelloAnswer(EncodeHello(member)).value().has_holds());
+  CHECK_FALSE(DecodeHelloResponse(EncodeHello(member)).value().has_holds());
 }
 
 TEST_CASE("bytes that are not a message are refused, never trusted") {
   SilenceProtobuf();
   CHECK_FALSE(DecodeHello("\xff\xff").ok());
   CHECK_FALSE(DecodeHello("").ok());  // The message lacks a state.
-  CHECK_FALSE(DecodeHelloAnswer("garbage").ok());
+  CHECK_FALSE(DecodeHelloResponse("garbage").ok());
   CHECK_FALSE(DecodeRecordRequest("").ok());
   NodeStatus without_initial_member = SomeNodeStatus(State::kPromised);
   without_initial_member.mutable_promise()->clear_initial_members();
-  CHECK_FALSE(DecodeHelloAnswer(EncodeHello(without_initial_member)).ok());
+  CHECK_FALSE(DecodeHelloResponse(EncodeHello(without_initial_member)).ok());
 
   raft::SplitMix64 random(42);
   const std::string bytes = EncodeHello(SomeNodeStatus(State::kPromised), "b");

@@ -20,8 +20,8 @@ const Names kNobodySays = MakeStatus(absl::StatusCode::kUnavailable, "no answer 
 
 Discovery Counted() {
   Discovery discovery;
-  discovery.slot_prefix = "kvd";
-  discovery.slot_urls = [](const std::string& name) {
+  discovery.pod_prefix = "kvd";
+  discovery.pod_urls = [](const std::string& name) {
     return std::vector{fmt::format("http://{}:2380", name)};
   };
   return discovery;
@@ -68,7 +68,7 @@ TEST_CASE("whoever may be there is asked") {
   CHECK(find(Count(0), kNobodySays) == "unknown");
 
   Discovery join;
-  join.slots = {{.name = "a", .peer_urls = {"http://a:1"}}, {.name = "b", .peer_urls = {}}};
+  join.join_list = {{.name = "a", .peer_urls = {"http://a:1"}}, {.name = "b", .peer_urls = {}}};
   CHECK(Text(FindOthers(join, "a", {}, kNobodySays)) == "b?");
   CHECK(Text(FindOthers(join, "c", {}, kNobodySays)) == "a? b?");
 }

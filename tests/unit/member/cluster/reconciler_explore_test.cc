@@ -40,7 +40,7 @@ class Story {
 
  private:
   static ReconcilerOptions Options(raft::SplitMix64& random) {
-    ReconcilerOptions options{.slot_prefix = "kvd"};
+    ReconcilerOptions options{.pod_prefix = "kvd"};
     options.max_voters = random.Below(3) == 0 ? 3 : 7;
     options.standby_learners = true;
     return options;
@@ -80,7 +80,7 @@ class Story {
         StartAll();
         break;
       case 8:
-        AskPermit();
+        RequestRestartLock();
         break;
       case 9:
         ForgetfulJoin();
@@ -131,10 +131,12 @@ class Story {
     }
   }
 
-  void AskPermit() {
+  void RequestRestartLock() {
     const std::string disk = Newest(random_.Below(kSlotsMax));
     if (!IsMember(disk) || !world_.disks().at(disk).up) return;
-    if (world_.AskPermit(disk, PermitReason::kRestart).verdict == Permits::Verdict::kWait) return;
+    if (world_.RequestRestartLock(disk, StopReason::kRestart).verdict ==
+        RestartLockManager::Verdict::kWait)
+      return;
     world_.Crash(disk);
     world_.disks().at(disk).back_at = world_.seconds() + 1 + random_.Below(90);
   }

@@ -39,7 +39,7 @@ class Vocabulary {
 
  private:
   ReconcilerWorld& world() {
-    if (!world_) world_.emplace(ReconcilerOptions{.slot_prefix = "kvd"});
+    if (!world_) world_.emplace(ReconcilerOptions{.pod_prefix = "kvd"});
     return *world_;
   }
 
@@ -82,7 +82,7 @@ class Vocabulary {
 
   std::string Options(const ScriptLine& line) {
     ReconcilerOptions options;
-    options.slot_prefix = line.Get("prefix", "kvd");
+    options.pod_prefix = line.Get("prefix", "kvd");
     options.max_voters = std::stoul(line.Get("max-voters", "7"));
     options.standby_learners = line.Has("standby");
     world_.emplace(options);
@@ -135,9 +135,9 @@ class Vocabulary {
     std::string out;
     for (const std::string& disk : line.args) {
       if (disk == "unknown" || disk == "linger") continue;
-      const Permits::Decision decision = world().AskPermit(
-          disk, line.Has("unknown") ? PermitReason::kUnknown : PermitReason::kRestart);
-      const bool granted = decision.verdict != Permits::Verdict::kWait;
+      const RestartLockManager::Decision decision = world().RequestRestartLock(
+          disk, line.Has("unknown") ? StopReason::kUnknown : StopReason::kRestart);
+      const bool granted = decision.verdict != RestartLockManager::Verdict::kWait;
       out += fmt::format("{}: {}\n", disk, granted ? "granted" : decision.reason);
       if (granted && !line.Has("linger")) world().Crash(disk);
     }

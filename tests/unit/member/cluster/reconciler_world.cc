@@ -151,7 +151,7 @@ Reconciler::Facts ReconcilerWorld::FactsNow() const {
                           .settled = true,
                           .commit = kCommit,
                           .followers = {},
-                          .permitted = permit_ ? permit_->member_id() : 0};
+                          .restart_lock_holder = permit_ ? permit_->member_id() : 0};
   for (const MemberId id : members_.All()) {
     if (id == leader_) continue;
     const Disk& disk = disks_.at(DiskOf(id));
@@ -199,7 +199,7 @@ void ReconcilerWorld::Tick() {
     polled_.reset();
     polled_at_.reset();
   }
-  const std::optional<StopPermit> overdue =
+  const std::optional<RestartLock> overdue =
       permits_->Overdue({.now = absl::Seconds(seconds_),
                          .members = members_,
                          .activities = reconciler_->activities(),
@@ -258,7 +258,8 @@ void ReconcilerWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id
   if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, slot)) return;
   if (IsUp(id)) return Break("a member that answers is taken for lost");
   const auto votes = [this](MemberId holder) { return members_.IsVoter(holder) && IsUp(holder); };
-  if (members_.IsLearner(id) && std::ranges::any_of(SlotHolders(members_, slot), votes)) return;
+  if (members_.IsLearner(id) && std::ranges::any_of(ManagedMembersNamed(members_, slot), votes))
+    return;
   const bool replaced = std::ranges::any_of(change.targets, [&](const raft::MemberTarget& target) {
     if (target.role == raft::TargetRole::kRemoved || target.id == id) return false;
     const std::optional<MemberRecord> record =
@@ -272,7 +273,7 @@ void ReconcilerWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id
 void ReconcilerWorld::JudgePromoted(MemberId id) {
   const Disk& disk = disks_.at(DiskOf(id));
   if (!disk.up || disk.lags) Break("a vote for one that lags or does not answer");
-  for (const MemberId holder : SlotHolders(members_, disk.slot)) {
+  for (const MemberId holder : ManagedMembersNamed(members_, disk.slot)) {
     if (holder != id && IsUp(holder)) Break("two living members of one slot");
   }
 }
@@ -301,12 +302,12 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
                   .answering = {},
                   .fresh_id = next_id_++,
                   .discovers = true};
-  for (const MemberRecord& rival : HoldersToReplace(members_, request)) {
+  for (const MemberRecord& rival : MembersToReplace(members_, request)) {
     for (const auto& [other, at] : disks_) {
       if (at.uuid == rival.node_uuid && at.up && !at.deaf) facts.answering.insert(at.uuid);
     }
   }
-  JoinDecision decision = DecideAdmission(LeaderOptions(), members_, request, facts);
+  JoinDecision decision = DecideJoin(LeaderOptions(), members_, request, facts);
   if (decision.kind == JoinAnswer::REFUSED) disk.refused = true;
   if (decision.kind != JoinAnswer::GRANTED) return decision;
   if (token != "token") Break("a stranger joins");
@@ -317,7 +318,7 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
   size_t fresh = 0;
   for (const MemberId id : members_.learners) {
     // Neither a standby nor, with standbys, the replacement of a voter counts for the limit.
-    const bool replaces = SlotHolders(members_, RecordOf(members_, id)->name).size() > 1;
+    const bool replaces = ManagedMembersNamed(members_, RecordOf(members_, id)->name).size() > 1;
     if (IsStandby(members_, id) || (replaces && options_.standby_learners)) continue;
     if (IsUp(id) && disks_.at(DiskOf(id)).lags) ++fresh;
   }
@@ -345,19 +346,20 @@ void ReconcilerWorld::JudgePermit(const Disk& disk) {
   if (permit_ && permit_->member_id() != disk.id) Break("two have the permit");
 }
 
-Permits::Decision ReconcilerWorld::AskPermit(const std::string& name, PermitReason reason) {
+RestartLockManager::Decision ReconcilerWorld::RequestRestartLock(const std::string& name,
+                                                                 StopReason reason) {
   Disk& disk = disks_.at(name);
-  if (leader_ == 0) return {.verdict = Permits::Verdict::kWait, .reason = "no leader"};
-  StopPermit wanted;
+  if (leader_ == 0) return {.verdict = RestartLockManager::Verdict::kWait, .reason = "no leader"};
+  RestartLock wanted;
   wanted.set_member_id(disk.id);
   wanted.set_boot_epoch(disk.boot_epoch);
-  wanted.set_unknown_reason(reason == PermitReason::kUnknown);
-  Permits::Decision decision =
-      permits_->DecidePermit(wanted, {.now = absl::Seconds(seconds_),
-                                      .members = members_,
-                                      .activities = reconciler_->activities(),
-                                      .held = permit_});
-  if (decision.verdict != Permits::Verdict::kRecord) return decision;
+  wanted.set_unknown_reason(reason == StopReason::kUnknown);
+  RestartLockManager::Decision decision =
+      permits_->DecideRequest(wanted, {.now = absl::Seconds(seconds_),
+                                       .members = members_,
+                                       .activities = reconciler_->activities(),
+                                       .held = permit_});
+  if (decision.verdict != RestartLockManager::Verdict::kRecord) return decision;
   JudgePermit(disk);
   permit_ = wanted;
   stopping_.insert(disk.id);

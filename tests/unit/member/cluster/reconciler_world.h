@@ -8,9 +8,9 @@
 #include <string>
 #include <vector>
 
-#include "server/member/cluster/admission.h"
-#include "server/member/cluster/permits.h"
+#include "server/member/cluster/join_policy.h"
 #include "server/member/cluster/reconciler.h"
+#include "server/member/cluster/restart_lock.h"
 
 namespace kv::cluster {
 
@@ -53,7 +53,7 @@ class ReconcilerWorld {
   JoinDecision Join(const std::string& disk, const std::string& token = "token",
                     uint32_t max_cluster_version = 3);
   void Leave(const std::string& disk);
-  Permits::Decision AskPermit(const std::string& disk, PermitReason reason);
+  RestartLockManager::Decision RequestRestartLock(const std::string& disk, StopReason reason);
   void Tick();  // Advances by one second.
 
   uint64_t seconds() const { return seconds_; }
@@ -98,11 +98,11 @@ class ReconcilerWorld {
   DesiredCount::Kind answers_ = DesiredCount::Kind::kCount;
   std::optional<DesiredCount> polled_;  // The count that this leader has read, if any.
   std::optional<uint64_t> polled_at_;
-  std::optional<StopPermit> permit_;
+  std::optional<RestartLock> permit_;
   std::set<MemberId> seen_;      // The members that were up at the last tick.
   std::set<MemberId> stopping_;  // The members that are down with a permit.
   std::optional<Reconciler> reconciler_;
-  std::optional<Permits> permits_;
+  std::optional<RestartLockManager> permits_;
   std::vector<std::string> said_;
   std::vector<std::string> events_;
   std::string broken_;

@@ -14,8 +14,8 @@ using Output = ShutdownPolicy::Output;
 
 constexpr absl::Duration kTick = absl::Milliseconds(200);
 
-ShutdownOptions InKubernetes(uint64_t slot) {
-  return {.slot = slot,
+ShutdownOptions InKubernetes(uint64_t ordinal) {
+  return {.ordinal = ordinal,
           .delay = absl::Seconds(5),
           .guard_max_wait = absl::Seconds(120),
           .grace_period = absl::Seconds(180),
@@ -33,7 +33,7 @@ class Story {
   }
   Output Read(DesiredCount count) { return Note(policy_.DesiredRead(now, count)); }
   Output Permit(const absl::Status& answer) {
-    return Note(policy_.PermitAnswered(now, reason, answer));
+    return Note(policy_.OnLeaderResponse(now, reason, answer));
   }
   Output SkipWaits() { return Note(policy_.SkipWaits()); }
 
@@ -43,7 +43,8 @@ class Story {
     while (!gone && now < end) {
       const Output output = Tick();
       if (output.read_desired && !gone) Read(desired);
-      if (output.ask_permit && !gone) Permit(reason == PermitReason::kLeave ? leave : permit);
+      if (output.request_restart_lock && !gone)
+        Permit(reason == StopReason::kLeave ? leave : permit);
     }
     return now;
   }
@@ -60,7 +61,7 @@ class Story {
   int permits_asked = 0;
   int leaves_asked = 0;
   int reads = 0;
-  PermitReason reason = PermitReason::kRestart;
+  StopReason reason = StopReason::kRestart;
 
  private:
   Output Note(Output output) {
@@ -68,9 +69,9 @@ class Story {
     for (const std::string& line : output.lines) log += line + "\n";
     gone = gone || output.shut_down;
     retreated = retreated || output.stop_being_ready;
-    if (output.ask_permit) {
-      reason = *output.ask_permit;
-      ++(reason == PermitReason::kLeave ? leaves_asked : permits_asked);
+    if (output.request_restart_lock) {
+      reason = *output.request_restart_lock;
+      ++(reason == StopReason::kLeave ? leaves_asked : permits_asked);
     }
     reads += output.read_desired ? 1 : 0;
     return output;
@@ -88,7 +89,7 @@ TEST_CASE("a restart waits for the permit, is ready until then, and then serves 
   CHECK(story.Tick().read_desired);
   CHECK(story.permits_asked == 0);
   story.Read({.kind = Kind::kCount, .count = 3});
-  CHECK(story.Tick().ask_permit == PermitReason::kRestart);
+  CHECK(story.Tick().request_restart_lock == StopReason::kRestart);
   story.Permit(FailedPrecondition("member 2 is not back yet"));
   CHECK_FALSE(story.retreated);
   story.RunUntilGone(absl::Seconds(1));  // The next question is a second later.
@@ -158,7 +159,7 @@ TEST_CASE("without permission to read the desired number, the permit has an unkn
   story.RunUntilGone(absl::Minutes(10));
   CHECK(story.gone);
   CHECK(story.permits_asked == 1);
-  CHECK(story.reason == PermitReason::kUnknown);
+  CHECK(story.reason == StopReason::kUnknown);
   CHECK(Holds(story.log, "no permission to read the desired number of members"));
 }
 
@@ -170,7 +171,7 @@ TEST_CASE("if the desired number cannot be read for a while, it counts as a rest
   CHECK(story.reads >= 2);
   story.RunUntilGone(absl::Minutes(10));
   CHECK(story.gone);
-  CHECK(story.reason == PermitReason::kUnknown);
+  CHECK(story.reason == StopReason::kUnknown);
   CHECK(story.leaves_asked == 0);
 }
 
@@ -240,11 +241,11 @@ TEST_CASE("slots are counted from the first ordinal") {
   Story inside(InKubernetes(5));
   inside.Tick();
   inside.Read({.kind = Kind::kCount, .count = 1, .first = 5});
-  CHECK(inside.Tick().ask_permit == PermitReason::kRestart);
+  CHECK(inside.Tick().request_restart_lock == StopReason::kRestart);
   Story below(InKubernetes(4));
   below.Tick();
   below.Read({.kind = Kind::kCount, .count = 1, .first = 5});
-  CHECK(below.Tick().ask_permit == PermitReason::kLeave);
+  CHECK(below.Tick().request_restart_lock == StopReason::kLeave);
 }
 
 TEST_CASE("a second signal ends every wait") {

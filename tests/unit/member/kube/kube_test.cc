@@ -26,8 +26,8 @@
 namespace kv::kube {
 namespace {
 
+using cluster::BootstrapMarker;
 using cluster::DesiredCount;
-using cluster::Marker;
 using test::FakeHttpServer;
 using Exchange = FakeHttpServer::Exchange;
 using Kind = DesiredCount::Kind;
@@ -86,12 +86,12 @@ struct Client {
     api.Get(path, [&answer](absl::StatusOr<ApiAnswer> got) { answer.set_value(std::move(got)); });
     return answer.get_future().get();
   }
-  absl::StatusOr<Marker> Read() {
-    std::promise<absl::StatusOr<Marker>> got;
-    marker.Read([&got](absl::StatusOr<Marker> read) { got.set_value(std::move(read)); });
+  absl::StatusOr<BootstrapMarker> Read() {
+    std::promise<absl::StatusOr<BootstrapMarker>> got;
+    marker.Read([&got](absl::StatusOr<BootstrapMarker> read) { got.set_value(std::move(read)); });
     return got.get_future().get();
   }
-  absl::Status Write(const Marker& value) {
+  absl::Status Write(const BootstrapMarker& value) {
     std::promise<absl::Status> got;
     marker.Write(value, [&got](absl::Status written) { got.set_value(std::move(written)); });
     return got.get_future().get();
@@ -301,18 +301,19 @@ TEST_CASE("a write of the marker fails if another process changed it") {
   Pod pod;
   ConfigMapServer server;
   Client one(pod, server.url());
-  const Marker blank = *one.Read();
-  CHECK(blank == Marker{.phase = Marker::Phase::kNone, .cluster_id = 0, .version = "1"});
-  const Marker forming{
-      .phase = Marker::Phase::kForming, .cluster_id = 0xfedcba9876543210, .version = "1"};
+  const BootstrapMarker blank = *one.Read();
+  CHECK(blank ==
+        BootstrapMarker{.phase = BootstrapMarker::Phase::kNone, .cluster_id = 0, .version = "1"});
+  const BootstrapMarker forming{
+      .phase = BootstrapMarker::Phase::kForming, .cluster_id = 0xfedcba9876543210, .version = "1"};
   REQUIRE(one.Write(forming).ok());
   CHECK(one.Write(forming).code() == absl::StatusCode::kAborted);
-  Marker now = *one.Read();
-  CHECK(now.phase == Marker::Phase::kForming);
+  BootstrapMarker now = *one.Read();
+  CHECK(now.phase == BootstrapMarker::Phase::kForming);
   CHECK(now.cluster_id == 0xfedcba9876543210);
-  now.phase = Marker::Phase::kFormed;
+  now.phase = BootstrapMarker::Phase::kFormed;
   REQUIRE(one.Write(now).ok());
-  CHECK(one.Read()->phase == Marker::Phase::kFormed);
+  CHECK(one.Read()->phase == BootstrapMarker::Phase::kFormed);
 }
 
 TEST_CASE("a missing or invalid marker is an error with a next step") {

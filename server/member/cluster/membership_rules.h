@@ -1,5 +1,5 @@
 // Options and pure helper functions shared by the leader's automatic membership decisions
-// (admission.h, permits.h, reconciler.h).
+// (join_policy.h, restart_lock.h, reconciler.h).
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,7 @@ inline constexpr size_t kCatchingUpMax = 2;
 // Options for members that joined through discovery (MemberRecord::managed). If `pod_prefix` is
 // set, their names must have the form `<pod_prefix>-<ordinal>`.
 struct ReconcilerOptions {
-  std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty outside a StatefulSet.
+  std::string pod_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty outside a StatefulSet.
   // --membership-timeout: how long a member must be unreachable before an empty disk may replace
   // it. The leader also polls the desired count at this interval.
   absl::Duration membership_timeout = absl::Seconds(10);
@@ -38,7 +38,7 @@ struct ReconcilerOptions {
 
 // Returns 3 for the name `kvd-3` and the prefix `kvd`. Returns nothing for other names, `kvd-03`
 // included.
-std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view name);
+std::optional<uint64_t> PodOrdinal(std::string_view prefix, std::string_view name);
 
 // Whether the desired count includes this pod. True for names without an ordinal.
 bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired, std::string_view name);
@@ -61,7 +61,7 @@ const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id
 bool ShareAny(const std::vector<std::string>& left, const std::vector<std::string>& right);
 std::string NameOf(const raft::Members& members, MemberId id);  // Like "kvd-3 (member 1f)".
 // Returns the managed members with this name: usually one, or two while one replaces the other.
-std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name);
+std::vector<MemberId> ManagedMembersNamed(const raft::Members& members, std::string_view name);
 
 // Returns the limit that decides whether a learner with this record gets a vote or becomes a
 // standby. It comes from the flags that the members have published, so it doesn't depend on who
@@ -79,7 +79,7 @@ raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
 
 // Describes the quorum for users, for example "2 of kvd-0, kvd-1, kvd-2". In a StatefulSet, the
 // text also says how many pods the quorum needs.
-std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members);
+std::string DescribeQuorum(std::string_view pod_prefix, const raft::Members& members);
 
 // The number of voters that are active and not about to stop.
 size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities);

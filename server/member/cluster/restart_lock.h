@@ -12,18 +12,18 @@
 
 #include "absl/time/time.h"
 #include "server/kv/maintenance.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 
 namespace kv::cluster {
 
 // Each leader creates a new instance when it is elected.
-class Permits {
+class RestartLockManager {
  public:
   struct Facts {
     absl::Duration now;  // The uptime of the process.
     raft::Members members;
     MemberActivities activities;
-    std::optional<StopPermit> held;  // The current lock, according to the log.
+    std::optional<RestartLock> held;  // The current lock, according to the log.
   };
   enum class Verdict {
     kWait,
@@ -35,9 +35,9 @@ class Permits {
     std::string reason{};  // Why the member must wait.
   };
 
-  Decision DecidePermit(const StopPermit& wanted, const Facts& facts);
+  Decision DecideRequest(const RestartLock& wanted, const Facts& facts);
   // Returns the lock if the leader must revoke it. Called about once a second.
-  std::optional<StopPermit> Overdue(const Facts& facts);
+  std::optional<RestartLock> Overdue(const Facts& facts);
 
  private:
   struct Request {
@@ -45,7 +45,7 @@ class Permits {
     absl::Duration at;
   };
   struct Tracked {
-    StopPermit permit;
+    RestartLock permit;
     absl::Duration since;
   };
 

@@ -1,4 +1,4 @@
-#include "server/member/cluster/admission.h"
+#include "server/member/cluster/join_policy.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -85,12 +85,12 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinReq
       request.added() ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
 }
 
-absl::Status CheckSlotDesired(const ReconcilerOptions& options, const JoinRequest& request,
-                              const JoinFacts& facts) {
-  if (options.slot_prefix.empty() || !facts.counted) return absl::OkStatus();
-  if (!SlotNumber(options.slot_prefix, request.name())) {
+absl::Status CheckPodDesired(const ReconcilerOptions& options, const JoinRequest& request,
+                             const JoinFacts& facts) {
+  if (options.pod_prefix.empty() || !facts.counted) return absl::OkStatus();
+  if (!PodOrdinal(options.pod_prefix, request.name())) {
     return FailedPrecondition("the name \"{}\" is not {}-0, {}-1 and so on", request.name(),
-                              options.slot_prefix, options.slot_prefix);
+                              options.pod_prefix, options.pod_prefix);
   }
   if (!facts.desired) return FailedPrecondition("the desired number of members is not known yet");
   if (facts.desired->count == 0)
@@ -157,7 +157,7 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
 
 absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Members& members,
                                const MemberRecord& record, const JoinFacts& facts) {
-  const std::vector<MemberId> holders = SlotHolders(members, record.name);
+  const std::vector<MemberId> holders = ManagedMembersNamed(members, record.name);
   const VoterLimit limit = LimitFor(options, members, record);
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
   // Future standbys may be slow, and must not delay the replacement of a lost voter.
@@ -180,9 +180,9 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
 // With discovery, adds the process as a learner with a new ID, or tells it to retry.
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
-  const std::vector<MemberId> holders = SlotHolders(members, request.name());
+  const std::vector<MemberId> holders = ManagedMembersNamed(members, request.name());
   const MemberRecord record = ManagedRecord(request);
-  absl::Status status = CheckSlotDesired(options, request, facts);
+  absl::Status status = CheckPodDesired(options, request, facts);
   if (status.ok()) status = CheckNotTaken(members, request, facts);
   for (const MemberId holder : holders) {
     if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
@@ -233,8 +233,8 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
 
 }  // namespace
 
-JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
-                             const JoinRequest& request, const JoinFacts& facts) {
+JoinDecision DecideJoin(const ReconcilerOptions& options, const raft::Members& members,
+                        const JoinRequest& request, const JoinFacts& facts) {
   if (members.IsJoint()) return Retry("a membership change is in progress");
   absl::Status status = CheckOpenToJoin(members, request, facts);
   if (status.ok()) status = CheckCompatible(request, facts);
@@ -248,11 +248,11 @@ JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Membe
                          : AddManagedMember(options, members, request, facts);
 }
 
-std::vector<MemberRecord> HoldersToReplace(const raft::Members& members,
+std::vector<MemberRecord> MembersToReplace(const raft::Members& members,
                                            const JoinRequest& request) {
   std::vector<MemberRecord> replaced;
   if (request.added()) return replaced;
-  for (const MemberId id : SlotHolders(members, request.name())) {
+  for (const MemberId id : ManagedMembersNamed(members, request.name())) {
     std::optional<MemberRecord> record = RecordOf(members, id);
     if (record->node_uuid != request.node_uuid()) replaced.push_back(*std::move(record));
   }

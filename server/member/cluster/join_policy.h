@@ -19,7 +19,7 @@
 #include <vector>
 
 #include "server/member/cluster/join.h"
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 
 namespace kv::cluster {
 
@@ -40,12 +40,12 @@ struct JoinDecision {
   MemberId member_id = 0;                    // Set if the request is granted.
   std::optional<raft::MemberChange> change;  // Must commit before the response is sent.
 };
-JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
-                             const JoinRequest& request, const JoinFacts& facts);
+JoinDecision DecideJoin(const ReconcilerOptions& options, const raft::Members& members,
+                        const JoinRequest& request, const JoinFacts& facts);
 
 // Returns the members that the joining process would replace. Before DecideJoin, the caller sends
 // each of them a Hello to see whether it is still alive (JoinFacts::answering).
-std::vector<MemberRecord> HoldersToReplace(const raft::Members& members,
+std::vector<MemberRecord> MembersToReplace(const raft::Members& members,
                                            const JoinRequest& request);
 
 }  // namespace kv::cluster

@@ -1,4 +1,4 @@
-#include "server/member/cluster/slots.h"
+#include "server/member/cluster/membership_rules.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -9,7 +9,7 @@
 
 namespace kv::cluster {
 
-std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view name) {
+std::optional<uint64_t> PodOrdinal(std::string_view prefix, std::string_view name) {
   if (prefix.empty() || !name.starts_with(prefix)) return std::nullopt;
   name.remove_prefix(prefix.size());
   if (!name.starts_with('-')) return std::nullopt;
@@ -20,7 +20,7 @@ std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view nam
 
 bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired,
               std::string_view name) {
-  const std::optional<uint64_t> ordinal = SlotNumber(options.slot_prefix, name);
+  const std::optional<uint64_t> ordinal = PodOrdinal(options.pod_prefix, name);
   return !ordinal || desired.Wants(*ordinal);
 }
 
@@ -39,7 +39,7 @@ std::string NameOf(const raft::Members& members, MemberId id) {
   return fmt::format("{} (member {:x})", record ? record->name : "?", id);
 }
 
-std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name) {
+std::vector<MemberId> ManagedMembersNamed(const raft::Members& members, std::string_view name) {
   std::vector<MemberId> holders;
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
@@ -76,19 +76,19 @@ raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
   return change;
 }
 
-std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members) {
+std::string DescribeQuorum(std::string_view pod_prefix, const raft::Members& members) {
   const size_t quorum = members.voters.size() / 2 + 1;
   std::vector<std::string> names;
   std::vector<uint64_t> ordinals;
   for (const MemberId id : members.voters) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     names.push_back(record ? record->name : NameOf(members, id));
-    if (const auto ordinal = SlotNumber(slot_prefix, names.back())) ordinals.push_back(*ordinal);
+    if (const auto ordinal = PodOrdinal(pod_prefix, names.back())) ordinals.push_back(*ordinal);
   }
   std::ranges::sort(names);
   std::string needs = fmt::format("{} of {}", quorum, fmt::join(names, ", "));
   std::ranges::sort(ordinals);
-  if (slot_prefix.empty() || ordinals.size() < quorum) return needs;
+  if (pod_prefix.empty() || ordinals.size() < quorum) return needs;
   return needs + fmt::format("; if the StatefulSet was scaled down, scale it to {} or more",
                              ordinals[quorum - 1] + 1);
 }

@@ -1,4 +1,4 @@
-#include "server/member/cluster/permits.h"
+#include "server/member/cluster/restart_lock.h"
 
 #include <fmt/format.h>
 
@@ -9,25 +9,25 @@
 namespace kv::cluster {
 namespace {
 
-constexpr absl::Duration kPermitLifetime = absl::Seconds(60);
-constexpr absl::Duration kPermitRequestLifetime = absl::Seconds(10);
+constexpr absl::Duration kRestartLockLifetime = absl::Seconds(60);
+constexpr absl::Duration kLockRequestLifetime = absl::Seconds(10);
 
 }  // namespace
 
 // If every voter asks to stop without knowing why, the whole cluster is shutting down. All may then
 // stop at once, because there is no availability left to protect.
-bool Permits::AllStopForUnknownReason(const Facts& facts) const {
+bool RestartLockManager::AllStopForUnknownReason(const Facts& facts) const {
   return std::ranges::all_of(facts.members.voters, [&](MemberId id) {
     if (facts.held && facts.held->member_id() == id) return facts.held->unknown_reason();
     const auto at = requests_.find(id);
     return at != requests_.end() && at->second.unknown_reason &&
-           facts.now - at->second.at <= kPermitRequestLifetime;
+           facts.now - at->second.at <= kLockRequestLifetime;
   });
 }
 
-void Permits::Update(const Facts& facts) {
+void RestartLockManager::Update(const Facts& facts) {
   std::erase_if(requests_, [&facts](const auto& entry) {
-    return facts.now - entry.second.at > kPermitRequestLifetime ||
+    return facts.now - entry.second.at > kLockRequestLifetime ||
            !facts.members.IsMember(entry.first);
   });
   if (!facts.held) {
@@ -37,7 +37,8 @@ void Permits::Update(const Facts& facts) {
   }
 }
 
-Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& facts) {
+RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock& wanted,
+                                                               const Facts& facts) {
   Update(facts);
   const MemberId id = wanted.member_id();
   // A learner may always stop, because it does not count for the quorum.
@@ -70,11 +71,11 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
                             active, facts.members.voters.size())};
 }
 
-std::optional<StopPermit> Permits::Overdue(const Facts& facts) {
+std::optional<RestartLock> RestartLockManager::Overdue(const Facts& facts) {
   Update(facts);
   if (!tracked_) return std::nullopt;
   const bool gone = !facts.members.IsMember(tracked_->permit.member_id());
-  if (!gone && facts.now - tracked_->since < kPermitLifetime) return std::nullopt;
+  if (!gone && facts.now - tracked_->since < kRestartLockLifetime) return std::nullopt;
   return tracked_->permit;
 }
 

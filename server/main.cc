@@ -282,7 +282,7 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   const std::string identity = config.data_dir + "/identity";
   const bool has_identity = lstat(identity.c_str(), &info) == 0;
   if (!has_identity && kv::OwnedPath(identity).has_foreign_link()) {
-    return kv::FinalRefusal(fmt::format(
+    return kv::PermanentStartupError(fmt::format(
         "the path {} has a link that another user may have made, so root creates no member there; "
         "start kvd as that user, or set --data-dir to a path without the link",
         data_dir));
@@ -291,7 +291,7 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   if (geteuid() != 0 || !exists || info.st_uid == 0) return absl::OkStatus();
   // etcd's image runs as root on volumes of any owner, and so does Kubespray's service.
   if (config.as_etcd) return absl::OkStatus();
-  return kv::FinalRefusal(fmt::format(
+  return kv::PermanentStartupError(fmt::format(
       "the data in {0} belongs to user {1}, who could not open the files that kvd "
       "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
       data_dir, kv::UserName(info.st_uid), kv::ShellQuoted(data_dir + "/")));

@@ -103,7 +103,7 @@ void LoginSources::FetchKeys() {
   });
 }
 
-absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiAnswer>& answer) {
+absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiResponse>& answer) {
   RETURN_IF_ERROR(answer.status());
   if (answer->code != 200) return absl::UnavailableError(kube::Describe(*answer));
   ASSIGN_OR_RETURN(const std::string own_token, platform_->client->token());

@@ -43,7 +43,7 @@ class LoginSources {
   void ReadPassword();
   void OnPassword(absl::StatusOr<kube::Secret::Content> content);
   void FetchKeys();
-  absl::Status UseKeys(const absl::StatusOr<kube::ApiAnswer>& answer);
+  absl::Status UseKeys(const absl::StatusOr<kube::ApiResponse>& answer);
   absl::Status LoadKeys(const std::string& path);
   absl::Status SaveKeys();
   void SaveKeysAndWarn();

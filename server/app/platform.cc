@@ -35,7 +35,7 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
       !discovery.peer_secret_name.empty() || !discovery.auth_secret_name.empty() ||
       !discovery.ca_secret_name.empty() || !config.services.auth.kubernetes_audience.empty();
   if (asks_server) {
-    absl::StatusOr<kube::ApiClientOptions> options = kube::InPod(Environment);
+    absl::StatusOr<kube::ApiClientOptions> options = kube::InClusterOptions(Environment);
     if (!options.ok()) {
       status = MakeStatus(options.status().code(),
                           "--kubernetes-statefulset={}: {}; to run without the API server, set "

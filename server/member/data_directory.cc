@@ -61,13 +61,13 @@ raft::Members WithoutUrls(raft::Members members, const std::vector<std::string>&
 }  // namespace
 
 DataDirectory::DataDirectory(NodeContext& context, const StorageOptions& storage,
-                             OnLeases on_leases, std::function<void()> history_changed)
+                             OnLeases on_leases, std::function<void()> repair_record_changed)
     : context_(context),
       config_(context.config),
       storage_(storage),
       env_(context.env),
       on_leases_(std::move(on_leases)),
-      history_changed_(std::move(history_changed)),
+      repair_record_changed_(std::move(repair_record_changed)),
       state_corruption_(std::make_shared<StateCorruption>(
           OnLoop(context.handle, [this] { OnStateCorruption(); }))),
       peer_urls_(config_.peer_urls) {}
@@ -133,7 +133,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   restores_automatically_ = facts.automatic_restore.has_value();
   backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
   halted_ = !plan.acts();
-  if (facts.error.ok()) LoadHistory(facts.history);
+  if (facts.error.ok()) LoadRepairRecord(facts.repair_record);
   if (IsCorruption(facts.voting_error())) {
     OnLogCorruption(facts.voting_error());
   } else if (plan.acts() && identity_.initialized && identity_.state == cluster::State::kMember) {
@@ -214,7 +214,7 @@ absl::Status DataDirectory::ReplayLog() {
 
 void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.set_superseded_by(identity_.superseded_by);
-  status.set_unreadable(unreadable_ || (identity_.initialized && history_.unreadable()));
+  status.set_unreadable(unreadable_ || (identity_.initialized && repair_record_.unreadable()));
   status.set_next_force_number(cluster::NextForceNumber(rejected_force_requests_));
   // Report no data until log and state are created. Any existing files will be replaced.
   if (!identity_.initialized) return;
@@ -375,87 +375,89 @@ KvMachineOptions DataDirectory::MachineOptions() {
 
 // Corruption.
 
-void DataDirectory::LoadHistory(const repair::History& stored) {
+void DataDirectory::LoadRepairRecord(const repair::RepairRecord& stored) {
   using Kind = StateCorruption::Kind;
-  const bool changed = history_ != stored;
-  history_ = stored;
+  const bool changed = repair_record_ != stored;
+  repair_record_ = stored;
   if (!changed) return;
-  context_.handle->Post(history_changed_);
-  if (history_.corrupt()) {
-    context_.Warn("damaged disk, found before this start: " +
-                  (log_corrupt() ? history_.log_corruption : history_.state_corruption).text);
+  context_.handle->Post(repair_record_changed_);
+  if (repair_record_.corrupt()) {
+    context_.Warn(
+        "damaged disk, found before this start: " +
+        (log_corrupt() ? repair_record_.log_corruption : repair_record_.state_corruption).text);
   }
   // An I/O error may have cleared. If not, the next read of that file reports it again.
-  if (history_.state_corruption.transient()) return OnStateCorruption();
-  if (history_.state_corruption.empty()) return;
+  if (repair_record_.state_corruption.transient()) return OnStateCorruption();
+  if (repair_record_.state_corruption.empty()) return;
   had_state_corruption_ = true;
-  state_corruption_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
-                            history_.state_corruption);
+  state_corruption_->Report(repair_record_.diverged ? Kind::kDiverged : Kind::kRemembered,
+                            repair_record_.state_corruption);
 }
 
-void DataDirectory::UpdateHistory(repair::History next) {
+void DataDirectory::UpdateRepairRecord(repair::RepairRecord next) {
   next.UpdateSuspect(config_.now());
-  if (next == history_) return;
-  for (const auto part : {&repair::History::log_corruption, &repair::History::state_corruption}) {
+  if (next == repair_record_) return;
+  for (const auto part :
+       {&repair::RepairRecord::log_corruption, &repair::RepairRecord::state_corruption}) {
     const DiskErrorReport& finding = next.*part;
-    if (!finding.empty() && finding != history_.*part)
+    if (!finding.empty() && finding != repair_record_.*part)
       context_.Warn("damaged disk: " + finding.text);
   }
-  if (next.last_repair != history_.last_repair) {
+  if (next.last_repair != repair_record_.last_repair) {
     context_.Warn("repair: the damaged files are replaced; check the disk");
   } else if (!next.corrupt()) {
     context_.Info("repair: this member counts as sound again");
   }
-  history_ = std::move(next);
+  repair_record_ = std::move(next);
   corruption_confirmed_ = false;
-  WriteHistory();
-  context_.handle->Post(history_changed_);
+  WriteRepairRecord();
+  context_.handle->Post(repair_record_changed_);
 }
 
-void DataDirectory::WriteHistory() {
+void DataDirectory::WriteRepairRecord() {
   // A halted node finds the corruption again at startup. Only `suspect` would expire unless stored.
-  if (halted_ && !history_.suspect) return;
-  const absl::Status written = history_.Write(env_, Path(kHistoryFile));
+  if (halted_ && !repair_record_.suspect) return;
+  const absl::Status written = repair_record_.Write(env_, Path(kRepairRecordFile));
   if (!written.ok()) context_.Warn(Message(written));
 }
 
 void DataDirectory::ConfirmCorruption() {
   corruption_confirmed_ = true;
   // kvd may now advise deleting this file, which is 0.3.0's only record of the divergence.
-  if (history_.diverged) WriteHistory();
+  if (repair_record_.diverged) WriteRepairRecord();
 }
 
 void DataDirectory::OnStateCorruption() {
   const StateCorruption::Finding finding = state_corruption_->finding();
-  repair::History next = history_;
+  repair::RepairRecord next = repair_record_;
   for (; state_repairs_ < finding.repairs; ++state_repairs_) next.CountRepair(config_.now());
   next.state_corruption = {finding.text, finding.type};
   next.diverged = finding.kind == StateCorruption::Kind::kDiverged;
-  UpdateHistory(std::move(next));
+  UpdateRepairRecord(std::move(next));
 }
 
 void DataDirectory::OnLogCorruption(const absl::Status& corruption) {
-  repair::History next = history_;
+  repair::RepairRecord next = repair_record_;
   const DiskErrorReport finding = DiskErrorReport::Of(corruption);
   if (finding.IsMoreSevereThan(next.log_corruption)) next.log_corruption = finding;
-  UpdateHistory(std::move(next));
+  UpdateRepairRecord(std::move(next));
 }
 
 void DataDirectory::WithdrawLogCorruption(bool repaired) {
-  repair::History next = history_;
+  repair::RepairRecord next = repair_record_;
   next.log_corruption = {};
   if (repaired) next.CountRepair(config_.now());
-  UpdateHistory(std::move(next));
+  UpdateRepairRecord(std::move(next));
 }
 
 void DataDirectory::ForgetCorruption() {
   state_corruption_->OnReplaced();
   state_repairs_ = state_corruption_->finding().repairs;
-  repair::History next{.last_repair = history_.last_repair,
-                       .repair_before = history_.repair_before};
+  repair::RepairRecord next{.last_repair = repair_record_.last_repair,
+                            .previous_repair = repair_record_.previous_repair};
   if (log_corrupt() && !identity_.record)
     next.CountRepair(config_.now());  // The disk has joined again.
-  UpdateHistory(std::move(next));
+  UpdateRepairRecord(std::move(next));
 }
 
 bool DataDirectory::CheckSmallFiles() {
@@ -472,7 +474,7 @@ bool DataDirectory::CheckSmallFiles() {
   return status.ok();
 }
 
-void DataDirectory::RemoveCorruptFilesIfShort() {
+void DataDirectory::RemoveCorruptFilesIfLowOnSpace() {
   const std::string path = Path(kCorruptFiles);
   if (!storage_.measure_disk || !FileExists(env_, path).value_or(false)) return;
   const std::optional<DiskSpace> disk = storage_.measure_disk();
@@ -482,23 +484,24 @@ void DataDirectory::RemoveCorruptFilesIfShort() {
 
 // Retiring this disk's member.
 
-void DataDirectory::EndAsRemoved() {
+void DataDirectory::RetireAsRemoved() {
   COVER("node.ends_as_removed");
-  EndAs(cluster::State::kRemoved,
-        fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
-                    "not start again {}{}",
-                    identity_.member_id, identity_.cluster_id,
-                    config_.discovery ? "as this one in " : "from ", storage_.data_dir));
+  RetireAs(
+      cluster::State::kRemoved,
+      fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
+                  "not start again {}{}",
+                  identity_.member_id, identity_.cluster_id,
+                  config_.discovery ? "as this one in " : "from ", storage_.data_dir));
 }
 
-void DataDirectory::EndAsStale(std::string_view evidence) {
+void DataDirectory::RetireAsStale(std::string_view evidence) {
   COVER("node.ends_as_stale");
-  EndAs(cluster::State::kStale,
-        fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
-                    StaleNextStep(identity_, config_, storage_)));
+  RetireAs(cluster::State::kStale,
+           fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
+                       StaleNextStep(identity_, config_, storage_)));
 }
 
-void DataDirectory::EndAsCorrupt() {
+void DataDirectory::RetireAsCorrupt() {
   if (identity_.state != cluster::State::kMember) return;
   COVER("repair.running_member_gives_up_its_id");
   std::string message =
@@ -521,7 +524,7 @@ std::string DataDirectory::GiveUpForSuccessor() {
   return message;
 }
 
-void DataDirectory::EndAs(cluster::State state, std::string message) {
+void DataDirectory::RetireAs(cluster::State state, std::string message) {
   if (!context_.active() || identity_.state != cluster::State::kMember) return;
   const bool recorded = RecordEnd(state, message);
   if (recorded && state == cluster::State::kRemoved) return context_.process.Removed(message);
@@ -540,7 +543,7 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
 }
 
 // Crash-safe: the BLANK identity is written last, so the next start repeats an interrupted call.
-absl::Status DataDirectory::MakeBlank() {
+absl::Status DataDirectory::ResetToEmpty() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
   if (log_corrupt()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.

@@ -33,10 +33,10 @@ namespace kv {
 class DataDirectory {
  public:
   using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // See KvMachineOptions.
-  // Posts `history_changed` to the node's loop after each change of history(). `storage` must
-  // outlive this object.
+  // Posts `repair_record_changed` to the node's loop after each change of repair_record().
+  // `storage` must outlive this object.
   DataDirectory(NodeContext& context, const StorageOptions& storage, OnLeases on_leases,
-                std::function<void()> history_changed);
+                std::function<void()> repair_record_changed);
   ~DataDirectory();
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
@@ -73,9 +73,11 @@ class DataDirectory {
   const StorageOptions& storage() const { return storage_; }
   std::string Path(std::string_view name) const { return storage_.Path(name); }
 
-  const repair::History& history() const { return history_; }
-  bool log_corrupt() const { return !history_.log_corruption.empty(); }  // Includes the identity.
-  // Whether a recheck has confirmed the findings in history(). Reset whenever they change.
+  const repair::RepairRecord& repair_record() const { return repair_record_; }
+  bool log_corrupt() const {
+    return !repair_record_.log_corruption.empty();
+  }  // Includes the identity.
+  // Whether a recheck has confirmed the findings in repair_record(). Reset whenever they change.
   bool corruption_confirmed() const { return corruption_confirmed_; }
   void ConfirmCorruption();
   // Whether an earlier process found corruption in the state.
@@ -86,12 +88,12 @@ class DataDirectory {
   bool CheckSmallFiles();
   repair::Recheck& recheck() { return recheck_; }
   void WithdrawLogCorruption(bool repaired);
-  void RemoveCorruptFilesIfShort();  // Deletes damaged/ before it can make writes fail.
+  void RemoveCorruptFilesIfLowOnSpace();  // Deletes damaged/ before it can make writes fail.
 
-  // Each EndAs function records that this member must never run again, and ends the process.
-  void EndAsRemoved();
-  void EndAsCorrupt();
-  void EndAsStale(std::string_view evidence);
+  // Each RetireAs function records that this member must never run again, and ends the process.
+  void RetireAsRemoved();
+  void RetireAsCorrupt();
+  void RetireAsStale(std::string_view evidence);
 
   // Records that cluster `by` has superseded this member's cluster. A write error is fatal.
   void SetSupersededBy(uint64_t by);
@@ -100,14 +102,14 @@ class DataDirectory {
   std::string GiveUpForSuccessor();
 
   // Moves the former member's data aside, so that the directory counts as empty.
-  absl::Status MakeBlank();
+  absl::Status ResetToEmpty();
   // Deletes the removed-* directories in the background. Call it once this member is a voter.
   void RemoveOldCopies();
 
  private:
-  void LoadHistory(const repair::History& stored);
-  void UpdateHistory(repair::History next);
-  void WriteHistory();
+  void LoadRepairRecord(const repair::RepairRecord& stored);
+  void UpdateRepairRecord(repair::RepairRecord next);
+  void WriteRepairRecord();
   void ForgetCorruption();  // Call it when the files have been replaced.
   void OnStateCorruption();
   void OnLogCorruption(const absl::Status& corruption);
@@ -115,9 +117,9 @@ class DataDirectory {
                            const std::optional<PendingRestore>& restore);
   DatabaseOptions LogOptions();
   KvMachineOptions MachineOptions();
-  void EndAs(cluster::State state, std::string message);
+  void RetireAs(cluster::State state, std::string message);
   bool RecordEnd(cluster::State state, std::string& message);
-  std::string AsidePath() const;  // Where MakeBlank moves this member's data.
+  std::string AsidePath() const;  // Where ResetToEmpty moves this member's data.
   std::string NewUuid();
 
   NodeContext& context_;
@@ -125,11 +127,12 @@ class DataDirectory {
   const StorageOptions& storage_;
   rocksdb::Env* const env_;
   const OnLeases on_leases_;
-  const std::function<void()> history_changed_;
+  const std::function<void()> repair_record_changed_;
   const std::shared_ptr<StateCorruption> state_corruption_;
-  repair::History history_;
+  repair::RepairRecord repair_record_;
   repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
-  uint64_t state_repairs_ = 0;  // The repairs of `state_corruption_` that `history_` has counted.
+  uint64_t state_repairs_ =
+      0;  // The repairs of `state_corruption_` that `repair_record_` has counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;

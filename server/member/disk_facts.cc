@@ -62,7 +62,7 @@ absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
 absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, DiskFacts& facts) {
   // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, storage.data_dir));
-  const std::string& dir = exists ? storage.data_dir : storage.given_dir();
+  const std::string& dir = exists ? storage.data_dir : storage.configured_dir();
   ASSIGN_OR_RETURN(facts.restore_interrupted,
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
@@ -84,7 +84,7 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
                                const StorageOptions& storage, const cluster::ForceOptions& force,
                                DiskFacts& facts) {
   if (storage.etcd != nullptr) {
-    ASSIGN_OR_RETURN(facts.of_etcd, storage.etcd->NeedsConversion(env));
+    ASSIGN_OR_RETURN(facts.has_etcd_data, storage.etcd->NeedsConversion(env));
     ASSIGN_OR_RETURN(const bool has_layout, storage.etcd->IsPrepared(env));
     facts.lacks_layout = !has_layout;
   }
@@ -102,7 +102,8 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   }
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
-  ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, storage.Path(kHistoryFile)));
+  ASSIGN_OR_RETURN(facts.repair_record,
+                   repair::RepairRecord::Read(env, storage.Path(kRepairRecordFile)));
   const auto orders =
       ReadRecord(env, storage.Path(kRejectedForceRequestsFile), kRejectedForceRequestsKind);
   // Fail and retry, because the next write would overwrite the requests recorded in this file.

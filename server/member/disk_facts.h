@@ -14,7 +14,7 @@
 #include "server/member/cluster/force.h"
 #include "server/member/cluster/lone_voter.h"
 #include "server/member/context.h"
-#include "server/member/repair/history.h"
+#include "server/member/repair/repair_record.h"
 #include "server/member/restore_sources.h"
 #include "storage/disk/disk_space.h"
 #include "storage/snapshot/restore.h"
@@ -22,7 +22,7 @@
 namespace kv {
 
 // Names in the data directory (data_directory.h).
-inline constexpr char kHistoryFile[] = "repairs";
+inline constexpr char kRepairRecordFile[] = "repairs";
 inline constexpr char kRejectedForceRequestsFile[] = "refused-orders";
 inline constexpr char kRejectedForceRequestsKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
@@ -47,7 +47,7 @@ struct StorageOptions {
 
   std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
   // Returns the directory that was passed as --data-dir.
-  const std::string& given_dir() const { return etcd ? etcd->path() : data_dir; }
+  const std::string& configured_dir() const { return etcd ? etcd->path() : data_dir; }
 };
 
 // Whether an error from opening a file or database means that data is missing or unreadable.
@@ -80,17 +80,17 @@ KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
                                uint32_t cluster_version);
 
 struct DiskFacts {
-  absl::Status error;         // If this is set, the other facts are incomplete.
-  bool of_etcd = false;       // The directory holds etcd data that is not converted yet.
-  bool lacks_layout = false;  // The etcd layout is wanted, but is missing or incomplete.
-  bool has_member = false;    // member/ exists, which is the only test for a member's data.
-  bool moved_aside = false;   // removed-<id>/ has the data of the identity's member.
+  absl::Status error;          // If this is set, the other facts are incomplete.
+  bool has_etcd_data = false;  // The directory holds etcd data that is not converted yet.
+  bool lacks_layout = false;   // The etcd layout is wanted, but is missing or incomplete.
+  bool has_member = false;     // member/ exists, which is the only test for a member's data.
+  bool moved_aside = false;    // removed-<id>/ has the data of the identity's member.
   std::optional<uint32_t> cluster_version;  // Of the state, or else of the restored backup.
 
   // An empty directory is BLANK with no UUID. A lost identity reads as MEMBER with the log's IDs.
   cluster::Identity identity;
   absl::Status identity_error;
-  repair::History history;
+  repair::RepairRecord repair_record;
   std::vector<std::string> rejected_force_requests;  // See cluster::ForceOptions::request.
 
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is intact.

@@ -97,7 +97,7 @@ void Membership::Start(std::function<void(absl::Status)> formed,
 
 void Membership::Tick() {
   const ReplicaStatus status = replica_.Status();
-  if (status.core.removed) return disk_.EndAsRemoved();
+  if (status.core.removed) return disk_.RetireAsRemoved();
   if (!publishing_ && status.core.leader != 0) Publish(status.core);
   if (!publishing_) leader_.Tick();
   ReuseAddresses(status.core.members);
@@ -198,14 +198,14 @@ void Membership::AskCaller(const std::string& request) {
   const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
   const cluster::ListedMember who{.name = hello->self().name(),
                                   .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
-  SurveyPeers(context_, cluster::BlankStatus(), {who}, [this](const Seen& seen) {
+  SurveyPeers(context_, cluster::BlankStatus(), {who}, [this](const PeerStatuses& seen) {
     --open_callers_;
     OnCallerStatus(seen);
   });
 }
 
 // The caller chose the address, so its response can stop this member only if it is configured.
-void Membership::OnCallerStatus(const Seen& seen) {
+void Membership::OnCallerStatus(const PeerStatuses& seen) {
   const std::string evidence = FindEvidence(seen);
   if (evidence.empty()) return;
   const cluster::ListedMember& caller = seen.front().who;
@@ -214,7 +214,7 @@ void Membership::OnCallerStatus(const Seen& seen) {
     return HasAddress(listed.peer_urls, url);
   };
   if (std::ranges::any_of(ListedPeers(context_.config, {caller}), has_url))
-    return disk_.EndAsStale(evidence);
+    return disk_.RetireAsStale(evidence);
   if (!quarantine_log_limit_.Allow(context_.runtime.Uptime())) return;
   context_.Warn(fmt::format(
       "this disk may be an old copy: {}. kvd keeps serving, because that answer came from {}, "
@@ -223,9 +223,9 @@ void Membership::OnCallerStatus(const Seen& seen) {
       evidence, url));
 }
 
-void Membership::OnUnconfirmedStatus(const Seen& seen) {
+void Membership::OnUnconfirmedStatus(const PeerStatuses& seen) {
   if (const std::string evidence = FindEvidence(seen); !evidence.empty())
-    return disk_.EndAsStale(evidence);
+    return disk_.RetireAsStale(evidence);
   if (!context_.active() || unconfirmed_.members.empty()) return;
   if (quarantine_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(fmt::format(
@@ -239,7 +239,7 @@ void Membership::OnUnconfirmedStatus(const Seen& seen) {
 
 // Returns the evidence in `seen` that this data directory is an old copy. If there is none, returns
 // an empty string and resumes replication to the members that have confirmed the data.
-std::string Membership::FindEvidence(const Seen& seen) {
+std::string Membership::FindEvidence(const PeerStatuses& seen) {
   if (!context_.active()) return {};
   // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
   const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
@@ -279,7 +279,7 @@ void Membership::AskWhetherRemoved(MemberId other) {
     if (!answer || !answer->done()) return;
     removed_ = true;
     const uint64_t by = answer->cluster_id();
-    by == 0 || by == replica_.cluster_id() ? disk_.EndAsRemoved() : superseded_(by);
+    by == 0 || by == replica_.cluster_id() ? disk_.RetireAsRemoved() : superseded_(by);
   };
   // Pick a random URL. The call is periodic, so it eventually uses a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;

@@ -48,10 +48,10 @@ class Membership {
   void Publish(const raft::CoreStatus& core);
   void ReuseAddresses(const raft::Members& members);
   void AskUnconfirmed();
-  void OnUnconfirmedStatus(const Seen& seen);
+  void OnUnconfirmedStatus(const PeerStatuses& seen);
   void AskCaller(const std::string& request);
-  void OnCallerStatus(const Seen& seen);
-  std::string FindEvidence(const Seen& seen);
+  void OnCallerStatus(const PeerStatuses& seen);
+  std::string FindEvidence(const PeerStatuses& seen);
   void AskWhetherRemoved(const ReplicaStatus& status);
   void AskWhetherRemoved(MemberId other);
   void ReleaseOwnRestartLock();

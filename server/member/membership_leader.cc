@@ -97,7 +97,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   std::vector<cluster::ListedMember> holders;
   for (const MemberRecord& holder : cluster::MembersToReplace(machine_.members(), request))
     holders.push_back({.name = holder.name, .peer_urls = holder.peer_urls});
-  const Seen seen = co_await Await<Seen>(
+  const PeerStatuses seen = co_await Await<PeerStatuses>(
       [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
   // A corrupt leader rejects joins, because a stale node would drop its data and get no snapshot.
@@ -267,7 +267,7 @@ void MembershipLeader::Change(raft::MemberChange change, const std::string& desc
 }
 
 cluster::DesiredCountSource* MembershipLeader::CountSource() const {
-  return options_.count_decides ? context_.config.desired : nullptr;
+  return options_.follows_desired_count ? context_.config.desired : nullptr;
 }
 
 void MembershipLeader::ReadCount() {

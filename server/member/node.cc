@@ -151,8 +151,8 @@ void Node::MakeReplica(MemberData data) {
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     return AcknowledgedIndex(*machine->store().maintenance(), member);
   };
-  parts.on_stale_disk =
-      OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });
+  parts.on_stale_disk = OnLoop(
+      context_.handle, [this](const std::string& evidence) { disk_.RetireAsStale(evidence); });
   parts.on_foreign_cluster = OnLoop(
       context_.handle, [this](const LocalIdentity& caller) { probation_->OnForeignCall(caller); });
   parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
@@ -211,7 +211,7 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
   const uint64_t cluster_id = identity().cluster_id;
   while (true) {
     const cluster::NodeStatus self = startup_.node_status();
-    const Seen seen = co_await AwaitSurvey(context_, self);
+    const PeerStatuses seen = co_await AwaitSurvey(context_, self);
     if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
       co_return absl::CancelledError();
     const cluster::NodeStatus* successor = FindSuccessor(cluster_id, seen);
@@ -363,7 +363,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
     SurveyAll(
         context_, self,
         self.has_holds() ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
-        [=, this, done = std::move(done)](Seen seen) mutable {
+        [=, this, done = std::move(done)](PeerStatuses seen) mutable {
           seen.insert(seen.begin(),
                       {.who = cluster::ListingOf(self), .node_status = startup_.node_status()});
           backups_->Read(

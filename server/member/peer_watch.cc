@@ -25,7 +25,7 @@ void AddMembers(const raft::Members& members, std::vector<ListedMember>& list) {
 
 // Asks the processes in `wanted` that are not in `seen` yet, and appends their responses to `seen`.
 void SurveyRest(NodeContext& context, const ListedMember& self,
-                const std::vector<ListedMember>& wanted, Seen seen, PeersSurveyed done) {
+                const std::vector<ListedMember>& wanted, PeerStatuses seen, PeersSurveyed done) {
   std::vector<ListedMember> rest;
   for (const ListedMember& listed : wanted) {
     const auto is_same = [&listed](const ListedMember& other) {
@@ -36,14 +36,14 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
   }
   // Send an empty status, since a member's Hello could halt an unrelated node at an old address.
   SurveyPeers(context, cluster::BlankStatus(), rest,
-              [seen = std::move(seen), done = std::move(done)](Seen more) mutable {
+              [seen = std::move(seen), done = std::move(done)](PeerStatuses more) mutable {
                 std::ranges::move(more, std::back_inserter(seen));
                 std::move(done)(std::move(seen));
               });
 }
 
 // Tells the replica of members that answer at new addresses. Returns whether all have answered.
-bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const Seen& seen) {
+bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const PeerStatuses& seen) {
   const raft::Members members = cluster::MembersOf(self);
   std::set<MemberId> answering = {self.member_id()};
   for (const auto& [who, status] : seen) {
@@ -66,7 +66,7 @@ void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
   for (size_t i = 0; i < others.size(); ++i)
     requests[i] = {.urls = others[i].peer_urls, .body = cluster::EncodeHello(self, others[i].name)};
   auto decode = [others, done = std::move(done)](const PeerAnswers& answers) mutable {
-    Seen seen;
+    PeerStatuses seen;
     for (const auto& [i, answer] : answers) {
       seen.push_back(
           {.who = others[i],
@@ -86,11 +86,13 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
   const std::vector<ListedMember> listed = ListedPeers(context.config, more);
   more.insert(more.begin(), listed.begin(), listed.end());
   const ListedMember own = cluster::ListingOf(self);
-  SurveyRest(context, own, more, {}, [&context, own, done = std::move(done)](Seen seen) mutable {
-    std::vector<ListedMember> named;
-    for (const auto* disk : ResponsesWithLog(seen)) AddMembers(cluster::MembersOf(*disk), named);
-    SurveyRest(context, own, named, std::move(seen), std::move(done));
-  });
+  SurveyRest(context, own, more, {},
+             [&context, own, done = std::move(done)](PeerStatuses seen) mutable {
+               std::vector<ListedMember> named;
+               for (const auto* disk : ResponsesWithLog(seen))
+                 AddMembers(cluster::MembersOf(*disk), named);
+               SurveyRest(context, own, named, std::move(seen), std::move(done));
+             });
 }
 
 Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
@@ -98,7 +100,7 @@ Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
   bool all_answered = true;
   while (true) {
     cluster::NodeStatus self = read_self();
-    const Seen seen = co_await Await<Seen>([&](PeersSurveyed done) {
+    const PeerStatuses seen = co_await Await<PeerStatuses>([&](PeersSurveyed done) {
       // Ask only the current members if that suffices, because --initial-cluster may be outdated.
       if (!all_answered || context.config.discovery || !self.ancestors().clusters().empty())
         return SurveyAll(context, self, {}, std::move(done));

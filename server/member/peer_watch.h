@@ -14,8 +14,8 @@ namespace kv {
 
 // Sends a Hello from `self` to all URLs of each of `others`. `done` gets the results in the order
 // of `others` within `timeout`, unless the node is destroyed first.
-using Seen = std::vector<cluster::PeerStatus>;
-using PeersSurveyed = absl::AnyInvocable<void(Seen) &&>;
+using PeerStatuses = std::vector<cluster::PeerStatus>;
+using PeersSurveyed = absl::AnyInvocable<void(PeerStatuses) &&>;
 void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
                  const std::vector<cluster::ListedMember>& others, PeersSurveyed done,
                  absl::Duration timeout = absl::Seconds(2));
@@ -26,7 +26,7 @@ void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<cluster::ListedMember> more, PeersSurveyed done);
 inline auto AwaitSurvey(NodeContext& context, const cluster::NodeStatus& self) {
-  return Await<Seen>([&](auto done) { SurveyAll(context, self, {}, std::move(done)); });
+  return Await<PeerStatuses>([&](auto done) { SurveyAll(context, self, {}, std::move(done)); });
 }
 
 // Polls the peers every few seconds while the node is active, passes address changes on to the

@@ -75,7 +75,7 @@ void Probation::OnForeignCall(const LocalIdentity& caller) {
               std::bind_front(&Probation::OnCallerStatus, this));
 }
 
-void Probation::OnCallerStatus(const Seen& seen) {
+void Probation::OnCallerStatus(const PeerStatuses& seen) {
   --open_checks_;
   const absl::StatusOr<cluster::NodeStatus>& caller = seen.front().node_status;
   cluster::Identity identity = disk_.identity();

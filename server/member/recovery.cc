@@ -103,7 +103,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
   while (true) {
     context.Report(cluster::StateOf(self),
                    {fmt::format("to be sure that cluster {:x} is lost", self.cluster_id())});
-    const Seen seen = co_await AwaitSurvey(context, self);
+    const PeerStatuses seen = co_await AwaitSurvey(context, self);
     facts.others.processes = seen;
     if (context.config.marker != nullptr) {
       const absl::StatusOr<cluster::BootstrapMarker> marker = co_await context.ReadMarker();
@@ -159,14 +159,14 @@ Task<cluster::Unconfirmed> CheckSoleVoter(NodeContext& context, DataDirectory& d
     const auto names = co_await context.AwaitOnLoop<absl::StatusOr<std::vector<std::string>>>(
         [&](auto done) { cluster::ReadNames(config.names, std::move(done)); });
     const cluster::Others others = FindOthers(*config.discovery, self.name(), desired, names);
-    const Seen seen = co_await Await<Seen>(
+    const PeerStatuses seen = co_await Await<PeerStatuses>(
         [&](auto done) { SurveyPeers(context, self, others.listed, std::move(done)); });
     if (!context.active()) co_return absl::CancelledError();
     const absl::Duration now = context.runtime.Uptime();
     const cluster::LoneDecision decision = DecideMayLeadAlone(voter, others, seen, now - begun);
     if (decision.kind == cluster::LoneDecision::Kind::kLeads) co_return decision.unconfirmed;
     if (decision.kind == cluster::LoneDecision::Kind::kStale) {
-      disk.EndAsStale(decision.reason);
+      disk.RetireAsStale(decision.reason);
       co_return absl::FailedPreconditionError(decision.reason);
     }
     if (log_limit.Allow(now))

@@ -1,6 +1,6 @@
-// A FinalRefusal is a startup error that a restart can't fix, because the settings, the release or
-// the user don't match the data directory. The data is left unchanged, and kvd exits with status 2
-// so that systemd does not restart it.
+// A PermanentStartupError is a startup error that a restart can't fix, because the settings, the
+// release or the user don't match the data directory. The data is left unchanged, and kvd exits
+// with status 2 so that systemd does not restart it.
 #pragma once
 
 #include <string>
@@ -10,13 +10,15 @@
 
 namespace kv {
 
-inline constexpr StatusTag kFinalRefusalTag{"kvd/final-refusal"};
+inline constexpr StatusTag kPermanentStartupErrorTag{"kvd/final-refusal"};
 
-inline absl::Status FinalRefusal(const std::string& message) {
-  return kFinalRefusalTag.AddTo(absl::InvalidArgumentError(message));
+inline absl::Status PermanentStartupError(const std::string& message) {
+  return kPermanentStartupErrorTag.AddTo(absl::InvalidArgumentError(message));
 }
 
 // The exit status of kvd after a start has failed with `error`.
-inline int ExitStatusOf(const absl::Status& error) { return kFinalRefusalTag.IsOn(error) ? 2 : 1; }
+inline int ExitStatusOf(const absl::Status& error) {
+  return kPermanentStartupErrorTag.IsOn(error) ? 2 : 1;
+}
 
 }  // namespace kv

@@ -64,28 +64,28 @@ void SelfRepair::CheckFiles() {
   const ReplicaStatus status = replica_->Status();
   const bool has_data = status.applied != cluster::kBootstrapPosition && status.core.leader != 0 &&
                         status.core.members.IsVoter(replica_->id());
-  if (has_data && !disk_.history().corrupt()) disk_.RemoveCorruptFilesIfShort();
+  if (has_data && !disk_.repair_record().corrupt()) disk_.RemoveCorruptFilesIfLowOnSpace();
   context_.After(kFileCheckInterval, [this] { CheckFiles(); });
 }
 
 void SelfRepair::OnChange() {
   if (closed_) return;
-  const repair::History& history = disk_.history();
-  const bool log_corrupt = !history.log_corruption.empty();
+  const repair::RepairRecord& repair_record = disk_.repair_record();
+  const bool log_corrupt = !repair_record.log_corruption.empty();
   rewritten_ = rewritten_ && log_corrupt;
   if (IsRunning()) {
     replica_->AllowRepair(false);
     replica_->SetLogCorrupt(log_corrupt);
-    disk_.recheck().Restart(history.least_certain());
+    disk_.recheck().Restart(repair_record.least_certain());
   }
   ++changes_;
   most_free_bytes_ = 0;
-  if (!history.corrupt()) {
+  if (!repair_record.corrupt()) {
     health_.clear_next_step();
     health_.clear_needs_operator();
   }
   Publish();
-  if (history.corrupt()) Survey();
+  if (repair_record.corrupt()) Survey();
 }
 
 // Rereads the files that were reported as corrupt, on another thread.
@@ -93,18 +93,19 @@ void SelfRepair::RecheckFiles() {
   if (closed_) return;
   if (!IsRunning()) return Survey();
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
-  auto done = OnLoop(context_.handle, [this, change = changes_, history = disk_.history()](
-                                          bool log_intact, bool state_intact) {
-    // If a recheck can detect this corruption, a later one can also tell when it is gone.
-    trusts_files_ |=
-        !state_intact && !history.state_corruption.empty() && !history.state_corruption.transient();
-    const bool is_outdated = change != changes_ || history != disk_.history();
-    if (closed_ || is_outdated || !IsRunning()) return;
-    if (WithdrawIfPassed(log_intact, state_intact)) return;
-    const DiskErrorReport& finding = history.least_certain();
-    if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
-    Survey();
-  });
+  auto done =
+      OnLoop(context_.handle, [this, change = changes_, repair_record = disk_.repair_record()](
+                                  bool log_intact, bool state_intact) {
+        // If a recheck can detect this corruption, a later one can also tell when it is gone.
+        trusts_files_ |= !state_intact && !repair_record.state_corruption.empty() &&
+                         !repair_record.state_corruption.transient();
+        const bool is_outdated = change != changes_ || repair_record != disk_.repair_record();
+        if (closed_ || is_outdated || !IsRunning()) return;
+        if (WithdrawIfPassed(log_intact, state_intact)) return;
+        const DiskErrorReport& finding = repair_record.least_certain();
+        if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
+        Survey();
+      });
   const bool checks_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
   rechecks_->Post([this, done, checks_log, finding = disk_.state_corruption().finding()]() mutable {
     bool state_intact = false;
@@ -130,7 +131,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
   using Kind = StateCorruption::Kind;
   // A log that has lost entries is intact only after it was rewritten from memory.
   const bool lost_entries =
-      disk_.corruption_confirmed() && !disk_.history().log_corruption.transient();
+      disk_.corruption_confirmed() && !disk_.repair_record().log_corruption.transient();
   if (log_intact && (rewritten_ || !lost_entries)) {
     disk_.WithdrawLogCorruption(/*repaired=*/lost_entries);
     StartScrubber();
@@ -155,8 +156,8 @@ bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
 }
 
 void SelfRepair::Confirm() {
-  const repair::History& history = disk_.history();
-  replica_->AllowRepair(!history.state_corruption.empty() && !history.suspect);
+  const repair::RepairRecord& repair_record = disk_.repair_record();
+  replica_->AllowRepair(!repair_record.state_corruption.empty() && !repair_record.suspect);
   if (disk_.corruption_confirmed()) return;
   disk_.ConfirmCorruption();
   // Skip the flush if member/ is gone: it would stall a state whose keys can still be exported.
@@ -169,7 +170,7 @@ void SelfRepair::Confirm() {
 }
 
 void SelfRepair::Survey() {
-  SurveyAll(context_, read_self_(), {}, [this, change = changes_](Seen others) {
+  SurveyAll(context_, read_self_(), {}, [this, change = changes_](PeerStatuses others) {
     if (closed_ || change != changes_) return;
     Decide(std::move(others));
     if (IsRunning()) return disk_.recheck().Schedule([this] { RecheckFiles(); });
@@ -180,12 +181,12 @@ void SelfRepair::Survey() {
   });
 }
 
-void SelfRepair::Decide(Seen others) {
+void SelfRepair::Decide(PeerStatuses others) {
   using Action = repair::Decision::Action;
   repair::Decision decision =
       repair::DecideRepair({.self = read_self_(),
                             .others = std::move(others),
-                            .history = disk_.history(),
+                            .repair_record = disk_.repair_record(),
                             .votes = IsRunning(),
                             .readable = IsRunning() && machine_->store().IsTrusted(),
                             .discovers = context_.config.discovery.has_value(),
@@ -201,7 +202,7 @@ void SelfRepair::Decide(Seen others) {
   health_.set_next_step(std::move(decision.next_step));
   health_.set_needs_operator(decision.needs_operator);
   Publish();
-  if (decision.action == Action::kGiveUpId) return disk_.EndAsCorrupt();
+  if (decision.action == Action::kRetireId) return disk_.RetireAsCorrupt();
   if (decision.action != Action::kRewrite || rewritten_) return;
   rewritten_ = true;
   disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
@@ -218,17 +219,18 @@ uint64_t SelfRepair::MissingBytes() {
 }
 
 void SelfRepair::Publish() {
-  const repair::History& history = disk_.history();
-  const bool both = !history.log_corruption.empty() && !history.state_corruption.empty();
-  health_.set_damage(history.log_corruption.text + (both ? "; " : "") +
-                     history.state_corruption.text);
-  if (IsRunning() && history.corrupt() &&
+  const repair::RepairRecord& repair_record = disk_.repair_record();
+  const bool both =
+      !repair_record.log_corruption.empty() && !repair_record.state_corruption.empty();
+  health_.set_damage(repair_record.log_corruption.text + (both ? "; " : "") +
+                     repair_record.state_corruption.text);
+  if (IsRunning() && repair_record.corrupt() &&
       disk_.state_corruption().kind() == StateCorruption::Kind::kStalled) {
     *health_.mutable_damage() +=
         fmt::format("; the member cannot apply any write after revision {}",
                     machine_->store().applied_state().revision);
   }
-  health_.set_last_repair_time(absl::ToUnixSeconds(history.last_repair));
+  health_.set_last_repair_time(absl::ToUnixSeconds(repair_record.last_repair));
   context_.SetDiskHealth(health_);
 }
 

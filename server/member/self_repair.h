@@ -36,7 +36,7 @@ class SelfRepair {
 
   // Starts checking the files of a running member. The arguments must stay valid until Close.
   void Watch(Replica& replica, KvMachine& machine, LogStore& log);
-  void OnChange();  // Call it when DataDirectory::history() has changed.
+  void OnChange();  // Call it when DataDirectory::repair_record() has changed.
   void Close();
 
  private:

@@ -60,7 +60,8 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
         "cluster={:x}; move {} away and add it as a new one with \"kvctl member add {}\"",
         identity.member_id, identity.cluster_id, config.storage.data_dir, config.member.name);
   }
-  if (state == State::kStale && !config.member.discovery && facts.history.log_corruption.empty()) {
+  if (state == State::kStale && !config.member.discovery &&
+      facts.repair_record.log_corruption.empty()) {
     if (identity.superseded_by != 0) {
       return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
                                 identity.cluster_id, identity.superseded_by,
@@ -163,7 +164,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   std::optional<MemberRecord> self;
   if (identity.initialized) {
     // Keep corrupt data, because it may only appear to be empty.
-    if (!facts.holds || !facts.log_error.ok() || !facts.history.state_corruption.empty())
+    if (!facts.holds || !facts.log_error.ok() || !facts.repair_record.state_corruption.empty())
       return std::nullopt;
     const raft::Members members = cluster::MembersIn(*facts.holds);
     self = RecordOf(members, identity.member_id);
@@ -252,7 +253,7 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
     if (config.member.discovery) reason += "joins the cluster if a member answers, and otherwise ";
     reason += config.restore.from.empty() ? "founds an empty cluster"
                                           : "founds a cluster from --restore-from";
-    if (MustAskBackup(config.restore)) reason += ", unless there is a backup under --backup-url";
+    if (MustCheckBackup(config.restore)) reason += ", unless there is a backup under --backup-url";
   }
   return {.step = Step::kBootstrap, .reason = reason, .removes_restore = facts.restore_interrupted};
 }
@@ -303,12 +304,12 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
     }
     return {Step::kResume, reason};
   }
-  repair::History history = facts.history;
-  if (!error.ok()) history.log_corruption = DiskErrorReport::Of(error);
-  history.UpdateSuspect(config.member.now());
+  repair::RepairRecord repair_record = facts.repair_record;
+  if (!error.ok()) repair_record.log_corruption = DiskErrorReport::Of(error);
+  repair_record.UpdateSuspect(config.member.now());
   // After a fork, only an operator may give up the writes of this disk.
   const bool needs_operator = !config.member.discovery ||
-                              (history.suspect && !history.log_corruption.empty()) ||
+                              (repair_record.suspect && !repair_record.log_corruption.empty()) ||
                               (forked && identity.state == State::kMember);
   if (!needs_operator)
     return {Step::kRejoin, who + " must not vote again, because this disk is damaged or outdated"};
@@ -400,12 +401,13 @@ StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
   if (!supported.ok())
     return RefusePermanently(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
-  if (facts.of_etcd && config.restore.fetches_backup()) {
-    return RefusePermanently(config.storage.given_dir() +
+  if (facts.has_etcd_data && config.restore.fetches_backup()) {
+    return RefusePermanently(config.storage.configured_dir() +
                              " has data of etcd; remove --restore-from, or use an empty directory");
   }
-  if (facts.of_etcd)
-    return {Step::kConvert, "converting the data of etcd: data-dir=" + config.storage.given_dir()};
+  if (facts.has_etcd_data)
+    return {Step::kConvert,
+            "converting the data of etcd: data-dir=" + config.storage.configured_dir()};
   if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
   if (const absl::Status fits = CheckIdentity(facts, config); !fits.ok())
     return CannotUse(fits, config);
@@ -450,7 +452,7 @@ std::string StaleNextStep(const cluster::Identity& identity, const MemberOptions
 
 std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions& member,
                           const StorageOptions& storage) {
-  const std::string& dir = storage.given_dir();
+  const std::string& dir = storage.configured_dir();
   const std::string start =
       member.discovery ? "Start kvd with the old cluster's running members in --join."
                        : "Start kvd with all members of the old cluster in --initial-cluster, and "
@@ -482,14 +484,12 @@ std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions
       fmt::arg("rejoin", rejoin), fmt::arg("name", member.name));
 }
 
-bool MustAskBackup(const RestoreSettings& restore) {
+bool MustCheckBackup(const RestoreSettings& restore) {
   return !restore.backup_url.empty() && restore.from != kRestoreFromKvctl;
 }
 
-cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
-                                          const cluster::RecoveryFacts& seen,
-                                          const StartOptions& config,
-                                          absl::Duration unchanged_for) {
+cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::RecoveryFacts& seen,
+                                        const StartOptions& config, absl::Duration unchanged_for) {
   const std::vector<cluster::BackupEnd>& ends = seen.backups;
   if (ends.front().absent && !facts.automatic_restore) return {};
   for (const cluster::BackupEnd& end : ends) {

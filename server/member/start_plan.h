@@ -65,10 +65,9 @@ std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions
                           const StorageOptions& storage);
 
 // Whether empty nodes must check the continuous backup before they bootstrap a cluster.
-bool MustAskBackup(const RestoreSettings& restore);
+bool MustCheckBackup(const RestoreSettings& restore);
 // Decides what an empty node may do, given that `seen.backups` is unchanged for `unchanged_for`.
-cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
-                                          const cluster::RecoveryFacts& seen,
-                                          const StartOptions& config, absl::Duration unchanged_for);
+cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::RecoveryFacts& seen,
+                                        const StartOptions& config, absl::Duration unchanged_for);
 
 }  // namespace kv

@@ -98,7 +98,7 @@ void Startup::Execute() {
   if (!status.ok()) return done_(status);
   switch (plan.step) {
     case kRefuse:
-      return done_(plan.exit_status == 2 ? FinalRefusal(plan.reason)
+      return done_(plan.exit_status == 2 ? PermanentStartupError(plan.reason)
                                          : absl::FailedPreconditionError(plan.reason));
     case kHalt:
       return Halt(plan.reason);
@@ -107,7 +107,7 @@ void Startup::Execute() {
     case kConvert:
       return PrepareDirectory(plan);
     case kGiveUp:
-      status = disk_.MakeBlank();
+      status = disk_.ResetToEmpty();
       if (!status.ok()) return done_(status);
       plan_.reset();
       return Start();
@@ -199,7 +199,7 @@ void Startup::Force() {
 void Startup::BecomeMember() {
   bootstrap_ = std::make_unique<BootstrapDriver>(context_, disk_, MakeBootstrapOptions(),
                                                  std::bind_front(&Startup::OnBootstrapped, this));
-  if (MustAskBackup(options_.restore)) PollBackup();
+  if (MustCheckBackup(options_.restore)) PollBackup();
   bootstrap_->Start();
 }
 
@@ -234,7 +234,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .cluster_exists = options_.bootstrap.cluster_exists,
                                     .backup = disk_.backup(),
                                     .log_corrupt = disk_.log_corrupt(),
-                                    .asks_backup = MustAskBackup(options_.restore),
+                                    .asks_backup = MustCheckBackup(options_.restore),
                                     .automatic_restore = facts_.automatic_restore.has_value(),
                                     .needs_backup = !options_.restore.from.empty()};
   if (config.discovery) {
@@ -250,7 +250,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
 void Startup::StartOver() {
   DropBootstrap();
   disk_.recheck().Cancel();
-  if (const absl::Status blank = disk_.MakeBlank(); !blank.ok()) return done_(blank);
+  if (const absl::Status blank = disk_.ResetToEmpty(); !blank.ok()) return done_(blank);
   context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
                             disk_.identity().node_uuid));
   BecomeMember();
@@ -265,13 +265,13 @@ void Startup::PollBackup() {
     if (generation != driver_generation_ || !context_.active()) return;
     if (backup_ends_ != seen.backups) backup_since_ = context_.runtime.Uptime();
     backup_ends_ = seen.backups;
-    bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, options_, asked - backup_since_));
+    bootstrap_->OnBackup(DecideFromBackup(facts_, seen, options_, asked - backup_since_));
     Later(kStorePoll, [this] { PollBackup(); });
   };
   backups_->Read(0, kStoreTimeout, Lineage(), [this, decide](const BackupSurvey::Found& found) {
     if (!facts_.automatic_restore) return decide({{}, found.ends});
     SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
-              [=, this](const Seen& processes) {
+              [=, this](const PeerStatuses& processes) {
                 // Keep the last response of an unreachable peer, which may just be restarting.
                 cluster::RecoveryFacts seen{{}, found.ends};
                 for (const cluster::PeerStatus& peer : processes) {

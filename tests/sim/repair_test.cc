@@ -259,13 +259,13 @@ TEST_CASE("the file of repairs stores the types of findings, and stays compatibl
   PutBytes(old.body, "While pread: Input/output error");
   old.body.append(2 + 2 * sizeof(uint64_t), '\0');
   REQUIRE(WriteRecord(disk.env(), path, old).ok());
-  repair::History history = repair::History::Read(disk.env(), path).value();
+  repair::RepairRecord history = repair::RepairRecord::Read(disk.env(), path).value();
   CHECK(history.state_corruption.type == DiskErrorType::kBadValue);
   CHECK(history.log_corruption.type == DiskErrorType::kTransient);
 
   history.log_corruption.type = DiskErrorType::kCorrupt;
   REQUIRE(history.Write(disk.env(), path).ok());
-  CHECK(repair::History::Read(disk.env(), path).value() == history);
+  CHECK(repair::RepairRecord::Read(disk.env(), path).value() == history);
   const Record written = ReadRecord(disk.env(), path, old.kind).value().value();
   CHECK(written.minimum_reader == old.minimum_reader);
   CHECK(written.body.starts_with(old.body));

@@ -198,7 +198,7 @@ def test_a_forbidden_include_is_found(path, target, table):
         ("server/raft/x.cc", "base/entry.h"),
         ("storage/backup/x.cc", "storage/objects/object_store.h"),
         ("server/replica/peers/x.cc", "server/net/http/socket.h"),
-        ("server/member/x.cc", "server/member/repair/history.h"),
+        ("server/member/x.cc", "server/member/repair/repair_record.h"),
         ("server/api/services/kv/x.cc", "server/api/admin/cluster_monitor.h"),
         ("server/ops/backup/x.cc", "server/member/node.h"),
         ("server/ops/migration/x.cc", "storage/etcd/directory.h"),

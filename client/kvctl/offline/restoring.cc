@@ -84,10 +84,10 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
     return InvalidArgument("--initial-cluster=\"{}\": {}", list, Message(read));
   }
   const auto exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
-  const std::string given_dir = DataDirOf(arguments);
-  const std::string data_dir = ResolveDataDirectory(given_dir, CalledAsEtcd(), exists);
-  if (data_dir != given_dir && !exists(data_dir)) {
-    RETURN_IF_ERROR(AsGeneralError(CheckRestoreTarget(OwnerEnv(), given_dir)));
+  const std::string configured_dir = DataDirOf(arguments);
+  const std::string data_dir = ResolveDataDirectory(configured_dir, CalledAsEtcd(), exists);
+  if (data_dir != configured_dir && !exists(data_dir)) {
+    RETURN_IF_ERROR(AsGeneralError(CheckRestoreTarget(OwnerEnv(), configured_dir)));
   }
 
   CreatePrivateFiles();
@@ -99,8 +99,8 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
   const absl::StatusOr<SnapshotInfo> snapshot = restore(data_dir, options);
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
   for (const std::string& warning : snapshot->warnings) Warn(warning);
-  if (data_dir != given_dir) {
-    RETURN_IF_ERROR(AsGeneralError(PrepareEtcdLayout(OwnerEnv(), given_dir, "").status()));
+  if (data_dir != configured_dir) {
+    RETURN_IF_ERROR(AsGeneralError(PrepareEtcdLayout(OwnerEnv(), configured_dir, "").status()));
   }
   const SnapshotFileHeader& header = snapshot->header;
   const Revision next =
@@ -113,7 +113,7 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
   }
   std::string text =
       fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
-                  header.keys, header.revision, OriginOf(header.cluster_id), given_dir, next);
+                  header.keys, header.revision, OriginOf(header.cluster_id), configured_dir, next);
   if (CalledAsEtcd()) {  // etcdutl prints nothing on standard output.
     std::fputs(text.c_str(), stderr);
     return kOk;

@@ -427,9 +427,9 @@ void DeriveDiscovery(Config& config) {
   discovery.may_bootstrap_alone = config.initial_cluster_is_new;
   discovery.replaces_ephemeral =
       node.restore.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
-  node.membership.count_decides =
+  node.membership.follows_desired_count =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
-  if (node.membership.count_decides)
+  if (node.membership.follows_desired_count)
     config.stop.ordinal = cluster::PodOrdinal(settings.statefulset, config.name);
 }
 

@@ -17,7 +17,7 @@ constexpr size_t kAnswerBytesMax = size_t{4} << 20;
 
 }  // namespace
 
-std::string Describe(const ApiAnswer& answer) {
+std::string Describe(const ApiResponse& answer) {
   const nlohmann::json status = nlohmann::json::parse(answer.body, nullptr, false);
   const bool has =
       status.is_object() && status.contains("message") && status["message"].is_string();
@@ -33,7 +33,7 @@ std::optional<std::string> ReadPlatformFile(const std::string& path) {
   return text;
 }
 
-absl::StatusOr<ApiClientOptions> InPod(
+absl::StatusOr<ApiClientOptions> InClusterOptions(
     const std::function<std::string(const char* variable)>& environment) {
   const std::string host = environment("KUBERNETES_SERVICE_HOST");
   const std::string port = environment("KUBERNETES_SERVICE_PORT");
@@ -73,10 +73,10 @@ void ApiClient::Patch(const std::string& path, std::string body, Done done) {
   worker_->Run([this, request = std::move(request)] { return Send(request); }, std::move(done));
 }
 
-absl::StatusOr<ApiAnswer> ApiClient::Send(HttpClient::Request request) const {
+absl::StatusOr<ApiResponse> ApiClient::Send(HttpClient::Request request) const {
   ASSIGN_OR_RETURN(const std::string bearer, token());
   request.headers.push_back("Authorization: Bearer " + bearer);
-  absl::StatusOr<ApiAnswer> answer = http_.Send(request);
+  absl::StatusOr<ApiResponse> answer = http_.Send(request);
   if (answer.ok()) return answer;
   return Unavailable("request to the API server at {} failed: {}", options_.url,
                      Message(answer.status()));

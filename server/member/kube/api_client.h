@@ -25,13 +25,13 @@ struct ApiClientOptions {
 };
 
 // Options for the service account of this pod. The error names the missing environment variables.
-absl::StatusOr<ApiClientOptions> InPod(
+absl::StatusOr<ApiClientOptions> InClusterOptions(
     const std::function<std::string(const char* variable)>& environment);
 
-using ApiAnswer = HttpClient::Response;
+using ApiResponse = HttpClient::Response;
 
 // Formats a response for logging: the HTTP status and the server's message, if any.
-std::string Describe(const ApiAnswer& answer);
+std::string Describe(const ApiResponse& answer);
 
 // Reads a small file and strips trailing whitespace. Returns nullopt if the read fails.
 std::optional<std::string> ReadPlatformFile(const std::string& path);
@@ -43,14 +43,14 @@ class ApiClient {
 
   // Receives the response, whatever its HTTP status. An error means that no response arrived, in
   // which case the request may still have taken effect.
-  using Done = absl::AnyInvocable<void(absl::StatusOr<ApiAnswer>) &&>;
+  using Done = absl::AnyInvocable<void(absl::StatusOr<ApiResponse>) &&>;
   void Get(const std::string& path, Done done);
   // Sends `body` as a JSON merge patch (RFC 7396).
   void Patch(const std::string& path, std::string body, Done done);
   absl::StatusOr<std::string> token() const;  // Reads the bearer token from its file.
 
  private:
-  absl::StatusOr<ApiAnswer> Send(HttpClient::Request request) const;
+  absl::StatusOr<ApiResponse> Send(HttpClient::Request request) const;
 
   Worker* const worker_;
   const ApiClientOptions options_;

@@ -77,7 +77,7 @@ DesiredCount ReadNumberFile(const std::string& path) {
 
 }  // namespace
 
-DesiredCount ReadStatefulSet(const absl::StatusOr<ApiAnswer>& answer) {
+DesiredCount ReadStatefulSet(const absl::StatusOr<ApiResponse>& answer) {
   if (!answer.ok()) return Unknown(std::string(Message(answer.status())));
   switch (answer->code) {
     case 200:
@@ -98,7 +98,7 @@ StatefulSetReplicas::StatefulSetReplicas(ApiClient* client, std::string_view nam
       path_(fmt::format("/apis/apps/v1/namespaces/{}/statefulsets/{}", name_space, name)) {}
 
 void StatefulSetReplicas::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
-  client_->Get(path_, [done = std::move(done)](absl::StatusOr<ApiAnswer> answer) mutable {
+  client_->Get(path_, [done = std::move(done)](absl::StatusOr<ApiResponse> answer) mutable {
     std::move(done)(ReadStatefulSet(answer));
   });
 }

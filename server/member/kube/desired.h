@@ -25,7 +25,7 @@ class StatefulSetReplicas final : public cluster::DesiredCountSource {
 };
 
 // Interprets the API server's response to a request for a StatefulSet. Pure.
-cluster::DesiredCount ReadStatefulSet(const absl::StatusOr<ApiAnswer>& answer);
+cluster::DesiredCount ReadStatefulSet(const absl::StatusOr<ApiResponse>& answer);
 
 // Reads a file that contains one number, for example from a mounted ConfigMap.
 class ReplicasFile final : public cluster::DesiredCountSource {

@@ -92,7 +92,7 @@ ConfigMapMarker::ConfigMapMarker(ApiClient* client, Options options)
       path_(
           fmt::format("/api/v1/namespaces/{}/configmaps/{}", options_.name_space, options_.name)) {}
 
-absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiAnswer>& answer) const {
+absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiResponse>& answer) const {
   if (!answer.ok() || answer->code == 200) return answer.status();
   if (answer->code == 409)
     return Aborted("another process changed the ConfigMap {}", options_.name);

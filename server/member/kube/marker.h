@@ -37,7 +37,7 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
   void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Reads the StatefulSet.
   void Patch(const cluster::BootstrapMarker& marker, Storage storage,
              absl::AnyInvocable<void(absl::Status) &&> done);
-  absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.
+  absl::Status Check(const absl::StatusOr<ApiResponse>& answer) const;  // OK for HTTP 200.
 
   ApiClient* const client_;
   const Options options_;

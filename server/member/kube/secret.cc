@@ -9,7 +9,7 @@
 namespace kv::kube {
 namespace {
 
-absl::StatusOr<Secret::Content> ContentOf(const absl::StatusOr<ApiAnswer>& answer) {
+absl::StatusOr<Secret::Content> ContentOf(const absl::StatusOr<ApiResponse>& answer) {
   RETURN_IF_ERROR(answer.status());
   if (answer->code == 409) return absl::AbortedError("another process has changed it");
   if (answer->code != 200) return absl::UnavailableError(Describe(*answer));
@@ -29,7 +29,7 @@ absl::StatusOr<Secret::Content> ContentOf(const absl::StatusOr<ApiAnswer>& answe
 }
 
 ApiClient::Done WithContent(Secret::Done done) {
-  return [done = std::move(done)](const absl::StatusOr<ApiAnswer>& answer) mutable {
+  return [done = std::move(done)](const absl::StatusOr<ApiResponse>& answer) mutable {
     std::move(done)(ContentOf(answer));
   };
 }
@@ -52,13 +52,13 @@ void Secret::Write(const Content& content, Done done) {
 
 void Secret::Publish(const std::string& key, const std::string& value,
                      absl::AnyInvocable<void(absl::Status) &&> done) {
-  auto report = [done = std::move(done)](const absl::StatusOr<ApiAnswer>& answer) mutable {
+  auto report = [done = std::move(done)](const absl::StatusOr<ApiResponse>& answer) mutable {
     std::move(done)(!answer.ok() || answer->code == 200
                         ? answer.status()
                         : absl::UnavailableError(Describe(*answer)));
   };
   client_->Get(config_map_path_, [this, key, value, report = std::move(report)](
-                                     const absl::StatusOr<ApiAnswer>& answer) mutable {
+                                     const absl::StatusOr<ApiResponse>& answer) mutable {
     if (!answer.ok() || answer->code != 200) return report(answer);
     const nlohmann::json stored = nlohmann::json::parse(answer->body, nullptr, false);
     const auto entry = nlohmann::json::json_pointer("/data") / key;

@@ -102,7 +102,7 @@ Decision Rejoin() {
 Decision DecideForRunningLog(const PeerHealth& peers) {
   if (peers.quorum && peers.healthy_voter) {
     return Automatic("The member gives up its id as soon as a sound member leads.",
-                     peers.healthy_leader ? Action::kGiveUpId : Action::kWait);
+                     peers.healthy_leader ? Action::kRetireId : Action::kWait);
   }
   return Manual(
       fmt::format("The cluster needs this member, so it goes on, but may fail to start again. {}",
@@ -112,9 +112,9 @@ Decision DecideForRunningLog(const PeerHealth& peers) {
 }
 
 Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
-  const bool log_corrupt = !facts.history.log_corruption.empty();
+  const bool log_corrupt = !facts.repair_record.log_corruption.empty();
   const bool is_last_copy = peers.all_responded && !peers.healthy_copy;
-  const bool can_copy_state = facts.history.state_corruption.empty();
+  const bool can_copy_state = facts.repair_record.state_corruption.empty();
   if (log_corrupt && facts.votes && (can_copy_state || !is_last_copy))
     return DecideForRunningLog(peers);
   if (log_corrupt && peers.other_cluster != 0 && !peers.healthy_leader) {
@@ -134,7 +134,7 @@ Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
     return Manual("No other member has a sound copy, so nothing is deleted. " +
                   HowToSaveData(facts));
   }
-  if (facts.history.suspect) {
+  if (facts.repair_record.suspect) {
     return Manual(
         fmt::format("This would be the third repair within a day, so the hardware is suspect, and "
                     "the member stays out. "
@@ -188,10 +188,10 @@ Decision DecideRepair(const Facts& facts) {
     return DecideForOutage(facts, SummarizePeers(facts));
   if (!facts.confirmed) return Automatic(kRetries);
   Decision decision = DecideForCorruption(facts, SummarizePeers(facts));
-  if (!facts.history.unreadable()) return decision;
+  if (!facts.repair_record.unreadable()) return decision;
   // With a static member list, only an operator can replace an ID, so keep it on transient errors.
-  if (decision.action == Action::kGiveUpId && !facts.discovers &&
-      facts.history.log_corruption.transient())
+  if (decision.action == Action::kRetireId && !facts.discovers &&
+      facts.repair_record.log_corruption.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);
   decision.next_step = fmt::format("{} If the error stays: {}", kRetries, decision.next_step);
   return decision;

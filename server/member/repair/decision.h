@@ -9,14 +9,14 @@
 #include <vector>
 
 #include "server/member/cluster/node_status.h"
-#include "server/member/repair/history.h"
+#include "server/member/repair/repair_record.h"
 
 namespace kv::repair {
 
 struct Facts {
   cluster::NodeStatus self;
   std::vector<cluster::PeerStatus> others;  // Responses received since reporting the corruption.
-  History history;
+  RepairRecord repair_record;
   bool votes = false;          // The member's replica runs.
   bool readable = false;       // The member can serve serializable reads.
   bool discovers = false;      // The member runs with --join, or in Kubernetes.
@@ -31,7 +31,7 @@ struct Facts {
 struct Decision {
   enum class Action {
     kWait,
-    kGiveUpId,  // The cluster can do without this member, which must never vote again.
+    kRetireId,  // The cluster can do without this member, which must never vote again.
     kRewrite,   // The cluster needs this member, which rewrites its files from memory.
   };
   Action action = Action::kWait;

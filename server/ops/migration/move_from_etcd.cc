@@ -42,7 +42,7 @@ std::string StepsWithList(const StartOptions& config, const std::string& new_dir
 }  // namespace
 
 std::string HowToMoveFromEtcd(const StartOptions& config, const absl::Status& reason) {
-  const std::string& old_dir = config.storage.given_dir();
+  const std::string& old_dir = config.storage.configured_dir();
   const std::string refusal = fmt::format(
       "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,
       Message(reason));

@@ -40,9 +40,9 @@ DiskFacts ChooseFacts(Choices& choose) {
       corrupt = absl::DataLossError("damaged"), foreign = absl::FailedPreconditionError("foreign");
   DiskFacts facts;
   facts.error = choose.Among({sound, io, foreign});
-  facts.of_etcd = choose.Either();
+  facts.has_etcd_data = choose.Either();
   facts.cluster_version = choose.Among({kMaxClusterVersion, kMaxClusterVersion + 1});
-  if (!facts.error.ok() || facts.of_etcd || facts.cluster_version > kMaxClusterVersion)
+  if (!facts.error.ok() || facts.has_etcd_data || facts.cluster_version > kMaxClusterVersion)
     return facts;
   facts.restore_interrupted = choose.Either();
   facts.restore_error = choose.Among({sound, io, corrupt});
@@ -67,7 +67,8 @@ DiskFacts ChooseFacts(Choices& choose) {
     facts.identity_error = choose.Among({sound, io, corrupt});
   facts.log_error = facts.has_member ? choose.Among({sound, io, corrupt, foreign}) : corrupt;
   facts.state_error = facts.has_member ? choose.Among({sound, io, corrupt}) : corrupt;
-  if (choose.Either()) facts.history = {.log_corruption = {"earlier"}, .suspect = choose.Either()};
+  if (choose.Either())
+    facts.repair_record = {.log_corruption = {"earlier"}, .suspect = choose.Either()};
   if (!facts.state_error.ok()) return facts;
   facts.was_written = choose.Either();
   const raft::Members members{.voters = {1}, .records = {{1, Encode(MemberRecord())}}};
@@ -153,14 +154,14 @@ TEST_CASE("a backup is restored only if it is quiet and continues all others") {
   DiskFacts facts;
   facts.restore = {.revision = 1'000'000'006};
   absl::Duration quiet = absl::Seconds(30);
-  CHECK(DecideBesideBackup(facts, {{}, ends}, config, quiet).restore == second);
+  CHECK(DecideFromBackup(facts, {{}, ends}, config, quiet).restore == second);
   SECTION("it has grown lately") { quiet = absl::Seconds(29); }
   SECTION("the setting is missing") { config.restore.on_total_loss = OnTotalLoss::kHalt; }
   SECTION("there are two histories") { ends[0].continued_by = 0; }
   SECTION("an earlier automatic restore is outdated") { facts.automatic_restore.emplace(); }
   SECTION("objects are missing") { ends[1].complete = false; }
   SECTION("another cluster cannot be read") { ends[0].error = "denied"; }
-  const cluster::BackupVerdict verdict = DecideBesideBackup(facts, {{}, ends}, config, quiet);
+  const cluster::BackupVerdict verdict = DecideFromBackup(facts, {{}, ends}, config, quiet);
   CHECK(verdict.restore == 0);
   CHECK(!verdict.wait.empty());
 }
@@ -170,7 +171,7 @@ TEST_CASE("--restore-from waits only if it may be a leftover") {
   config.restore.from = "s3://bucket";
   std::vector<cluster::BackupEnd> ends = {{.url = "u", .cluster_id = 1, .error = "another key"},
                                           {.url = "u", .cluster_id = 2, .complete = true}};
-  const auto waits = [&] { return !DecideBesideBackup({}, {{}, ends}, config, {}).wait.empty(); };
+  const auto waits = [&] { return !DecideFromBackup({}, {{}, ends}, config, {}).wait.empty(); };
   CHECK(!waits());
   ends[1].used_restore_setting = true;
   CHECK(waits());

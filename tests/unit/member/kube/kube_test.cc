@@ -81,9 +81,9 @@ struct Client {
       : worker(&pod.runtime), api(&worker, pod.Options(url, timeout)) {}
   ~Client() { worker.Stop(); }
 
-  absl::StatusOr<ApiAnswer> Get(const std::string& path) {
-    std::promise<absl::StatusOr<ApiAnswer>> answer;
-    api.Get(path, [&answer](absl::StatusOr<ApiAnswer> got) { answer.set_value(std::move(got)); });
+  absl::StatusOr<ApiResponse> Get(const std::string& path) {
+    std::promise<absl::StatusOr<ApiResponse>> answer;
+    api.Get(path, [&answer](absl::StatusOr<ApiResponse> got) { answer.set_value(std::move(got)); });
     return answer.get_future().get();
   }
   absl::StatusOr<BootstrapMarker> Read() {
@@ -107,11 +107,12 @@ void Hang(Exchange& exchange) { exchange.Read(exchange.body); }
 TEST_CASE("the API server's address comes from the pod's environment") {
   std::map<std::string, std::string> set;
   const auto environment = [&set](const char* name) { return set[name]; };
-  CHECK(Message(InPod(environment).status()).find("not running in a pod") != std::string::npos);
+  CHECK(Message(InClusterOptions(environment).status()).find("not running in a pod") !=
+        std::string::npos);
   set = {{"KUBERNETES_SERVICE_HOST", "10.0.0.1"}, {"KUBERNETES_SERVICE_PORT", "443"}};
-  CHECK(InPod(environment)->url == "https://10.0.0.1:443");
+  CHECK(InClusterOptions(environment)->url == "https://10.0.0.1:443");
   set["KUBERNETES_SERVICE_HOST"] = "fd00::1";
-  CHECK(InPod(environment)->url == "https://[fd00::1]:443");
+  CHECK(InClusterOptions(environment)->url == "https://[fd00::1]:443");
 }
 
 TEST_CASE("only data in an emptyDir volume counts as ephemeral") {
@@ -171,7 +172,7 @@ TEST_CASE("a server without a certificate of the cluster's CA is rejected") {
   MakeCertificate(pod.folder.path("ca.crt"), key);
   const FakeHttpServer server([](Exchange& one) { one.Respond(200, "yes"); },
                               pod.folder.path("ca.crt"), key);
-  const absl::StatusOr<ApiAnswer> answer = Client(pod, server.url()).Get("/x");
+  const absl::StatusOr<ApiResponse> answer = Client(pod, server.url()).Get("/x");
   INFO(Message(answer.status()));
   REQUIRE(answer.ok());
   CHECK(answer->body == "yes");
@@ -189,7 +190,7 @@ TEST_CASE("a server that refuses, hangs or sends slowly causes an error within t
   for (const FakeHttpServer::Handler& handler : {FakeHttpServer::Handler(Hang), {trickle}}) {
     const FakeHttpServer server(handler);
     url = server.url();
-    const absl::StatusOr<ApiAnswer> answer = Client(pod, url, absl::Milliseconds(300)).Get("/x");
+    const absl::StatusOr<ApiResponse> answer = Client(pod, url, absl::Milliseconds(300)).Get("/x");
     CHECK(Message(answer.status()).find("the API server at") != std::string::npos);
   }
   CHECK_FALSE(Client(pod, url).Get("/x").ok());
@@ -198,7 +199,7 @@ TEST_CASE("a server that refuses, hangs or sends slowly causes an error within t
 TEST_CASE("a response that is too large is an error") {
   const FakeHttpServer server([](Exchange& one) { one.Respond(200, std::string(5 << 20, 'x')); });
   Pod pod;
-  const absl::StatusOr<ApiAnswer> answer = Client(pod, server.url()).Get("/x");
+  const absl::StatusOr<ApiResponse> answer = Client(pod, server.url()).Get("/x");
   CHECK(Message(answer.status()).find("larger than 4194304 bytes") != std::string::npos);
 }
 
@@ -219,7 +220,7 @@ TEST_CASE("a shutdown aborts the current request without a callback") {
 
 TEST_CASE("responses for a StatefulSet become a desired count") {
   const auto read = [](int code, std::string body) {
-    return ReadStatefulSet(ApiAnswer{.code = code, .body = std::move(body)});
+    return ReadStatefulSet(ApiResponse{.code = code, .body = std::move(body)});
   };
   CHECK(read(200, R"({"metadata":{},"spec":{"replicas":3}})") ==
         DesiredCount{.kind = Kind::kCount, .count = 3});

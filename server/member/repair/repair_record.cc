@@ -1,4 +1,4 @@
-#include "server/member/repair/history.h"
+#include "server/member/repair/repair_record.h"
 
 #include <utility>
 
@@ -21,19 +21,19 @@ constexpr char kDivergedText[] = "its data differs from that of a majority of th
 
 }  // namespace
 
-void History::CountRepair(absl::Time now) {
-  repair_before = last_repair;
+void RepairRecord::CountRepair(absl::Time now) {
+  previous_repair = last_repair;
   last_repair = now;
 }
 
-void History::UpdateSuspect(absl::Time now) {
+void RepairRecord::UpdateSuspect(absl::Time now) {
   // Use the absolute difference, because the clock may have gone back.
-  const bool is_third = repair_before != absl::UnixEpoch() &&
-                        absl::AbsDuration(now - repair_before) < absl::Hours(24);
+  const bool is_third = previous_repair != absl::UnixEpoch() &&
+                        absl::AbsDuration(now - previous_repair) < absl::Hours(24);
   suspect = corrupt() && (suspect || is_third);
 }
 
-absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
+absl::StatusOr<RepairRecord> RepairRecord::Read(rocksdb::Env* env, const std::string& path) {
   const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
   if (IsTransientDiskError(record.status())) {
     return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
@@ -41,16 +41,18 @@ absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path
   }
   if (!record.ok() || !*record) {
     ASSIGN_OR_RETURN(const bool was_outvoted, FileExists(env, DivergedFileBeside(path)));
-    if (!was_outvoted) return History();
-    return History{.state_corruption = {kDivergedText, DiskErrorType::kCorrupt}, .diverged = true};
+    if (!was_outvoted) return RepairRecord();
+    return RepairRecord{.state_corruption = {kDivergedText, DiskErrorType::kCorrupt},
+                        .diverged = true};
   }
   ByteReader reader((*record)->body);
-  History history{.state_corruption = {std::string(reader.Bytes())},
-                  .log_corruption = {std::string(reader.Bytes())},
-                  .diverged = reader.U8() != 0,
-                  .suspect = reader.U8() != 0,
-                  .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
-                  .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+  RepairRecord history{
+      .state_corruption = {std::string(reader.Bytes())},
+      .log_corruption = {std::string(reader.Bytes())},
+      .diverged = reader.U8() != 0,
+      .suspect = reader.U8() != 0,
+      .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
+      .previous_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
   for (DiskErrorReport* finding : {&history.state_corruption, &history.log_corruption}) {
     if ((*record)->format >= kTypedHistoryFormat) {
       finding->type = static_cast<DiskErrorType>(reader.U8());
@@ -61,12 +63,12 @@ absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path
   return history;
 }
 
-absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {
+absl::Status RepairRecord::Write(rocksdb::Env* env, const std::string& path) const {
   Record record{.kind = kHistoryKind, .format = kTypedHistoryFormat};
   PutBytes(record.body, state_corruption.text);
   PutBytes(record.body, log_corruption.text);
   for (const bool flag : {diverged, suspect}) PutU8(record.body, flag ? 1 : 0);
-  for (const absl::Time time : {last_repair, repair_before}) {
+  for (const absl::Time time : {last_repair, previous_repair}) {
     PutU64(record.body, static_cast<uint64_t>(absl::ToUnixSeconds(time)));
   }
   for (const DiskErrorType type : {state_corruption.type, log_corruption.type})

@@ -16,13 +16,13 @@ class Env;
 
 namespace kv::repair {
 
-struct History {
+struct RepairRecord {
   DiskErrorReport state_corruption = {};
   DiskErrorReport log_corruption = {};  // Of the log or the identity.
   bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
   bool suspect = false;   // Corrupt again after two repairs in a day, so not repaired.
   absl::Time last_repair = absl::UnixEpoch();
-  absl::Time repair_before = absl::UnixEpoch();
+  absl::Time previous_repair = absl::UnixEpoch();
 
   bool corrupt() const { return !state_corruption.empty() || !log_corruption.empty(); }
   // Returns a transient finding if there is one, because that takes the longest to confirm.
@@ -35,9 +35,9 @@ struct History {
   void UpdateSuspect(absl::Time now);  // Call it whenever a finding changes.
 
   // Fails on I/O errors, so that a member can't accidentally forget that it has diverged.
-  static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);
+  static absl::StatusOr<RepairRecord> Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
-  friend bool operator==(const History&, const History&) = default;
+  friend bool operator==(const RepairRecord&, const RepairRecord&) = default;
 };
 
 }  // namespace kv::repair

@@ -144,7 +144,7 @@ void PortSecurity::RequireTls() {
       "TLS required: all members have the peer secret; peers without TLS are refused from now on");
 }
 
-void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine* machine) {
+void PortSecurity::OnMember(Network* network, Replica* replica, const KvStateMachine* machine) {
   if (!config_.HasPeerSecret()) return;
   loop_->Post([this, network, replica, machine] {
     enforcer_.emplace(TlsEnforcer::Parts{.network = network,

@@ -38,7 +38,7 @@ class PortSecurity {
   // Loads credentials from the locked data directory. Call it before the peer port opens.
   absl::Status OnDiskTaken(std::string disk_uuid);
   // Starts the TlsEnforcer if there is a peer secret. Call it once the process runs as a member.
-  void OnMember(Network* network, Replica* replica, const KvMachine* machine);
+  void OnMember(Network* network, Replica* replica, const KvStateMachine* machine);
   void Stop();  // Afterwards, the arguments of OnMember are no longer used.
 
   // These return null if the port does not use TLS. They are thread-safe.

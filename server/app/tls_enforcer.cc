@@ -8,7 +8,7 @@
 
 #include "base/status.h"
 #include "base/url.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "server/replica/forward.h"
 #include "server/replica/replica.h"
 #include "server/replica/serve_on_loop.h"

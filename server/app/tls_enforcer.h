@@ -21,7 +21,7 @@
 
 namespace kv {
 
-class KvMachine;
+class KvStateMachine;
 class Replica;
 
 class TlsEnforcer {
@@ -30,7 +30,7 @@ class TlsEnforcer {
     Network* network = nullptr;
     std::shared_ptr<LoopHandle> loop;  // The loop must be closed before the enforcer is destroyed.
     Replica* replica = nullptr;
-    const KvMachine* machine = nullptr;
+    const KvStateMachine* machine = nullptr;
     std::function<bool()> tls_required;
     std::function<void()> require_tls;
   };

@@ -1,6 +1,6 @@
 # The state machine: it applies the commands of the log and serves reads. It does not use gRPC.
 kv_module(kv
-  SRCS command.cc command_table.cc declared_users.cc encode.cc kv_backend.cc kv_machine.cc kv_store.cc
+  SRCS command.cc command_table.cc declared_users.cc encode.cc kv_backend.cc kv_state_machine.cc kv_store.cc
        lease_commands.cc lease_manager.cc lessor.cc cluster_version.cc maintenance.cc permissions.cc quota_check.cc
        quota_commands.cc range.cc rate_limiter.cc state_directory.cc state_metadata.cc txn.cc unapplied_leases.cc
        users.cc

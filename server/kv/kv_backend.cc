@@ -52,7 +52,7 @@ KvBackend::CheckedState CheckedStateOf(const View& latest) {
 // for it. It still deletes history several times faster than clients create it.
 class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> {
  public:
-  explicit Compactions(const KvMachineOptions& options)
+  explicit Compactions(const KvStateMachineOptions& options)
       : work_(options.work),
         work_after_(options.work_after),
         on_fatal_error_(options.on_background_error),
@@ -181,7 +181,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
-  const decltype(KvMachineOptions::work_after) work_after_;
+  const decltype(KvStateMachineOptions::work_after) work_after_;
   const std::function<void(const absl::Status&)> on_fatal_error_;
   const std::shared_ptr<StateCorruption> corruption_;
   std::atomic<bool> reclaiming_ = false;
@@ -197,7 +197,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
 
-KvBackend::KvBackend(const KvMachineOptions& options, const KvStore& store)
+KvBackend::KvBackend(const KvStateMachineOptions& options, const KvStore& store)
     : options_(options), store_(store), compactions_(std::make_shared<Compactions>(options)) {
   if (!options_.read_only) compactions_->Use(mvcc());
 }
@@ -226,13 +226,13 @@ absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
   return DiskError(DataLoss("a damaged state is not copied: {}", finding.text), finding.type);
 }
 
-absl::StatusOr<KvBackend::Copied> KvBackend::Copy(const std::string& path) {
+absl::StatusOr<KvBackend::SnapshotCopy> KvBackend::Copy(const std::string& path) {
   ASSIGN_OR_RETURN(const View view, Checkpoint(path));
   return AddManifest(view, path);
 }
 
-absl::StatusOr<KvBackend::Copied> KvBackend::AddManifest(const View& view,
-                                                         const std::string& path) {
+absl::StatusOr<KvBackend::SnapshotCopy> KvBackend::AddManifest(const View& view,
+                                                               const std::string& path) {
   ASSIGN_OR_RETURN(const StateMetadata metadata,
                    StateMetadata::Read(view, options_.max_cluster_version));
   absl::StatusOr<Snapshot> snapshot = WriteManifest(
@@ -242,9 +242,9 @@ absl::StatusOr<KvBackend::Copied> KvBackend::AddManifest(const View& view,
   snapshot->on_read_error = [weak = std::weak_ptr(mvcc())](const absl::Status& error) {
     if (const auto original = weak.lock()) original->CheckSourceFiles(error);
   };
-  return Copied{.snapshot = *std::move(snapshot),
-                .head = view.applied_state(),
-                .cluster_version = metadata.cluster_version};
+  return SnapshotCopy{.snapshot = *std::move(snapshot),
+                      .head = view.applied_state(),
+                      .cluster_version = metadata.cluster_version};
 }
 
 absl::StatusOr<etcdserverpb::HashKVResponse> KvBackend::HashKv(
@@ -253,7 +253,7 @@ absl::StatusOr<etcdserverpb::HashKVResponse> KvBackend::HashKv(
   etcdserverpb::HashKVResponse response;
   const View read = view.WithCancel(std::move(should_continue));
   ASSIGN_OR_RETURN(const uint32_t hash,
-                   store_.cluster_version() < kWholeHashVersion ? read.HashKeys() : read.Hash());
+                   store_.cluster_version() < kFullHashVersion ? read.HashKeys() : read.Hash());
   response.set_hash(hash);
   response.set_compact_revision(view.applied_state().compacted);
   response.set_hash_revision(view.revision());

@@ -19,7 +19,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/mutex.h"
-#include "server/kv/kv_machine_options.h"
+#include "server/kv/kv_state_machine_options.h"
 #include "server/kv/kv_store.h"
 #include "storage/mvcc/mvcc.h"
 #include "storage/snapshot/snapshot.h"
@@ -31,7 +31,7 @@ class HashKVResponse;
 namespace kv {
 
 // The cluster version that added STATE_CHECK and made HashKV cover the MVCC history.
-inline constexpr uint32_t kWholeHashVersion = 3;
+inline constexpr uint32_t kFullHashVersion = 3;
 
 class KvBackend {
  public:
@@ -63,12 +63,12 @@ class KvBackend {
   // state is corrupt.
   absl::StatusOr<View> Checkpoint(const std::string& path);
   // Like Checkpoint, but adds the manifest that turns the checkpoint into a snapshot.
-  struct Copied {
+  struct SnapshotCopy {
     Snapshot snapshot;
     AppliedState head;
     uint32_t cluster_version = kInitialClusterVersion;
   };
-  absl::StatusOr<Copied> Copy(const std::string& path);
+  absl::StatusOr<SnapshotCopy> Copy(const std::string& path);
   // Reports an error from reading a checkpoint. On DataLoss, verifies the live files as well.
   void CheckSourceFiles(const absl::Status& error) const { mvcc()->CheckSourceFiles(error); }
 
@@ -95,15 +95,15 @@ class KvBackend {
   Index LastMismatch() const;
 
  private:
-  friend class KvMachine;
+  friend class KvStateMachine;
   // Runs compactions on other threads. Its tasks may outlive the backend.
   class Compactions;
 
   // Both arguments must outlive the backend.
-  KvBackend(const KvMachineOptions& options, const KvStore& store);
+  KvBackend(const KvStateMachineOptions& options, const KvStore& store);
 
   std::shared_ptr<Mvcc> mvcc() const { return store_.mutable_mvcc(); }
-  absl::StatusOr<Copied> AddManifest(const View& view, const std::string& path);
+  absl::StatusOr<SnapshotCopy> AddManifest(const View& view, const std::string& path);
 
   // Called only on the apply loop.
   void CountChanges(size_t changes);  // Compaction is paced by the rate of key changes.
@@ -111,7 +111,7 @@ class KvBackend {
   void KeepCheckedState();                    // Keeps the current state for StateAt.
   void SwitchTo(std::shared_ptr<Mvcc> next);  // Call just before installing a snapshot.
 
-  const KvMachineOptions& options_;
+  const KvStateMachineOptions& options_;
   const KvStore& store_;
   const std::shared_ptr<Compactions> compactions_;
 

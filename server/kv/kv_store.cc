@@ -24,7 +24,7 @@ KvStore::KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
       mvcc_(std::move(map)),
       metadata_(std::move(metadata)) {}
 
-std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvStore::RangeAtOnce(
+std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvStore::RangeFromCache(
     const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const {
   if (!ReadsOneCurrentKey(request)) return std::nullopt;
   const std::optional<Mvcc::Current> current = mvcc()->FindCurrent(request.key());
@@ -71,9 +71,9 @@ std::shared_ptr<const Users> KvStore::users() const {
   return metadata_.users;
 }
 
-std::shared_ptr<const TokenEnds> KvStore::token_ends() const {
+std::shared_ptr<const TokenExpiries> KvStore::token_expiries() const {
   const MutexLock lock(mutex_);
-  return metadata_.token_ends;
+  return metadata_.token_expiries;
 }
 
 Permissions KvStore::PermissionsWithLeases(const Principal& principal) const {
@@ -130,9 +130,9 @@ void KvStore::PublishUsers(std::shared_ptr<const Users> next) {
   metadata_.users = std::move(next);
 }
 
-void KvStore::PublishTokenEnds(std::shared_ptr<const TokenEnds> next) {
+void KvStore::PublishTokenExpiries(std::shared_ptr<const TokenExpiries> next) {
   const MutexLock lock(mutex_);
-  metadata_.token_ends = std::move(next);
+  metadata_.token_expiries = std::move(next);
 }
 
 void KvStore::PublishMetadata(const StateMetadata& next) {

@@ -54,7 +54,7 @@ class KvStore {
                                                     ShouldContinue should_continue = {},
                                                     View::Meter meter = {}) const;
   // Serves a single-key read from memory without blocking, or returns nullopt if that's impossible.
-  std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
+  std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeFromCache(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // Returns the response of Range in pages with about `page_bytes` of key-values each.
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(etcdserverpb::RangeRequest request,
@@ -73,7 +73,7 @@ class KvStore {
   // Returns the users and roles. A change to them becomes visible before any later key change, so a
   // reader that checks permissions after reading never returns data written after a revocation.
   std::shared_ptr<const Users> users() const;
-  std::shared_ptr<const TokenEnds> token_ends() const;
+  std::shared_ptr<const TokenExpiries> token_expiries() const;
   // Returns Permissions that can also check the keys attached to a lease, which reads from disk.
   Permissions PermissionsWithLeases(const Principal& principal) const;
   std::shared_ptr<const Quotas> quotas() const { return mvcc()->quotas(); }  // Null if none is set.
@@ -111,8 +111,8 @@ class KvStore {
   void SetRecorder(Recorder record) { record_ = std::move(record); }
 
  private:
-  friend class KvMachine;  // The only writer.
-  friend class KvBackend;  // Needs mutable_mvcc() to maintain the files.
+  friend class KvStateMachine;  // The only writer.
+  friend class KvBackend;       // Needs mutable_mvcc() to maintain the files.
 
   KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
           std::shared_ptr<StateCorruption> findings);
@@ -125,7 +125,7 @@ class KvStore {
   StateMetadata metadata() const;
   // Users and tokens are published as soon as a command changes them, the rest after Mvcc::Commit.
   void PublishUsers(std::shared_ptr<const Users> next);
-  void PublishTokenEnds(std::shared_ptr<const TokenEnds> next);
+  void PublishTokenExpiries(std::shared_ptr<const TokenExpiries> next);
   void PublishMetadata(const StateMetadata& next);
   // Switches readers to a snapshot's map and metadata in one step, and returns the previous map.
   std::shared_ptr<Mvcc> Replace(std::shared_ptr<Mvcc> map, StateMetadata next);

@@ -81,7 +81,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
   std::optional<Lease> lease = batch.FindLease(request.id());
   const bool continues = command.continues_revoke && version >= kEndedLeaseVersion;
   if (!lease || (continues && !lease->ended())) return ToStatus(api::Error::kLeaseNotFound);
-  uint64_t budget = kLeaseEndBytesMax;
+  uint64_t budget = kLeaseDeletionBytesMax;
   const bool erased = DeleteLease(batch, *lease, version, budget);
   changes.push_back({.kind = erased ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
   if (!erased) return LeaseHasMoreError();
@@ -100,7 +100,7 @@ Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t ver
              Changes& changes) {
   ASSIGN_OR_RETURN(const auto& expiry, BodyOf<kvd::internal::LeaseExpiry>(command));
   if (!IsFromSameTerm(expiry.term(), at)) return {};
-  uint64_t budget = kLeaseEndBytesMax;
+  uint64_t budget = kLeaseDeletionBytesMax;
   for (const auto& expired : expiry.leases()) {
     std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;

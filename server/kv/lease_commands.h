@@ -22,7 +22,7 @@ namespace kv {
 // (more for long keys). This bounds the memory needed to apply the command. A larger lease is
 // deleted over several revisions: the leader proposes LEASE_EXPIRE until all keys are gone, and
 // LEASE_REVOKE fails with LeaseHasMoreError and is retried.
-inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
+inline constexpr uint64_t kLeaseDeletionBytesMax = uint64_t{32} << 20;
 // From this cluster version on, the first of those commands marks the lease as Lease::ended. It can
 // then no longer be renewed, listed, attached to keys or granted again, and any leader will finish
 // deleting it. Earlier versions leave it a TTL of one second, so a new leader may still renew it.

@@ -61,7 +61,7 @@ std::string CheckpointCommand(uint64_t term, const std::vector<Lease>& leases) {
   return EncodeCommand(kvd::internal::LEASE_CHECKPOINT, checkpoints.SerializeAsString());
 }
 
-std::string Encode(const LeaseAnswer& answer) {
+std::string Encode(const LeaseResult& answer) {
   kvd::internal::LeaseCallAnswer message;
   message.set_error(static_cast<uint32_t>(answer.error));
   if (!answer.seconds.empty() && answer.seconds[0]) message.set_seconds(*answer.seconds[0]);
@@ -71,14 +71,14 @@ std::string Encode(const LeaseAnswer& answer) {
   return message.SerializeAsString();
 }
 
-std::optional<LeaseAnswer> Decode(std::string_view bytes, size_t leases_asked) {
+std::optional<LeaseResult> Decode(std::string_view bytes, size_t leases_asked) {
   kvd::internal::LeaseCallAnswer message;
   if (!ParseFromPeer(bytes, message) ||
       std::cmp_greater_equal(message.more_seconds_size(), leases_asked) ||
       message.error() > static_cast<uint32_t>(ReplicaError::kUnknown)) {
     return std::nullopt;
   }
-  LeaseAnswer answer{.error = static_cast<ReplicaError>(message.error())};
+  LeaseResult answer{.error = static_cast<ReplicaError>(message.error())};
   if (answer.error != ReplicaError::kNone) return answer;
   answer.seconds.emplace_back();
   if (message.has_seconds()) answer.seconds.back() = message.seconds();
@@ -323,7 +323,7 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
   ids.insert(ids.begin(), call.id());
   Begin(
       kind, std::move(ids), timeout, /*forwarded=*/true,
-      [caller = std::move(caller)](LeaseAnswer answer) mutable { caller.Answer(Encode(answer)); },
+      [caller = std::move(caller)](LeaseResult answer) mutable { caller.Answer(Encode(answer)); },
       std::move(client));
 }
 
@@ -333,7 +333,7 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
   const size_t pending = ++*pending_requests_;
   ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / pending, 1, ids.size()));
   Done counted = [requests = pending_requests_,
-                  done = std::move(done)](LeaseAnswer answer) mutable {
+                  done = std::move(done)](LeaseResult answer) mutable {
     --*requests;
     std::move(done)(std::move(answer));
   };
@@ -342,7 +342,7 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
       .ids = std::move(ids),
       .deadline = Now() + timeout,
       .forwarded = forwarded,
-      .completion = Completion<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped}),
+      .completion = Completion<LeaseResult>(std::move(counted), {.error = ReplicaError::kStopped}),
       .client = std::move(client)};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
@@ -380,7 +380,7 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
   const std::vector<bool> alive = PredictLiveness(request.ids);
   if (alive.empty()) return RetryLater(std::move(request));
   if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), alive);
-  LeaseAnswer answer;
+  LeaseResult answer;
   for (size_t i = 0; i < alive.size(); ++i) {
     answer.seconds.push_back(alive[i] ? lessor_.SecondsLeft(request.ids[i], Now()) : std::nullopt);
   }
@@ -423,7 +423,7 @@ std::vector<bool> LeaseManager::PredictLiveness(const std::vector<int64_t>& ids)
 }
 
 void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive) {
-  LeaseAnswer answer;
+  LeaseResult answer;
   std::vector<Lease> checkpoints;
   std::map<size_t, Lessor::Renewal> clearing;  // By the position in the answer.
   for (size_t i = 0; i < alive.size(); ++i) {
@@ -489,7 +489,7 @@ void LeaseManager::Forward(Request request) {
 
 // Passes on the leader's answer. Retries if no leader answered, because requests are idempotent.
 void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
-  std::optional<LeaseAnswer> decoded;
+  std::optional<LeaseResult> decoded;
   if (answer.ok()) decoded = Decode(*answer, request.ids.size());
   const bool leader_answered = decoded && decoded->error != ReplicaError::kNoLeader &&
                                decoded->error != ReplicaError::kStopped;

@@ -35,7 +35,7 @@
 namespace kv {
 
 // The result of Renew or TimeLeft.
-struct LeaseAnswer {
+struct LeaseResult {
   ReplicaError error = ReplicaError::kNone;
   // The TTL or time left of the first N requested leases; nullopt if a lease does not exist. N >= 1
   // unless `error` is set. The caller must ask again for the other leases.
@@ -68,7 +68,7 @@ class Replica;
 
 class LeaseManager {
  public:
-  using Done = absl::AnyInvocable<void(LeaseAnswer) &&>;
+  using Done = absl::AnyInvocable<void(LeaseResult) &&>;
 
   // Registers a handler for forwarded lease requests, so it must run before `replica` starts. The
   // references must be valid until Close() returns.
@@ -103,7 +103,7 @@ class LeaseManager {
     std::vector<int64_t> ids;
     absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
     bool forwarded = false;   // Another member sent the request, so it is never forwarded again.
-    Completion<LeaseAnswer> completion;
+    Completion<LeaseResult> completion;
     std::optional<LeaseClient> client;
   };
   // Answers a forwarded Renew or TimeLeft of another member.

@@ -23,11 +23,13 @@ int64_t CeilSeconds(absl::Duration time) {
 }
 
 // The inverse of Stretched: removes the margin for clock drift from `wait`.
-absl::Duration Shrunk(absl::Duration wait) { return wait * kClockAccuracy / (kClockAccuracy + 1); }
+absl::Duration WithoutDriftMargin(absl::Duration wait) {
+  return wait * kClockAccuracy / (kClockAccuracy + 1);
+}
 
 }  // namespace
 
-absl::Duration Stretched(absl::Duration time) { return time + time / kClockAccuracy; }
+absl::Duration WithDriftMargin(absl::Duration time) { return time + time / kClockAccuracy; }
 
 int64_t LeaseTtlMin(absl::Duration election_timeout) {
   return std::max<int64_t>(CeilSeconds(election_timeout * 3 / 2), 1);
@@ -100,7 +102,7 @@ void Lessor::Cleared(const Lease& lease, uint64_t after) {
 std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const {
   const auto at = leases_.find(id);
   if (at == leases_.end() || at->second.taken || at->second.deadline <= now) return std::nullopt;
-  return absl::ToInt64Seconds(Shrunk(at->second.deadline - now));
+  return absl::ToInt64Seconds(WithoutDriftMargin(at->second.deadline - now));
 }
 
 std::vector<int64_t> Lessor::InOrder() const {
@@ -144,8 +146,8 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   while (due.size() < max && !checkpoints_.empty() && checkpoints_.begin()->first <= now) {
     Entry& entry = leases_.at(checkpoints_.begin()->second);
     Lease lease = entry.lease;
-    lease.remaining =
-        CeilSeconds(Shrunk(entry.deadline - now));  // Rounding down would expire it early.
+    lease.remaining = CeilSeconds(
+        WithoutDriftMargin(entry.deadline - now));  // Rounding down would expire it early.
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     COVER("lease.checkpoint");
@@ -160,7 +162,7 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
 
 void Lessor::Set(Entry& entry, absl::Duration left, absl::Duration now) {
   deadlines_.erase({entry.deadline, entry.lease.id});
-  entry.deadline = now + Stretched(left);
+  entry.deadline = now + WithDriftMargin(left);
   deadlines_.emplace(entry.deadline, entry.lease.id);
   ScheduleCheckpoint(entry, now);
 }

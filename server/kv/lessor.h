@@ -27,7 +27,7 @@
 namespace kv {
 
 // Returns `time` plus the 0.5% margin for clock drift.
-absl::Duration Stretched(absl::Duration time);
+absl::Duration WithDriftMargin(absl::Duration time);
 // The smallest TTL that is granted, in seconds: 3/2 election timeouts, as in etcd.
 int64_t LeaseTtlMin(absl::Duration election_timeout);
 

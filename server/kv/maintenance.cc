@@ -154,7 +154,7 @@ Index AcknowledgedIndex(const MaintenanceState& state, MemberId member) {
 std::string RaiseAlarmCommand(int32_t type, MemberId member) {
   return AlarmCommand(etcdserverpb::AlarmRequest::ACTIVATE, type, member);
 }
-std::string EndAlarmCommand(int32_t type, MemberId member) {
+std::string ClearAlarmCommand(int32_t type, MemberId member) {
   return AlarmCommand(etcdserverpb::AlarmRequest::DEACTIVATE, type, member);
 }
 

@@ -34,7 +34,7 @@ Index AcknowledgedIndex(const MaintenanceState& state, MemberId member);
 
 // Return a command that raises or clears an alarm.
 std::string RaiseAlarmCommand(int32_t type, MemberId member);
-std::string EndAlarmCommand(int32_t type, MemberId member);
+std::string ClearAlarmCommand(int32_t type, MemberId member);
 
 // Makes a command that takes the permit, or gives it back.
 std::string RestartLockCommand(RestartLock permit, bool given_back);

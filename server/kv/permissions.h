@@ -46,7 +46,7 @@ class Permissions {
 
   bool unlimited() const { return unlimited_; }
   // Fails unless the principal's credentials are valid.
-  const absl::Status& CheckLogin() const { return login_status_; }
+  const absl::Status& CheckAuthenticated() const { return login_status_; }
   // Also fails if a certificate names an unknown user, which is still enough for health checks.
   absl::Status CheckUser() const;
   absl::Status CheckRoot() const;

@@ -27,10 +27,10 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max
   ASSIGN_OR_RETURN(metadata.lineage, Lineage::Read(view));
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
-  std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
-  if (!token_ends) return CorruptStateError("has no valid list of ended tokens");
+  std::optional<TokenExpiries> token_expiries = DecodeTokenExpiries(tokens_row.value_or(""));
+  if (!token_expiries) return CorruptStateError("has no valid list of ended tokens");
   metadata.users = std::make_shared<Users>(std::move(users));
-  metadata.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
+  metadata.token_expiries = std::make_shared<TokenExpiries>(*std::move(token_expiries));
   return metadata;
 }
 

@@ -33,7 +33,7 @@ struct StateMetadata {
   uint32_t cluster_version = kInitialClusterVersion;
   std::shared_ptr<const MaintenanceState> maintenance;
   std::shared_ptr<const Users> users;
-  std::shared_ptr<const TokenEnds> token_ends;
+  std::shared_ptr<const TokenExpiries> token_expiries;
   Lineage lineage;
 };
 

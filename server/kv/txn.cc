@@ -55,11 +55,11 @@ class CommandWork {
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
-    if (!limits_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
+    if (!limits_ || kept_bytes_ <= kIgnoreValueBytesMax) return absl::OkStatus();
     return ResourceExhausted(
         "the transaction keeps values of more than {} bytes with ignore_value, the limit for one "
         "transaction; nothing was changed; split it into smaller ones",
-        kKeptBytesMax);
+        kIgnoreValueBytesMax);
   }
   absl::Status CompareBytes(uint64_t bytes) {
     compared_bytes_ += bytes;
@@ -517,12 +517,13 @@ Writes WritesOf(const TxnRequest& request) {
 }
 
 template <typename Request>
-absl::StatusOr<Trial> TryWrite(const View& view, const Request& request, const WorkLimits& limits,
-                               std::optional<uint64_t> reply_bytes_max) {
+absl::StatusOr<WritePrecheck> PrecheckWrite(const View& view, const Request& request,
+                                            const WorkLimits& limits,
+                                            std::optional<uint64_t> reply_bytes_max) {
   const ReadSource source(view);
   ReplyEstimate reply(view, reply_bytes_max.value_or(0));
   CommandWork work(limits);
-  Trial trial;
+  WritePrecheck trial;
   if constexpr (std::is_same_v<Request, TxnRequest>) {
     Path path;
     RETURN_IF_ERROR(EvaluateCompares(source, request, work, path));
@@ -545,12 +546,12 @@ absl::StatusOr<Trial> TryWrite(const View& view, const Request& request, const W
   trial.deletion_bytes = work.deletion_bytes();
   return trial;
 }
-template absl::StatusOr<Trial> TryWrite(const View&, const etcdserverpb::PutRequest&,
-                                        const WorkLimits&, std::optional<uint64_t>);
-template absl::StatusOr<Trial> TryWrite(const View&, const DeleteRangeRequest&, const WorkLimits&,
-                                        std::optional<uint64_t>);
-template absl::StatusOr<Trial> TryWrite(const View&, const TxnRequest&, const WorkLimits&,
-                                        std::optional<uint64_t>);
+template absl::StatusOr<WritePrecheck> PrecheckWrite(const View&, const etcdserverpb::PutRequest&,
+                                                     const WorkLimits&, std::optional<uint64_t>);
+template absl::StatusOr<WritePrecheck> PrecheckWrite(const View&, const DeleteRangeRequest&,
+                                                     const WorkLimits&, std::optional<uint64_t>);
+template absl::StatusOr<WritePrecheck> PrecheckWrite(const View&, const TxnRequest&,
+                                                     const WorkLimits&, std::optional<uint64_t>);
 
 bool OrdersValues(const Compare& compare) {
   return compare.target() == Compare::VALUE &&

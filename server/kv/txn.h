@@ -39,7 +39,7 @@ inline constexpr uint32_t kLargeDeletionVersion = 2;
 // The key limit for a large deletion by root (server/api/limits/admission.h).
 inline constexpr int64_t kLargeDeletionKeysMax = 2'000'000;
 // The most bytes of values that one transaction may write again with `ignore_value`.
-inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
+inline constexpr uint64_t kIgnoreValueBytesMax = uint64_t{16} << 20;
 // The most bytes of keys and values that the comparisons of one transaction may read.
 inline constexpr uint64_t kComparedBytesMax = uint64_t{32} << 20;
 // The most rows that the range reads of a writing transaction may scan. Above it, the writes still
@@ -70,7 +70,7 @@ Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, const WorkLim
             bool over_rate, bool wants_reply);
 
 // What a command would do if it were applied to a given view.
-struct Trial {
+struct WritePrecheck {
   Writes writes;         // The writes in the branches that would be taken.
   absl::Status refusal;  // The command's own error, such as a compacted revision.
   int64_t keys = 0;      // This and the next field are what counts against the WorkLimits.
@@ -80,8 +80,9 @@ struct Trial {
 // RESOURCE_EXHAUSTED if it exceeds a limit. If `reply_bytes_max` is set, also checks the response
 // size and kReadRowsMax. May block on disk I/O.
 template <typename Request>
-absl::StatusOr<Trial> TryWrite(const View& view, const Request& request, const WorkLimits& limits,
-                               std::optional<uint64_t> reply_bytes_max);
+absl::StatusOr<WritePrecheck> PrecheckWrite(const View& view, const Request& request,
+                                            const WorkLimits& limits,
+                                            std::optional<uint64_t> reply_bytes_max);
 
 // Whether the comparison applies < or > to values, which requires reading them even if their
 // lengths differ.

@@ -214,7 +214,7 @@ absl::Status ChangeUsers(Users& state, const CommandView& command) {
   }
 }
 
-std::string Encode(const TokenEnds& ends) {
+std::string Encode(const TokenExpiries& ends) {
   std::string out;
   for (const auto& [id, end] : ends) {
     PutU64(out, id.first);
@@ -224,8 +224,8 @@ std::string Encode(const TokenEnds& ends) {
   return out;
 }
 
-std::optional<TokenEnds> DecodeTokenEnds(std::string_view bytes) {
-  TokenEnds ends;
+std::optional<TokenExpiries> DecodeTokenExpiries(std::string_view bytes) {
+  TokenExpiries ends;
   for (ByteReader in(bytes); !in.AtEnd();) {
     const TokenId id{in.U64(), in.U64()};
     ends[id] = static_cast<int64_t>(in.U64());
@@ -234,20 +234,20 @@ std::optional<TokenEnds> DecodeTokenEnds(std::string_view bytes) {
   return ends;
 }
 
-std::string ExtendTokensCommand(const TokenEnds& later, int64_t now) {
+std::string ExtendTokensCommand(const TokenExpiries& later, int64_t now) {
   kvd::internal::TokenExtension body;
   body.set_ends(Encode(later));
   body.set_now(now);
   return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString());
 }
 
-absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command) {
+absl::Status ExtendTokens(TokenExpiries& ends, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::TokenExtension>(command));
-  const std::optional<TokenEnds> later = DecodeTokenEnds(request.ends());
+  const std::optional<TokenExpiries> later = DecodeTokenExpiries(request.ends());
   if (!later) return MalformedCommandError(request.GetTypeName());
   std::erase_if(ends, [&request](const auto& token) { return token.second < request.now(); });
   for (const auto& [id, end] : *later) {
-    if (ends.size() < kTokenEndsMax || ends.contains(id)) ends[id] = std::max(ends[id], end);
+    if (ends.size() < kRecordedTokensMax || ends.contains(id)) ends[id] = std::max(ends[id], end);
   }
   return absl::OkStatus();
 }

@@ -25,13 +25,13 @@ absl::Status ChangeUsers(Users& state, const CommandView& command);
 // A 128-bit hash of a token. Backups contain these ids, so finding a preimage must be infeasible.
 using TokenId = std::pair<uint64_t, uint64_t>;
 // The expiry time of each issued token, in Unix milliseconds.
-using TokenEnds = std::map<TokenId, int64_t>;
-inline constexpr size_t kTokenEndsMax = 100'000;  // Further tokens are not recorded.
+using TokenExpiries = std::map<TokenId, int64_t>;
+inline constexpr size_t kRecordedTokensMax = 100'000;  // Further tokens are not recorded.
 
-std::string Encode(const TokenEnds& ends);
-std::optional<TokenEnds> DecodeTokenEnds(std::string_view bytes);
+std::string Encode(const TokenExpiries& ends);
+std::optional<TokenExpiries> DecodeTokenExpiries(std::string_view bytes);
 // Makes a command that records the expiry times in `later`, and drops tokens expired before `now`.
-std::string ExtendTokensCommand(const TokenEnds& later, int64_t now);
-absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command);
+std::string ExtendTokensCommand(const TokenExpiries& later, int64_t now);
+absl::Status ExtendTokens(TokenExpiries& ends, const CommandView& command);
 
 }  // namespace kv

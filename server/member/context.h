@@ -20,7 +20,7 @@
 #include "base/runtime/task.h"
 #include "base/status.h"
 #include "proto/kvd/v1/admin.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "server/kv/lease_manager.h"
 #include "server/member/cluster/bootstrap.h"
 #include "server/member/cluster/membership_rules.h"

@@ -300,7 +300,7 @@ absl::StatusOr<bool> DataDirectory::StageBackup(const RestoreSettings& restore,
 
 absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                                         const std::optional<PendingRestore>& restore) {
-  if (!restore) return KvMachine::Create(MachineOptions(), at, members);
+  if (!restore) return KvStateMachine::Create(MachineOptions(), at, members);
   ASSIGN_OR_RETURN(const Snapshot snapshot,
                    VerifySnapshot(env_, restore->snapshot, restore->options.checksums));
   // After a forced recovery, the old members are recorded as removed, so that they stop when they
@@ -328,11 +328,11 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                        .sources = {{restore->options.cluster_id, restore->options.revision}}};
   if (restores_automatically_) record.kind = RestoreRecord::Kind::kAutomatic;
   if (identity_.supersedes != 0) record.kind = RestoreRecord::Kind::kForced;
-  return KvMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
-                                       {.revision_bump = restore->options.bump,
-                                        .mark_compacted = restore->options.mark_compacted,
-                                        .ancestors = ancestors.SerializeAsString(),
-                                        .record = record});
+  return KvStateMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
+                                            {.revision_bump = restore->options.bump,
+                                             .mark_compacted = restore->options.mark_compacted,
+                                             .ancestors = ancestors.SerializeAsString(),
+                                             .record = record});
 }
 
 DatabaseOptions DataDirectory::LogOptions() {
@@ -348,7 +348,7 @@ DatabaseOptions DataDirectory::LogOptions() {
               OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogCorruption, this))};
 }
 
-KvMachineOptions DataDirectory::MachineOptions() {
+KvStateMachineOptions DataDirectory::MachineOptions() {
   return {
       .env = env_,
       .data_dir = Path("member"),

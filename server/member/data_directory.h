@@ -32,7 +32,7 @@ namespace kv {
 
 class DataDirectory {
  public:
-  using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // See KvMachineOptions.
+  using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // See KvStateMachineOptions.
   // Posts `repair_record_changed` to the node's loop after each change of repair_record().
   // `storage` must outlive this object.
   DataDirectory(NodeContext& context, const StorageOptions& storage, OnLeases on_leases,
@@ -116,7 +116,7 @@ class DataDirectory {
   absl::Status CreateState(Position at, raft::Members members,
                            const std::optional<PendingRestore>& restore);
   DatabaseOptions LogOptions();
-  KvMachineOptions MachineOptions();
+  KvStateMachineOptions MachineOptions();
   void RetireAs(cluster::State state, std::string message);
   bool RecordEnd(cluster::State state, std::string& message);
   std::string AsidePath() const;  // Where ResetToEmpty moves this member's data.

@@ -14,7 +14,7 @@ namespace kv {
 namespace {
 
 // Returns the entries of a corrupt log if it contains the last applied position, otherwise none.
-raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
+raft::StoredState Salvage(LogStore::Contents log, const KvStateMachine& machine) {
   const Position applied = machine.applied();
   if (!log.Holds(applied)) {
     log.base = applied;
@@ -133,7 +133,7 @@ cluster::LogSummary MemberData::Summary() const {
 }
 
 absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,
-                     const KvMachineOptions& state, MemberData& data,
+                     const KvStateMachineOptions& state, MemberData& data,
                      LogStore::Contents& contents) {
   const std::string path = state.data_dir + "/log";
   ASSIGN_OR_RETURN(std::unique_ptr<Database> database,
@@ -151,12 +151,12 @@ absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& l
 }
 
 MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
-                          const KvMachineOptions& state) {
+                          const KvStateMachineOptions& state) {
   MemberData data;
   LogStore::Contents contents;
   data.log_error = OpenLog(identity, log, state, data, contents);
   if (!data.log_error.ok() && !IsCorruption(data.log_error)) return data;
-  absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(state);
+  absl::StatusOr<std::unique_ptr<KvStateMachine>> machine = KvStateMachine::Open(state);
   if (machine.ok() && data.log_error.ok() && (*machine)->applied().index < contents.base.index) {
     machine =
         DataLoss("the state in {} has lost writes: it is at entry {}, but had reached entry {}",
@@ -166,7 +166,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   const auto base_members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
   if (IsCorruption(data.state_error) && data.log_error.ok() && !state.read_only) {
     COVER("repair.state_cannot_be_opened");
-    machine = KvMachine::OpenPlaceholder(state, contents.base, base_members, data.state_error);
+    machine = KvStateMachine::OpenPlaceholder(state, contents.base, base_members, data.state_error);
     if (!machine.ok()) data.state_error = machine.status();
   }
   if (!machine.ok()) {
@@ -195,9 +195,9 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   return data;
 }
 
-KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
-                               uint32_t max_cluster_version) {
-  KvMachineOptions options;
+KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
+                                    uint32_t max_cluster_version) {
+  KvStateMachineOptions options;
   options.env = env;
   options.data_dir = storage.Path("member");
   options.max_cluster_version = max_cluster_version;

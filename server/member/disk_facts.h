@@ -62,7 +62,7 @@ struct MemberData {
   std::unique_ptr<LogStore> log;
   std::unique_ptr<LogWatermark> watermark;
   raft::StoredState stored;
-  std::unique_ptr<KvMachine> machine;
+  std::unique_ptr<KvStateMachine> machine;
   cluster::Unconfirmed unconfirmed{};  // Empty unless this member is the sole voter.
 
   cluster::LogSummary Summary() const;  // `machine` must be set.
@@ -71,13 +71,14 @@ struct MemberData {
 // Opens the log and its watermark into `data`, and reads the log into `contents`. If only the
 // watermark fails, `data.log` and `contents` are still set. `state` supplies the Env and the path.
 absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,
-                     const KvMachineOptions& state, MemberData& data, LogStore::Contents& contents);
+                     const KvStateMachineOptions& state, MemberData& data,
+                     LogStore::Contents& contents);
 // Opens the log and the state, and checks that they are consistent. If only the state is corrupt,
 // an empty placeholder stands in for it, unless `state` is read-only.
 MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptions& log,
-                          const KvMachineOptions& state);
-KvMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
-                               uint32_t cluster_version);
+                          const KvStateMachineOptions& state);
+KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
+                                    uint32_t cluster_version);
 
 struct DiskFacts {
   absl::Status error;          // If this is set, the other facts are incomplete.

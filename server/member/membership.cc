@@ -64,7 +64,7 @@ void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
 }  // namespace
 
 Membership::Membership(NodeContext& context, const MembershipOptions& options, DataDirectory& disk,
-                       Replica& replica, KvMachine& machine, const cluster::NodeStatus& self)
+                       Replica& replica, KvStateMachine& machine, const cluster::NodeStatus& self)
     : context_(context),
       options_(options),
       disk_(disk),

@@ -25,7 +25,7 @@ class Membership {
  public:
   // `options` must outlive this object.
   Membership(NodeContext& context, const MembershipOptions& options, DataDirectory& disk,
-             Replica& replica, KvMachine& machine, const cluster::NodeStatus& self);
+             Replica& replica, KvStateMachine& machine, const cluster::NodeStatus& self);
 
   // Calls `formed` with OK once clients may be served (server/member/cluster/marker_protocol.h), or
   // with FAILED_PRECONDITION if the bootstrap marker names another cluster. Calls `superseded` with
@@ -62,7 +62,7 @@ class Membership {
   const MembershipOptions& options_;
   DataDirectory& disk_;
   Replica& replica_;
-  KvMachine& machine_;
+  KvStateMachine& machine_;
   MembershipLeader leader_;
   kvd::internal::MemberRequest request_;  // Identifies this process in its requests.
   raft::Members last_members_;            // The member list at the last call of ReuseAddresses.

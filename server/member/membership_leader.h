@@ -32,7 +32,7 @@ class MembershipLeader {
  public:
   // `self` is sent with each Hello. `options` must outlive this object.
   MembershipLeader(NodeContext& context, const MembershipOptions& options, Replica& replica,
-                   KvMachine& machine, cluster::NodeStatus self)
+                   KvStateMachine& machine, cluster::NodeStatus self)
       : context_(context),
         options_(options),
         replica_(replica),
@@ -78,7 +78,7 @@ class MembershipLeader {
   NodeContext& context_;
   const MembershipOptions& options_;
   Replica& replica_;
-  KvMachine& machine_;
+  KvStateMachine& machine_;
   const cluster::NodeStatus self_;
   std::optional<Leadership> leadership_;
   std::function<bool()> is_formed_;

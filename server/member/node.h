@@ -91,7 +91,7 @@ class Node {
 
   // The following accessors are valid once Start has succeeded.
   Replica& replica() { return *replica_; }
-  KvMachine& machine() { return *machine_; }
+  KvStateMachine& machine() { return *machine_; }
   KvStore& store() { return machine_->store(); }
   KvBackend& backend() { return machine_->backend(); }
   LeaseManager& leases() { return *leases_; }
@@ -134,7 +134,7 @@ class Node {
   // The index of the next entry to apply, and when a status report first saw it in the log.
   mutable std::pair<Index, absl::Duration> awaited_;
   Index commit_at_start_ = 0;
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
   // `leases_` and `tasks_` form a reference cycle with `replica_`. So ~Node closes both,
   // destroys the replica, and only then destroys them.
   std::unique_ptr<LeaseManager> leases_;

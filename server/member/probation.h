@@ -22,7 +22,7 @@ namespace kv {
 class Probation {
  public:
   // Ignores calls from `ignored_cluster`, which --force-new-cluster has abandoned.
-  Probation(NodeContext& context, DataDirectory& disk, const KvMachine& machine,
+  Probation(NodeContext& context, DataDirectory& disk, const KvStateMachine& machine,
             uint64_t ignored_cluster)
       : context_(context), disk_(disk), machine_(machine), ignored_cluster_(ignored_cluster) {}
 
@@ -38,7 +38,7 @@ class Probation {
 
   NodeContext& context_;
   DataDirectory& disk_;
-  const KvMachine& machine_;
+  const KvStateMachine& machine_;
   const uint64_t ignored_cluster_;
   absl::Duration started_;
   int open_checks_ = 0;  // Status requests to callers that are still in flight.

@@ -27,7 +27,7 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
       data.stored.entries, std::back_inserter(rest),
       [&data](const EntryPtr& entry) { return entry->index > data.stored.applied; });
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context.env, disk.storage().data_dir));
-  ASSIGN_OR_RETURN(const KvBackend::Copied copied, data.machine->CopyWith(rest, path));
+  ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context.env, path).status());
   RestoreOptions restore{.cluster_id = facts.self.cluster_id(),
                          .revision = copied.head.revision,

@@ -19,7 +19,7 @@ constexpr absl::Duration kHaltedSurveyInterval = absl::Seconds(1);
 
 }  // namespace
 
-void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
+void SelfRepair::Watch(Replica& replica, KvStateMachine& machine, LogStore& log) {
   replica_ = &replica;
   machine_ = &machine;
   log_ = &log;
@@ -110,7 +110,7 @@ void SelfRepair::RecheckFiles() {
   rechecks_->Post([this, done, checks_log, finding = disk_.state_corruption().finding()]() mutable {
     bool state_intact = false;
     if (finding.kind == StateCorruption::Kind::kLost) {
-      const auto opened = KvMachine::Open(
+      const auto opened = KvStateMachine::Open(
           ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
       state_intact = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
     } else if (finding.kind != StateCorruption::Kind::kNone) {

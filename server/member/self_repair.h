@@ -35,7 +35,7 @@ class SelfRepair {
       : context_(context), options_(options), disk_(disk), read_self_(std::move(read_self)) {}
 
   // Starts checking the files of a running member. The arguments must stay valid until Close.
-  void Watch(Replica& replica, KvMachine& machine, LogStore& log);
+  void Watch(Replica& replica, KvStateMachine& machine, LogStore& log);
   void OnChange();  // Call it when DataDirectory::repair_record() has changed.
   void Close();
 
@@ -56,7 +56,7 @@ class SelfRepair {
   DataDirectory& disk_;
   const ReadSelf read_self_;
   Replica* replica_ = nullptr;  // The three pointers are null until Watch is called.
-  KvMachine* machine_ = nullptr;
+  KvStateMachine* machine_ = nullptr;
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
   std::unique_ptr<Loop> rechecks_;  // Rereads suspect files. Created on first use.

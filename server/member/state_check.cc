@@ -266,7 +266,7 @@ void StateCheck::Propose(bool mismatch, Replica::ProposalDone done) {
     std::move(done)(result);
   };
   replica_.Propose(
-      EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kWholeHashVersion),
+      EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kFullHashVersion),
       kProposalTimeout, OnLoop(context_.handle, std::move(then)), Replica::Route::kThisLeader);
 }
 

@@ -53,7 +53,7 @@ bool IsOutvoted(MemberId member, const raft::Members& members,
 
 class StateCheck {
  public:
-  StateCheck(NodeContext& context, Replica& replica, KvMachine& machine)
+  StateCheck(NodeContext& context, Replica& replica, KvStateMachine& machine)
       : context_(context), replica_(replica), machine_(machine) {}
   // Checks every `interval`, and repeats a check that has found a mismatch after `retry_pause`.
   void Start(absl::Duration interval, absl::Duration retry_pause);
@@ -84,7 +84,7 @@ class StateCheck {
 
   NodeContext& context_;
   Replica& replica_;
-  KvMachine& machine_;
+  KvStateMachine& machine_;
   absl::Duration interval_;
   absl::Duration retry_pause_;
   const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Value checks stop once it dies.

@@ -1,4 +1,4 @@
-// The replicated state machine, to which a Replica applies the log. KvMachine implements it.
+// The replicated state machine, to which a Replica applies the log. KvStateMachine implements it.
 //
 // It must be deterministic: no clock, no randomness, no iteration order that differs between
 // members. Functions are called on the apply loop unless stated otherwise.

@@ -49,7 +49,7 @@ struct AppliedState {
   Revision revision = 1;    // The revision of the last command that changed a key.
   Revision compacted = -1;  // Reads below this revision fail. It is -1 before any compaction.
   int64_t keys = 0;         // Number of live keys at `revision`.
-  uint64_t digest = 0;      // Checksum chain over all applied entries, computed by KvMachine.
+  uint64_t digest = 0;      // Checksum chain over all applied entries, computed by KvStateMachine.
   int64_t time_ms = 0;      // Command.time_ms of the last command, or 0 if it is unknown.
 
   friend bool operator==(const AppliedState&, const AppliedState&) = default;

@@ -16,7 +16,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "tests/support/temporary_directory.h"
 
 namespace kv {
@@ -38,15 +38,15 @@ class Bench {
  public:
   Bench(uint64_t keys, size_t run, size_t value_bytes, size_t cache_bytes)
       : keys_(keys), run_(run), value_bytes_(value_bytes) {
-    KvMachineOptions options;
+    KvStateMachineOptions options;
     options.env = rocksdb::Env::Default();
     options.data_dir = directory_.path();
     options.record_cache_bytes = cache_bytes;
     options.work = [this](absl::AnyInvocable<void()&&> task) { work_.push_back(std::move(task)); };
     raft::Members members;
     members.voters = {1};
-    if (!KvMachine::Create(options, {.index = 1, .term = 1}, members).ok()) std::abort();
-    auto machine = KvMachine::Open(options);
+    if (!KvStateMachine::Create(options, {.index = 1, .term = 1}, members).ok()) std::abort();
+    auto machine = KvStateMachine::Open(options);
     if (!machine.ok()) std::abort();
     machine_ = *std::move(machine);
   }
@@ -179,7 +179,7 @@ class Bench {
   const size_t value_bytes_;
   test::TemporaryDirectory directory_;
   std::vector<absl::AnyInvocable<void() &&>> work_;
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
   std::thread flusher_;
   size_t log_bytes_ = 0;
   Index index_ = 1;

@@ -96,7 +96,7 @@ class FuzzedMember final : private ProcessHooks {
         [&applied](const ProposalResult& result) { applied.set_value(result.error); });
     KV_CHECK(applied.get_future().get() == ReplicaError::kNone, "a command was not applied");
   }
-  KvMachine& machine() { return node_.machine(); }
+  KvStateMachine& machine() { return node_.machine(); }
 
  private:
   void Log(LineLevel, std::string_view) override {}
@@ -191,7 +191,7 @@ void Peers(std::string_view input) {
   each(cluster::DecodeHello, cluster::DecodeHelloResponse, cluster::DecodeRecordRequest,
        cluster::DecodeVerdict, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
        DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeUsers,
-       DecodeTokenEnds);
+       DecodeTokenExpiries);
 }
 
 // A backup file; and the manifest and files of one, because a fuzzer cannot guess checksums.

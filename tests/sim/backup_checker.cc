@@ -332,7 +332,7 @@ void BackupChecker::Restore(backup::Planner planner, const backup::Target& targe
 // entry by entry, and never a snapshot.
 void BackupChecker::CompareWithLog() {
   ScratchDisk scratch;
-  KvMachineOptions options;
+  KvStateMachineOptions options;
   options.env = scratch.disk.env();
   options.data_dir = "/reference";
   options.max_cluster_version = cluster_.options().max_cluster_version;
@@ -342,8 +342,8 @@ void BackupChecker::CompareWithLog() {
   options.open_database = scratch.disk.opener();
   KV_CHECK(CreateDirectory(options.env, options.data_dir).ok());
   const Position first = cluster::kBootstrapPosition;
-  KV_CHECK(KvMachine::Create(options, first, log_.Configurations().front().members).ok());
-  const std::unique_ptr<KvMachine> machine = OrFailRun(KvMachine::Open(options));
+  KV_CHECK(KvStateMachine::Create(options, first, log_.Configurations().front().members).ok());
+  const std::unique_ptr<KvStateMachine> machine = OrFailRun(KvStateMachine::Open(options));
   const std::vector<CommittedCommand> commands = log_.Log();
   auto command = commands.begin();
   Model model;

@@ -14,7 +14,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "server/api/services/service_set.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "server/member/cluster/identity.h"
 #include "server/replica/forward.h"
 #include "server/replica/peers/peer_network.h"
@@ -296,7 +296,7 @@ void Cluster::Start(Host& host) {
         if (options_.recoveries) return Serve(started);
         FailRun(fmt::format("two clusters serve: {:x} and {:x}", cluster_id_, cluster_id));
       }
-      const KvMachine& machine = process->node->machine();
+      const KvStateMachine& machine = process->node->machine();
       // A placeholder knows no members.
       if (machine.store().IsTrusted() && !std::exchange(bootstrapped_, true))
         invariants_.Bootstrapped(machine.applied(), machine.members());
@@ -674,11 +674,11 @@ void Cluster::MakeMember(Host& host) {
     begin.reset = cluster::kBootstrapPosition;
     must(log.Commit({&begin, 1}));
   }
-  KvMachineOptions machine;
+  KvStateMachineOptions machine;
   machine.env = env;
   machine.data_dir = kDataDir + "/member";
   machine.open_database = host.disk->opener();
-  must(KvMachine::Create(machine, cluster::kBootstrapPosition, members));
+  must(KvStateMachine::Create(machine, cluster::kBootstrapPosition, members));
   must(cluster::WriteIdentity(env, kDataDir + "/identity",
                               {.state = cluster::State::kMember,
                                .node_uuid = host.uuid,

@@ -112,7 +112,7 @@ struct Host {
   bool up() const { return process != nullptr; }
   bool serving() const { return process != nullptr && process->serving(); }
   Replica& replica() const { return process->node->replica(); }
-  KvMachine& machine() const { return process->node->machine(); }
+  KvStateMachine& machine() const { return process->node->machine(); }
   KvStore& store() const { return process->node->store(); }
   KvBackend& backend() const { return process->node->backend(); }
   MemberPort& port() const { return *process->port; }

@@ -249,7 +249,8 @@ bool InvariantChecker::IsDurable(const raft::Members& members, const Entry& entr
   });
 }
 
-void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now) {
+void InvariantChecker::AfterApply(Life& life, MemberId id, const KvStateMachine& machine,
+                                  Time now) {
   const AppliedState head = machine.store().applied_state();
   const Index applied = head.applied.index;
   if (applied == life.applied) return;

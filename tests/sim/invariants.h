@@ -16,7 +16,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "server/member/cluster/identity.h"
 #include "server/raft/core.h"
 #include "storage/mvcc/mvcc.h"
@@ -65,7 +65,7 @@ class InvariantChecker {
     bootstrap_record_ = members;
   }
   void AfterRaft(Life& life, const raft::Core& core, Time now);
-  void AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now);
+  void AfterApply(Life& life, MemberId id, const KvStateMachine& machine, Time now);
   // Call before the envelope is sent.
   void Sent(const raft::Envelope& envelope);
 

@@ -50,7 +50,7 @@ struct SeenEvent {
 
 class UserWatch final : public WatchSink {
  public:
-  UserWatch(std::string user, const KvMachine* machine, std::vector<SeenEvent>* seen)
+  UserWatch(std::string user, const KvStateMachine* machine, std::vector<SeenEvent>* seen)
       : user_(std::move(user)), machine_(machine), seen_(seen) {}
   void OnEvents(const WatchEvents& events) override {
     for (const SharedEvent* event : events.events) {
@@ -59,7 +59,7 @@ class UserWatch final : public WatchSink {
   }
   bool full() const override { return false; }
   void Created(int64_t, Revision) override {}
-  void Refused(WatchRefusal, Revision) override {}
+  void Refused(WatchRejection, Revision) override {}
   void Canceled(int64_t, Revision) override {}
   void Compacted(int64_t, Revision) override {}
   void Failed(int64_t, const absl::Status&) override {}
@@ -68,7 +68,7 @@ class UserWatch final : public WatchSink {
 
  private:
   const std::string user_;
-  const KvMachine* const machine_;
+  const KvStateMachine* const machine_;
   std::vector<SeenEvent>* const seen_;
 };
 
@@ -93,7 +93,7 @@ class UsersRun {
     const uint64_t choice = Below(400);
     if (choice == 0) return cluster_.LosePower(host);
     if (choice < 12) {
-      const auto command = choice < 3 ? RaiseAlarmCommand : EndAlarmCommand;
+      const auto command = choice < 3 ? RaiseAlarmCommand : ClearAlarmCommand;
       return Propose(host, command(etcdserverpb::NOSPACE, 1), {});
     }
     if (choice < 160) {

@@ -290,7 +290,7 @@ def test_paths_in_comments_exist():
 # Code that serves clients reads through KvStore and changes the state only by proposing a command. It must not get
 # hold of the state machine, which can apply entries and install snapshots.
 READ_ONLY_FOLDERS = ("server/api/", "server/kv/watch/", "server/ops/monitor/")
-MACHINE_HEADER = "server/kv/kv_machine.h"
+MACHINE_HEADER = "server/kv/kv_state_machine.h"
 MACHINE_CLASS = re.compile(r"\b(KvMachine|StateMachine)\b")
 
 
@@ -312,13 +312,13 @@ def reaching_the_machine(files):
 
 def test_the_read_only_rule_finds_each_way_to_the_state_machine():
     bad = {
-        "server/api/direct.cc": '#include "server/kv/kv_machine.h"',
+        "server/api/direct.cc": '#include "server/kv/kv_state_machine.h"',
         "server/kv/watch/indirect.cc": '#include "server/kv/helper.h"',
         "server/ops/monitor/declared.h": "class KvMachine;",
         "server/api/by_interface.h": "StateMachine* machine = nullptr;",
     }
     good = {
-        "server/kv/helper.h": '#include "server/kv/kv_machine.h"',
+        "server/kv/helper.h": '#include "server/kv/kv_state_machine.h"',
         "server/api/reader.cc": '#include "server/kv/kv_store.h"  // KvMachine writes to it.',
     }
     assert reaching_the_machine(bad | good) == list(bad)

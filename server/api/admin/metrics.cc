@@ -208,8 +208,9 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_debugging_mvcc_slow_watcher_total",
                 "Watches that lag behind or whose client does not read.", g.watch.slow);
   page.AddGauge("etcd_debugging_mvcc_pending_events_total",
-                "Events not yet processed by the watch hub.", g.watch.unheard);
-  page.AddCounter("etcd_debugging_mvcc_events_total", "Events sent to watchers.", g.watch.told);
+                "Events not yet processed by the watch hub.", g.watch.pending_events);
+  page.AddCounter("etcd_debugging_mvcc_events_total", "Events sent to watchers.",
+                  g.watch.events_sent);
   page.AddGauge("kvd_raft_term", "The current term.", core.term);
   page.AddGauge("kvd_raft_last_index", "Index of the last entry in the log.", g.replica.last.index);
   page.AddGauge("kvd_raft_durable_index", "Index of the last entry synced to this member's disk.",

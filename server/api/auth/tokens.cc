@@ -118,12 +118,12 @@ std::string TokenProvider::IssueOwn(const Principal& principal, absl::Time now) 
   std::string token = absl::WebSafeBase64Escape(signature + body);
   const TokenId id = IdOf(token);
   const MutexLock lock(mutex_);
-  if (unreplicated_.size() < kTokenEndsMax) unreplicated_.try_emplace(id, end);
+  if (unreplicated_.size() < kRecordedTokensMax) unreplicated_.try_emplace(id, end);
   return token;
 }
 
 bool TokenProvider::NeedsRecord(const std::string& token) const {
-  return parts_.jwt == nullptr && !parts_.store->token_ends()->contains(IdOf(token));
+  return parts_.jwt == nullptr && !parts_.store->token_expiries()->contains(IdOf(token));
 }
 
 absl::StatusOr<std::string> TokenProvider::Issue(const Principal& principal, absl::Time now) {
@@ -182,17 +182,18 @@ std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const st
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr) return std::nullopt;
   const TokenId id = IdOf(token);
-  const auto end_in = [&id](const TokenEnds& ends) {
+  const auto end_in = [&id](const TokenExpiries& ends) {
     const auto found = ends.find(id);
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
   absl::Time end;
-  {  // Read `unreplicated_` first, or a token that moves to token_ends() meanwhile could be missed.
+  {  // Read `unreplicated_` first, or a token that moves to token_expiries() meanwhile could be
+     // missed.
     const MutexLock lock(mutex_);
     end = end_in(unreplicated_);
   }
   return VerifiedToken{std::move(parts->principal),
-                       std::max(end, end_in(*parts_.store->token_ends())), id};
+                       std::max(end, end_in(*parts_.store->token_expiries())), id};
 }
 
 // Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
@@ -244,7 +245,7 @@ std::string TokenProvider::UserOf(const std::string& token) {
 }
 
 std::optional<std::string> TokenProvider::RecordCommand(absl::Time now) {
-  const std::shared_ptr<const TokenEnds> replicated = parts_.store->token_ends();
+  const std::shared_ptr<const TokenExpiries> replicated = parts_.store->token_expiries();
   const int64_t milliseconds = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);
   std::erase_if(unreplicated_, [&](const auto& token) {

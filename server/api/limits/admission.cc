@@ -174,8 +174,8 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   if (MayReturnTooMuch(assumed, request_bytes_max, reply_bytes_max)) reply_limit = reply_bytes_max;
 
   const absl::Duration began = clock.Uptime();
-  ASSIGN_OR_RETURN(const Trial trial,
-                   TryWrite(view, request, may_be_large ? large : usual, reply_limit));
+  ASSIGN_OR_RETURN(const WritePrecheck trial,
+                   PrecheckWrite(view, request, may_be_large ? large : usual, reply_limit));
   Cost measured{.view = &view};
   AddCost(store, request, measured);
   const auto time =

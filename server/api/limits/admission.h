@@ -1,7 +1,7 @@
 // Admission control for writes: decides whether a client's write may be proposed to Raft, with
 // which work limits, and at what Throttle cost.
 //
-// Most writes are admitted from the request alone. The rest get a dry run (TryWrite) against a
+// Most writes are admitted from the request alone. The rest get a dry run (PrecheckWrite) against a
 // linearizable view. Keys can change after that, so the state machine enforces the limits again.
 // Quota rate limits are enforced in between, by the RateLimiter (server/kv/rate_limiter.h).
 //

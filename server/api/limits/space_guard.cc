@@ -247,14 +247,14 @@ void SpaceGuard::UpdateAlarm() {
   }
   if (raised && QuotaBytes() == kUnlimited && parts_.replica->leader() != 0) {
     spdlog::info("clearing this member's NOSPACE alarm, because --quota-backend-bytes is not set");
-    return Propose(EndAlarmCommand(etcdserverpb::NOSPACE, self));
+    return Propose(ClearAlarmCommand(etcdserverpb::NOSPACE, self));
   }
   ClearDiskAlarms();
   if (state->alarms().empty() || !parts_.replica->leading()) return;
   const raft::Members members = store.members();
   for (const RaisedAlarm& alarm : state->alarms()) {
     const MemberId member = alarm.member_id();
-    if (members.IsRemoved(member)) return Propose(EndAlarmCommand(alarm.type(), member));
+    if (members.IsRemoved(member)) return Propose(ClearAlarmCommand(alarm.type(), member));
   }
 }
 
@@ -284,7 +284,7 @@ void SpaceGuard::ClearDiskAlarms() {
     if (alarm.type() != etcdserverpb::NOSPACE || !members.IsMember(alarm.member_id())) continue;
     spdlog::info("clearing the NOSPACE alarm of member {:x}, because the data is within the quota",
                  alarm.member_id());
-    parts_.replica->Propose(EndAlarmCommand(alarm.type(), alarm.member_id()), kProposalTimeout,
+    parts_.replica->Propose(ClearAlarmCommand(alarm.type(), alarm.member_id()), kProposalTimeout,
                             [retry = may_have_disk_alarms_](const ProposalResult& result) {
                               if (result.error != ReplicaError::kNone) *retry = true;
                             });

@@ -74,9 +74,9 @@ struct WatchStream {
 
   WatchHub::StreamId id = 0;
   std::shared_ptr<WatchSink> sink;
-  absl::Duration report_every;
+  absl::Duration progress_interval;
   std::optional<Principal> principal;
-  bool reports = false;  // Whether the timer for progress notifications runs.
+  bool progress_notify = false;  // Whether the timer for progress notifications runs.
   int64_t next_id = 0;
   // The newest revision in a response header. Only a response with events may have an older one.
   Revision header_revision = 0;
@@ -108,17 +108,18 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
       bytes = count = 0;
     }
     bytes_ += bytes;
-    unheard += count;
+    pending_events += count;
     handle.Post([self = shared_from_this(), applied = std::move(applied), bytes, count]() mutable {
       self->bytes_ -= bytes;
-      self->unheard -= count;
+      self->pending_events -= count;
       self->hub_->loop_->AssertCurrent();
       self->hub_->OnApplied(std::move(applied));
     });
   }
 
   std::atomic<bool> wanted = false;
-  std::atomic<size_t> unheard = 0;  // The number of events that the hub has not processed yet.
+  std::atomic<size_t> pending_events =
+      0;  // The number of events that the hub has not processed yet.
   LoopHandle handle;
 
  private:
@@ -153,8 +154,8 @@ WatchHub::Counts WatchHub::counts() const {
   return {.streams = streams_open_,
           .watchers = watchers_open_,
           .slow = watchers_slow_,
-          .unheard = inbox_->unheard,
-          .told = events_sent_};
+          .pending_events = inbox_->pending_events,
+          .events_sent = events_sent_};
 }
 
 void WatchHub::FindLagging(size_t most,
@@ -183,20 +184,20 @@ void WatchHub::FindLagging(size_t most,
 
 // ---- Streams and their requests ----
 
-WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
+WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration progress_interval,
                                   std::optional<Principal> principal) {
   const StreamId id = ++last_stream_;
-  Post(
-      [this, id, sink = std::move(sink), report_every, principal = std::move(principal)]() mutable {
-        loop_->AssertCurrent();
-        auto stream = std::make_unique<WatchStream>();
-        stream->id = id;
-        stream->sink = std::move(sink);
-        stream->report_every = report_every;
-        stream->principal = std::move(principal);
-        streams_.emplace(id, std::move(stream));
-        streams_open_ = streams_.size();
-      });
+  Post([this, id, sink = std::move(sink), progress_interval,
+        principal = std::move(principal)]() mutable {
+    loop_->AssertCurrent();
+    auto stream = std::make_unique<WatchStream>();
+    stream->id = id;
+    stream->sink = std::move(sink);
+    stream->progress_interval = progress_interval;
+    stream->principal = std::move(principal);
+    streams_.emplace(id, std::move(stream));
+    streams_open_ = streams_.size();
+  });
   return id;
 }
 
@@ -219,21 +220,22 @@ void WatchHub::CreateWatcher(StreamId stream, WatchSpec spec) {
   });
 }
 
-std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
-                                                const WatchSpec& spec) const {
-  if (spec.start < 0) return WatchRefusal::kCompacted;
-  if (spec.token_ended) return WatchRefusal::kInvalidToken;
+std::optional<WatchRejection> WatchHub::CheckSpec(const WatchStream& stream,
+                                                  const WatchSpec& spec) const {
+  if (spec.start < 0) return WatchRejection::kCompacted;
+  if (spec.token_expired) return WatchRejection::kInvalidToken;
   if (stream.principal) {
     const Permissions permissions(users_, *stream.principal);
-    if (!permissions.CheckLogin().ok()) {
-      return stream.principal->anonymous() ? WatchRefusal::kNoLogin : WatchRefusal::kInvalidToken;
+    if (!permissions.CheckAuthenticated().ok()) {
+      return stream.principal->anonymous() ? WatchRejection::kUnauthenticated
+                                           : WatchRejection::kInvalidToken;
     }
-    if (!permissions.CheckRead(spec.range).ok()) return WatchRefusal::kPermissionDenied;
+    if (!permissions.CheckRead(spec.range).ok()) return WatchRejection::kPermissionDenied;
   }
-  if (spec.range.empty()) return WatchRefusal::kEmptyRange;
-  if (spec.id != 0 && stream.watchers.contains(spec.id)) return WatchRefusal::kDuplicateId;
+  if (spec.range.empty()) return WatchRejection::kEmptyRange;
+  if (spec.id != 0 && stream.watchers.contains(spec.id)) return WatchRejection::kDuplicateId;
   if (watcher_bytes_ + CostOf(spec.range) > options_.watcher_bytes_max) {
-    return WatchRefusal::kTooMany;
+    return WatchRejection::kTooMany;
   }
   return std::nullopt;
 }
@@ -279,7 +281,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
     SkipTo(state.revision);
     applied_ = std::max(applied_, revision_);
   }
-  if (const std::optional<WatchRefusal> refusal = CheckSpec(stream, spec)) {
+  if (const std::optional<WatchRejection> refusal = CheckSpec(stream, spec)) {
     if (watchers_open_ == 0) SetWantsEvents(false);
     stream.sink->Refused(*refusal, stream.HeaderRevision(state.revision));
     stream.sink->Handled();
@@ -299,7 +301,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   watcher.puts = spec.puts;
   watcher.deletions = spec.deletions;
   watcher.fragments = spec.fragments;
-  watcher.reports = watcher.report_due = spec.reports;
+  watcher.progress_notify = watcher.progress_due = spec.progress_notify;
   watcher.id = spec.id;
   if (watcher.id == 0) {
     while (stream.watchers.contains(stream.next_id)) ++stream.next_id;
@@ -320,9 +322,9 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   } else {
     ScheduleSync();
   }
-  if (spec.reports && !stream.reports) {
-    stream.reports = true;
-    ScheduleProgress(stream.id, stream.report_every);
+  if (spec.progress_notify && !stream.progress_notify) {
+    stream.progress_notify = true;
+    ScheduleProgress(stream.id, stream.progress_interval);
   }
   stream.sink->Handled();
 }
@@ -343,7 +345,7 @@ bool WatchHub::IsCurrent(const Watcher& watcher) const {
   return watcher.state == Watcher::State::kSynced && (watcher.begun || watcher.next <= revision_);
 }
 
-void WatchHub::AskProgress(StreamId stream) {
+void WatchHub::RequestProgress(StreamId stream) {
   PostFor(stream, [this](WatchStream& found) {
     loop_->AssertCurrent();
     bool current =
@@ -368,12 +370,12 @@ void WatchHub::ScheduleProgress(StreamId id, absl::Duration every) {
 
 void WatchHub::NotifyProgress(WatchStream& stream) {
   for (const auto& [id, watcher] : stream.watchers) {
-    if (!watcher->reports) continue;
-    if (watcher->report_due && IsCurrent(*watcher) && revision_ >= stream.header_revision &&
+    if (!watcher->progress_notify) continue;
+    if (watcher->progress_due && IsCurrent(*watcher) && revision_ >= stream.header_revision &&
         !stream.sink->full()) {
       stream.sink->Progress(id, stream.HeaderRevision(revision_));
     }
-    watcher->report_due = true;
+    watcher->progress_due = true;
   }
 }
 
@@ -725,7 +727,7 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
     const bool is_last = i + 1 == events.size();
     if (!is_last && bytes < options_.page_bytes) continue;
     if (!is_last && events[i + 1]->revision() == events[i]->revision()) continue;
-    watcher.report_due = false;
+    watcher.progress_due = false;
     const Revision revision = is_last ? through : events[i]->revision();
     watcher.stream->header_revision = std::max(watcher.stream->header_revision, revision);
     watcher.stream->sink->OnEvents({.id = watcher.id,

@@ -48,17 +48,17 @@ struct WatchSpec {
   bool puts = true;
   bool deletions = true;
   bool fragments = false;
-  bool reports = false;
-  bool token_ended = false;              // The stream's token has expired, so reject the watcher.
+  bool progress_notify = false;
+  bool token_expired = false;            // The stream's token has expired, so reject the watcher.
   std::shared_ptr<void> hold = nullptr;  // Freed with the watcher, e.g. its memory charge.
 };
 
-enum class WatchRefusal : uint8_t {
+enum class WatchRejection : uint8_t {
   kCompacted,
   kEmptyRange,
   kDuplicateId,
   kTooMany,
-  kNoLogin,
+  kUnauthenticated,
   kInvalidToken,
   kPermissionDenied
 };
@@ -93,7 +93,7 @@ class WatchSink {
   // Whether there is memory for events of this size. If not, the hub asks again a little later.
   virtual bool HasRoom(size_t /*bytes*/) const { return true; }
   virtual void Created(int64_t id, Revision revision) = 0;
-  virtual void Refused(WatchRefusal refusal, Revision revision) = 0;
+  virtual void Refused(WatchRejection refusal, Revision revision) = 0;
   virtual void Canceled(int64_t id, Revision revision) = 0;
   virtual void Compacted(int64_t id, Revision compacted) = 0;
   virtual void Failed(int64_t id, const absl::Status& status) = 0;
@@ -124,13 +124,13 @@ class WatchHub {
   ~WatchHub();
 
   // Opens a stream. Idle watchers that asked for progress notifications get one every
-  // `report_every`. If `principal` is set, a watcher needs read permission for its keys, and fails
-  // when that permission is revoked.
-  StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
+  // `progress_interval`. If `principal` is set, a watcher needs read permission for its keys, and
+  // fails when that permission is revoked.
+  StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration progress_interval,
                 std::optional<Principal> principal = std::nullopt);
   void CreateWatcher(StreamId stream, WatchSpec spec);
   void Cancel(StreamId stream, int64_t id);
-  void AskProgress(StreamId stream);
+  void RequestProgress(StreamId stream);
   void Resume(StreamId stream);  // The sink accepts events again.
   // Removes the stream and its watchers. The sink may still get a few calls.
   void Close(StreamId stream);
@@ -144,9 +144,9 @@ class WatchHub {
   struct Counts {
     size_t streams = 0;
     size_t watchers = 0;
-    size_t slow = 0;     // Watchers that are not synced.
-    size_t unheard = 0;  // Applied events that the hub has not processed yet.
-    uint64_t told = 0;   // Events sent, counted once per watcher.
+    size_t slow = 0;            // Watchers that are not synced.
+    size_t pending_events = 0;  // Applied events that the hub has not processed yet.
+    uint64_t events_sent = 0;   // Events sent, counted once per watcher.
   };
   Counts counts() const;
   // Passes the `most` slowest watchers to `done`, on the hub's loop. After Stop, drops `done`.
@@ -175,8 +175,8 @@ class WatchHub {
   void PostFor(StreamId id, auto task);  // Drops `task` if the stream is closed by then.
   WatchStream* Find(StreamId id) KV_HUB_LOOP;
   void OnCreateWatcher(WatchStream& stream, WatchSpec spec) KV_HUB_LOOP;
-  std::optional<WatchRefusal> CheckSpec(const WatchStream& stream,
-                                        const WatchSpec& spec) const KV_HUB_LOOP;
+  std::optional<WatchRejection> CheckSpec(const WatchStream& stream,
+                                          const WatchSpec& spec) const KV_HUB_LOOP;
   void CancelUnauthorized() KV_HUB_LOOP;
   void ScheduleProgress(StreamId id, absl::Duration every) KV_HUB_LOOP;
   void NotifyProgress(WatchStream& stream) KV_HUB_LOOP;

@@ -36,9 +36,9 @@ struct Watcher {
   bool puts : 1 = true;
   bool deletions : 1 = true;
   bool fragments : 1 = false;
-  bool reports : 1 = false;     // Whether the watcher gets progress notifications.
-  bool report_due : 1 = false;  // Nothing was sent since the last notification.
-  bool alone : 1 = false;       // A shared page failed, so read its next page separately.
+  bool progress_notify : 1 = false;  // Whether the watcher gets progress notifications.
+  bool progress_due : 1 = false;     // Nothing was sent since the last notification.
+  bool alone : 1 = false;            // A shared page failed, so read its next page separately.
 
   bool Covers(std::string_view key) const {
     return one_key ? key == range.first : range.Contains(key);

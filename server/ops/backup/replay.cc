@@ -124,7 +124,7 @@ absl::Status Replay::OpenBase() {
   const Snapshot snapshot{.path = options_.directory + "/base",
                           .manifest = plan_.manifest.snapshot};
   RETURN_IF_ERROR(Download(snapshot.path));
-  KvMachineOptions machine;
+  KvStateMachineOptions machine;
   machine.env = options_.env;
   machine.data_dir = options_.directory;
   machine.max_cluster_version = options_.max_cluster_version;
@@ -134,7 +134,7 @@ absl::Status Replay::OpenBase() {
   machine.work = [this](absl::AnyInvocable<void()&&> task) { work_.push_back(std::move(task)); };
   machine.on_background_error = RequireDisk;
   machine.open_database = options_.open_database;
-  ASSIGN_OR_RETURN(machine_, KvMachine::OpenSnapshot(std::move(machine), snapshot));
+  ASSIGN_OR_RETURN(machine_, KvStateMachine::OpenSnapshot(std::move(machine), snapshot));
   if (machine_->applied().index != plan_.base.at.index) {
     return CorruptObject(planner_.repository().UrlOf(plan_.base.Name()),
                          "does not have the state that its name promises");

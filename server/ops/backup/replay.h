@@ -11,7 +11,7 @@
 #include <string>
 #include <vector>
 
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "storage/backup/plan.h"
 #include "storage/snapshot/snapshot_file.h"
 
@@ -69,7 +69,7 @@ class Replay {
   std::shared_ptr<Changes> changes_;  // Null until Continue is called.
   Revision hashed_revision_ = 0;
   std::deque<absl::AnyInvocable<void() &&>> work_;  // Pending compaction steps of machine_.
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
 };
 
 }  // namespace kv::backup

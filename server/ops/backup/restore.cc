@@ -53,7 +53,7 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
     RETURN_IF_ERROR(CheckClusterVersion("the backup", replay->store().cluster_version(),
                                         options.max_cluster_version));
-    ASSIGN_OR_RETURN(const KvBackend::Copied copied, replay->backend().Copy(target));
+    ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy copied, replay->backend().Copy(target));
     info.header.cluster_version = copied.cluster_version;
     info.header.revision = copied.head.revision;
     info.header.keys = copied.head.keys;

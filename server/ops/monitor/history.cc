@@ -50,7 +50,7 @@ void History::Add(Reading now) {
   Append(series_.mutable_latency_p99(), Quantile(now.requests.within, 0.99));
   Append(series_.mutable_watchers(), now.watch.watchers);
   Append(series_.mutable_events(),
-         static_cast<double>(now.watch.told - before->watch.told) / seconds);
+         static_cast<double>(now.watch.events_sent - before->watch.events_sent) / seconds);
 }
 
 }  // namespace kv::api

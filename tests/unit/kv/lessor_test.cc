@@ -119,7 +119,7 @@ TEST_CASE("a new leader gives each lease the time of its checkpoint plus an elec
   lessor.Begin({MakeLease(1, 3600), MakeLease(2, 3600, 40)}, absl::Hours(1));
   CHECK(lessor.SecondsLeft(1, absl::Hours(1)) == 3601);
   CHECK(lessor.SecondsLeft(2, absl::Hours(1)) == 41);
-  const absl::Duration end = absl::Hours(1) + Stretched(absl::Seconds(41));
+  const absl::Duration end = absl::Hours(1) + WithDriftMargin(absl::Seconds(41));
   CHECK(lessor.TakeExpired(end - absl::Milliseconds(1), 10).empty());
   CHECK(Ids(lessor.TakeExpired(end, 10)) == std::vector<int64_t>{2});
 }

@@ -52,7 +52,8 @@ MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   };
   raft::Members members;
   members.voters = {1};
-  const absl::Status bootstrapped = KvMachine::Create(options_, {.index = 1, .term = 1}, members);
+  const absl::Status bootstrapped =
+      KvStateMachine::Create(options_, {.index = 1, .term = 1}, members);
   INFO(Describe(bootstrapped));
   REQUIRE(bootstrapped.ok());
   Open();
@@ -61,7 +62,7 @@ MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
 MachineFixture::~MachineFixture() = default;
 
 void MachineFixture::Open() {
-  absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(options_);
+  absl::StatusOr<std::unique_ptr<KvStateMachine>> machine = KvStateMachine::Open(options_);
   INFO(Describe(machine.status()));
   REQUIRE(machine.ok());
   machine_ = *std::move(machine);

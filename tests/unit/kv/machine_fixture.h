@@ -1,5 +1,5 @@
-// A KvMachine in a temporary directory. The test applies the entries itself; there is no log and no
-// Replica.
+// A KvStateMachine in a temporary directory. The test applies the entries itself; there is no log
+// and no Replica.
 #pragma once
 
 #include <rocksdb/env.h>
@@ -12,7 +12,7 @@
 
 #include "absl/functional/any_invocable.h"
 #include "proto/internal/command.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "tests/support/temporary_directory.h"
 
 namespace google::protobuf {
@@ -46,10 +46,10 @@ class MachineFixture {
                           rocksdb::Env* env = rocksdb::Env::Default());
   ~MachineFixture();
 
-  KvMachine& machine() { return *machine_; }
+  KvStateMachine& machine() { return *machine_; }
   KvStore& store() { return machine_->store(); }
   KvBackend& backend() { return machine_->backend(); }
-  const KvMachineOptions& options() const { return options_; }
+  const KvStateMachineOptions& options() const { return options_; }
   const std::string& path() const { return directory_.path(); }
   const std::vector<EntryPtr>& entries() const { return entries_; }
 
@@ -73,11 +73,11 @@ class MachineFixture {
 
  private:
   test::TemporaryDirectory directory_;
-  KvMachineOptions options_;
+  KvStateMachineOptions options_;
   std::deque<absl::AnyInvocable<void() &&>> work_;
   int rests_ = 0;
   std::vector<EntryPtr> entries_;
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
 };
 
 }  // namespace kv

@@ -234,7 +234,7 @@ TEST_CASE("a missing or invalid state directory is refused") {
   fixture.Close();
   const std::string state = fixture.path() + "/STATE";
   const auto refusal = [&fixture] {
-    const auto machine = KvMachine::Open(fixture.options());
+    const auto machine = KvStateMachine::Open(fixture.options());
     REQUIRE_FALSE(machine.ok());
     return std::string(Message(machine.status()));
   };
@@ -257,11 +257,11 @@ TEST_CASE("a state is not created twice, and an interrupted creation can be repe
   MachineFixture fixture;
   raft::Members members;
   members.voters = {7};
-  CHECK(KvMachine::Create(fixture.options(), {.index = 1, .term = 1}, members).code() ==
+  CHECK(KvStateMachine::Create(fixture.options(), {.index = 1, .term = 1}, members).code() ==
         absl::StatusCode::kAlreadyExists);
   fixture.Close();
   std::filesystem::remove(fixture.path() + "/STATE");
-  REQUIRE(KvMachine::Create(fixture.options(), {.index = 1, .term = 1}, members).ok());
+  REQUIRE(KvStateMachine::Create(fixture.options(), {.index = 1, .term = 1}, members).ok());
   fixture.Open();
   CHECK(fixture.machine().members() == members);
   CHECK(fixture.store().applied_state() == AppliedState{.applied = {.index = 1, .term = 1}});
@@ -319,9 +319,9 @@ TEST_CASE("a command takes effect only once the cluster has the version that it 
 
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
-  KvMachineOptions older = fixture.options();
+  KvStateMachineOptions older = fixture.options();
   older.max_cluster_version = 1;
-  CHECK(Describe(KvMachine::Open(older).status()).find("this release is too old") !=
+  CHECK(Describe(KvStateMachine::Open(older).status()).find("this release is too old") !=
         std::string::npos);
 }
 
@@ -514,7 +514,7 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
     range.set_min_mod_revision(1 << 30);
   }
   *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
-  CHECK(Describe(TryWrite(fixture.store().Latest(), reads, {}, kReplyBytesMax).status())
+  CHECK(Describe(PrecheckWrite(fixture.store().Latest(), reads, {}, kReplyBytesMax).status())
             .starts_with("RESOURCE_EXHAUSTED: the ranges of the request pass more than 200000"));
   CHECK(
       Describe(fixture.Do(TXN, reads).status).starts_with("UNKNOWN: the request was applied, but"));
@@ -612,7 +612,7 @@ TEST_CASE("a transaction that compares too many bytes is refused") {
 TEST_CASE("a transaction that writes too many old values again is refused") {
   MachineFixture fixture;
   etcdserverpb::TxnRequest txn;
-  for (uint64_t bytes = 0; bytes <= kKeptBytesMax; bytes += uint64_t{1} << 20) {
+  for (uint64_t bytes = 0; bytes <= kIgnoreValueBytesMax; bytes += uint64_t{1} << 20) {
     const std::string key = "k" + std::to_string(bytes);
     fixture.Do(PUT, PutOf(key, std::string(size_t{1} << 20, 'x')));
     etcdserverpb::PutRequest& put = *txn.add_success()->mutable_request_put();
@@ -645,14 +645,14 @@ TEST_CASE("RangeAtOnce answers only from memory") {
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
   fixture.Open();
-  CHECK_FALSE(fixture.store().RangeAtOnce(get, 10'000));
+  CHECK_FALSE(fixture.store().RangeFromCache(get, 10'000));
   CHECK(fixture.store().Range(get)->kvs(0).value() == large);
-  REQUIRE(fixture.store().RangeAtOnce(get, 10'000));  // From then on, also after a put.
+  REQUIRE(fixture.store().RangeFromCache(get, 10'000));  // From then on, also after a put.
   fixture.Do(PUT, PutOf("k", large + "w"));
-  REQUIRE(fixture.store().RangeAtOnce(get, 10'000));
-  CHECK(fixture.store().RangeAtOnce(get, 10'000)->value().kvs(0).value() == large + "w");
+  REQUIRE(fixture.store().RangeFromCache(get, 10'000));
+  CHECK(fixture.store().RangeFromCache(get, 10'000)->value().kvs(0).value() == large + "w");
   get.set_range_end("l");
-  CHECK_FALSE(fixture.store().RangeAtOnce(get, 10'000));
+  CHECK_FALSE(fixture.store().RangeFromCache(get, 10'000));
 }
 
 TEST_CASE("callers that wait for a compaction get an error when the machine is destroyed") {
@@ -802,7 +802,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
   };
   const auto keys = [&fixture](int64_t id) { return KeysOfLease(fixture.store(), id).size(); };
   constexpr size_t kMiB = 1 << 20;
-  constexpr size_t kFit = kLeaseEndBytesMax / kMiB;
+  constexpr size_t kFit = kLeaseDeletionBytesMax / kMiB;
   grant(1);
   grant(2);
   for (size_t i = 0; i < kFit + 5; ++i) attach(1, fmt::format("k{:03}", i), kMiB);

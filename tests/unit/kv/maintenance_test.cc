@@ -5,7 +5,7 @@
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "tests/unit/kv/machine_fixture.h"
 
 namespace kv {

@@ -1,7 +1,7 @@
 // A simple model of the key-value API. It stores the whole content of every revision in a std::map.
 //
-// Tests compare the responses of a KvMachine with those of this model. The model has no storage
-// format, cache or batches, and trusts every request.
+// Tests compare the responses of a KvStateMachine with those of this model. The model has no
+// storage format, cache or batches, and trusts every request.
 #pragma once
 
 #include <map>

@@ -97,14 +97,14 @@ Cost Measure(const auto& work) {
 class Experiment {
  public:
   explicit Experiment(const Shape& shape) : shape_(shape) {
-    KvMachineOptions options;
+    KvStateMachineOptions options;
     options.env = rocksdb::Env::Default();
     options.data_dir = directory_.path();
     options.work = [this](auto task) { work_.push_back(std::move(task)); };
     raft::Members members;
     members.voters = {1};
-    REQUIRE(KvMachine::Create(options, {.index = 1, .term = 1}, members).ok());
-    machine_ = KvMachine::Open(options).value();
+    REQUIRE(KvStateMachine::Create(options, {.index = 1, .term = 1}, members).ok());
+    machine_ = KvStateMachine::Open(options).value();
     kvd::internal::ClusterVersion version;
     version.set_version(kMaxClusterVersion);
     etcdserverpb::LeaseGrantRequest grant;
@@ -216,7 +216,7 @@ class Experiment {
   const Shape shape_;
   const test::TemporaryDirectory directory_;
   std::deque<absl::AnyInvocable<void() &&>> work_;
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
   Index index_ = 1;
   Revision past_ = 0;
   int64_t compaction_memory_ = 0;

@@ -173,9 +173,9 @@ class Nodes {
     return response->kvs().empty() ? "" : response->kvs(0).value();
   }
 
-  LeaseAnswer Renew(const std::string& at, int64_t lease, absl::Duration deadline) {
-    std::optional<LeaseAnswer> answer;
-    node(at).leases().Renew({lease}, deadline, [&answer](LeaseAnswer given) { answer = given; });
+  LeaseResult Renew(const std::string& at, int64_t lease, absl::Duration deadline) {
+    std::optional<LeaseResult> answer;
+    node(at).leases().Renew({lease}, deadline, [&answer](LeaseResult given) { answer = given; });
     REQUIRE(runtime_.RunUntil([&answer] { return answer.has_value(); }));
     return *answer;
   }
@@ -190,7 +190,7 @@ class Nodes {
   bool AllEmpty() {
     const AppliedState head = processes_.begin()->second.node->store().applied_state();
     return std::ranges::all_of(processes_, [&head](const auto& each) {
-      const KvMachine& machine = each.second.node->machine();
+      const KvStateMachine& machine = each.second.node->machine();
       return machine.store().applied_state() == head && head.keys == 0 &&
              machine.store().mvcc()->lease_count() == 0;
     });

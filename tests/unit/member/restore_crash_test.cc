@@ -106,7 +106,7 @@ Taken TakeBackup() {
   Lone lone(disk, 1);
   Must(lone.started());
   REQUIRE(lone.AwaitLead());
-  KvMachine& machine = lone.node().machine();
+  KvStateMachine& machine = lone.node().machine();
   etcdserverpb::LeaseGrantRequest grant;
   grant.set_id(kLease);
   grant.set_ttl(1000);
@@ -144,7 +144,7 @@ void Prepare(FaultDisk& disk, const Taken& taken) {
 
 // Describes what is wrong with a member that was restored from `taken`, if anything.
 std::string FaultOf(Lone& lone, const Taken& taken) {
-  KvMachine& machine = lone.node().machine();
+  KvStateMachine& machine = lone.node().machine();
   const Revision base = taken.head.revision + static_cast<Revision>(kBump);
   const AppliedState head = machine.store().applied_state();
   if (head.keys < taken.head.keys) return fmt::format("it holds {} keys", head.keys);

@@ -17,7 +17,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "server/replica/stored_state.h"
 #include "storage/disk/files.h"
 #include "tests/support/crash.h"
@@ -84,7 +84,7 @@ class OpenMachine {
   static absl::StatusOr<std::unique_ptr<OpenMachine>> Open(FaultDisk& disk, bool found,
                                                            std::atomic<bool>* broken) {
     auto opened = std::make_unique<OpenMachine>();
-    KvMachineOptions options;
+    KvStateMachineOptions options;
     options.env = disk.env();
     options.data_dir = "/data";
     options.memtable_bytes = 64 << 10;
@@ -99,9 +99,10 @@ class OpenMachine {
     if (found) {
       ASSIGN_OR_RETURN(const auto version,
                        StateDirectory::ReadClusterVersion(options.env, options.data_dir));
-      if (!version) RETURN_IF_ERROR(KvMachine::Create(options, kBootstrapping, InitialMembers()));
+      if (!version)
+        RETURN_IF_ERROR(KvStateMachine::Create(options, kBootstrapping, InitialMembers()));
     }
-    ASSIGN_OR_RETURN(opened->machine_, KvMachine::Open(options));
+    ASSIGN_OR_RETURN(opened->machine_, KvStateMachine::Open(options));
     return opened;
   }
 
@@ -117,16 +118,16 @@ class OpenMachine {
       std::move(task)();
     }
   }
-  KvMachine* operator->() { return machine_.get(); }
-  KvMachine& operator*() { return *machine_; }
+  KvStateMachine* operator->() { return machine_.get(); }
+  KvStateMachine& operator*() { return *machine_; }
 
  private:
   std::shared_ptr<std::deque<absl::AnyInvocable<void() &&>>> tasks_ =
       std::make_shared<std::deque<absl::AnyInvocable<void() &&>>>();
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
 };
 
-std::string Describe(KvMachine& machine) {
+std::string Describe(KvStateMachine& machine) {
   const auto hash = machine.store().Latest().Hash();
   return fmt::format("applied {}@{} revision {} hash {:08x}", machine.applied().index,
                      machine.applied().term, machine.store().applied_state().revision,
@@ -403,7 +404,7 @@ bool Matches(const raft::StoredState& found, const Workload::Step& step) {
 std::string Judge(Member& member, const Reference& reference, const Workload::Step& before,
                   const Workload::Step& after) {
   const raft::StoredState& found = member.found;
-  KvMachine& machine = **member.machine;
+  KvStateMachine& machine = **member.machine;
   const auto was_reset = [&found](const Workload::Step& step) {
     return step.reset == found.base && found.entries.empty() && found.hard_state == step.hard_state;
   };

@@ -64,7 +64,7 @@ struct AuthReader {
   }
   absl::Status Fill(const pb::AuthUserGetRequest& request,
                     pb::AuthUserGetResponse& response) const {
-    RETURN_IF_ERROR(request.name() == principal.user ? permissions.CheckLogin()
+    RETURN_IF_ERROR(request.name() == principal.user ? permissions.CheckAuthenticated()
                                                      : permissions.CheckRoot());
     const User* user = state.Find(request.name());
     if (user == nullptr) return ToStatus(Error::kUserNotFound);
@@ -322,7 +322,7 @@ void AuthService::RecordTokens() {
   recording_ = true;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
     for (Loop::Task& respond : logins) std::move(respond)();
-    loop_->PostAfter(kRecordPausePerToken * parts_.store.token_ends()->size(), [this] {
+    loop_->PostAfter(kRecordPausePerToken * parts_.store.token_expiries()->size(), [this] {
       recording_ = false;
       if (!unrecorded_.empty()) RecordTokens();
     });

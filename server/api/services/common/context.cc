@@ -181,7 +181,7 @@ void ServiceContext::Read(const Call& call, Then then) const {
 Task<> ServiceContext::ReadIndex(const Call& call, Need need) const {
   CO_RETURN_IF_ERROR(co_await Await<absl::Status>([&](Then then) { Read(call, std::move(then)); }));
   const Permissions permissions = PermissionsOf(call.principal);
-  co_return need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin();
+  co_return need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckAuthenticated();
 }
 
 bool ServiceContext::learner() const {

@@ -57,7 +57,7 @@ class Browser {
         permissions_(store_.PermissionsWithLeases(principal)) {}
 
   absl::StatusOr<ChildrenResponse> Read(const ChildrenRequest& request) const {
-    RETURN_IF_ERROR(permissions_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     ChildrenResponse response;
     response.set_revision(view_.revision());
     const std::vector<KeyRange> readable = permissions_.Readable(RangeOfPrefix(request.prefix()));
@@ -80,7 +80,7 @@ class Browser {
   }
 
   absl::StatusOr<SearchResponse> Read(const SearchRequest& request) const {
-    RETURN_IF_ERROR(permissions_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     return SearchNames(view_, permissions_.Readable(RangeOfPrefix(request.prefix())), request);
   }
 
@@ -116,7 +116,7 @@ class Browser {
   // Any other cursor would leak a hidden ID, at least to a user who probes with many requests.
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
     constexpr size_t kCopiedLeases = 1000;  // Writes wait while the store copies them.
-    RETURN_IF_ERROR(permissions_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     LeasesResponse response;
     for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
       const std::vector<Lease> leases = store_.mvcc()->Leases(from, kCopiedLeases);
@@ -170,7 +170,7 @@ class Browser {
   }
 
   absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
-    RETURN_IF_ERROR(permissions_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     LocksResponse response;
     response.set_incomplete(store_.mvcc()->lease_count() > kScannedLeasesMax);
     std::set<std::string> names;
@@ -375,7 +375,7 @@ Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
     if (timeout <= absl::ZeroDuration()) break;
     std::vector<int64_t> ids;
     for (size_t i = filled; i < leases.size(); ++i) ids.push_back(leases[i]->id());
-    const LeaseAnswer left = co_await Await<LeaseAnswer>(
+    const LeaseResult left = co_await Await<LeaseResult>(
         [&](auto done) { parts_.leases.TimeLeft(std::move(ids), timeout, std::move(done)); });
     for (const auto& seconds : left.seconds) {
       LeaseInfo* lease = leases[filled++];

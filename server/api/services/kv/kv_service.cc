@@ -155,8 +155,8 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
     if constexpr (std::is_same_v<Request, RangeRequest>) {
       // It is a burst if earlier linearizable reads are still queued on the raft loop.
       const bool burst = !serializable && parts.replica.answers_delayed();
-      cached =
-          parts.store.RangeAtOnce(request, burst ? kBurstInlineReadBytesMax : kInlineReadBytesMax);
+      cached = parts.store.RangeFromCache(request,
+                                          burst ? kBurstInlineReadBytesMax : kInlineReadBytesMax);
       if (cached && cached->ok() && !HasRoomFor(read_request.memory, **cached)) cached.reset();
     }
     status = parts.context.PermissionsOf(principal).Check(request);

@@ -180,7 +180,7 @@ class KeepAliveStream final : public WaitingCall,
     Advance();
   }
 
-  void OnRenewed(const LeaseAnswer& answer) {
+  void OnRenewed(const LeaseResult& answer) {
     {
       const MutexLock lock(mutex_);
       for (const auto& seconds : answer.seconds) pending_[renewed_++].ttl = seconds.value_or(0);
@@ -295,7 +295,7 @@ absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
   const View view = parts.store.Latest();
   const Permissions permissions(parts.store.users(), principal,
                                 std::bind_front(&View::FindAttached, &view));
-  RETURN_IF_ERROR(permissions.CheckLogin());
+  RETURN_IF_ERROR(permissions.CheckAuthenticated());
   etcdserverpb::LeaseLeasesResponse response;
   response.mutable_header()->set_revision(view.revision());
   for (int64_t from = INT64_MIN;;) {
@@ -397,8 +397,8 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
       co_await Await<ReadResult>([&](auto done) { parts_.replica.Read(timeout, std::move(done)); });
   if (call.phases != nullptr) call.phases->Add(read.phases);
   CO_RETURN_IF_ERROR(ToStatus(read.error));
-  CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckLogin());
-  const LeaseAnswer left = co_await Await<LeaseAnswer>(
+  CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckAuthenticated());
+  const LeaseResult left = co_await Await<LeaseResult>(
       [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
   CO_RETURN_IF_ERROR(ToStatus(left.error));
   const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.

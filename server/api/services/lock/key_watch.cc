@@ -25,10 +25,10 @@ class KeyWatch final : public WatchSink {
       if (!listener_->OnEvent(batch.revision, *event)) Close();
     }
   }
-  void Refused(WatchRefusal refusal, Revision) override {
-    if (refusal == WatchRefusal::kCompacted) return Lose(absl::OkStatus());
-    Lose(ToStatus(refusal == WatchRefusal::kTooMany ? Error::kTooManyRequests
-                                                    : Error::kPermissionDenied));
+  void Refused(WatchRejection refusal, Revision) override {
+    if (refusal == WatchRejection::kCompacted) return Lose(absl::OkStatus());
+    Lose(ToStatus(refusal == WatchRejection::kTooMany ? Error::kTooManyRequests
+                                                      : Error::kPermissionDenied));
   }
   void Compacted(int64_t, Revision) override { Lose(absl::OkStatus()); }
   void Failed(int64_t, const absl::Status& status) override { Lose(status); }

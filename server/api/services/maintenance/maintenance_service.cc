@@ -72,7 +72,7 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
 }
 
 OpenedFile OpenInKvdFormat(const MaintenanceService::Parts& parts, const std::string& path) {
-  ASSIGN_OR_RETURN(KvBackend::Copied copied, parts.backend.Copy(path));
+  ASSIGN_OR_RETURN(KvBackend::SnapshotCopy copied, parts.backend.Copy(path));
   SnapshotFileHeader header{.cluster_id = parts.replica.cluster_id(),
                             .cluster_version = copied.cluster_version,
                             .revision = copied.head.revision,

@@ -88,18 +88,18 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
     return {parts_.context.CheckUsersReady(), behind};
   }
   const Permissions permissions(users, call.principal);
-  if (!call.token.empty() && !behind && permissions.CheckLogin().ok()) {
+  if (!call.token.empty() && !behind && permissions.CheckAuthenticated().ok()) {
     last_accepted.users = std::move(users);
     last_accepted.time = time;
     last_accepted.connection = call.connection;
     last_accepted.token = call.token;
     last_accepted.principal = call.principal;
   }
-  if (permissions.CheckLogin().ok()) AttributeToUser(call);
+  if (permissions.CheckAuthenticated().ok()) AttributeToUser(call);
   if (need == Need::kUser) return {permissions.CheckUser(), behind};
   if (need == Need::kObserver) return {permissions.CheckObserver(), behind};
   if (need == Need::kRoot) return {permissions.CheckRoot(), behind};
-  return {permissions.CheckLogin(), behind};
+  return {permissions.CheckAuthenticated(), behind};
 }
 
 // Whether entries that this member has not applied could make the call's invalid token valid, by

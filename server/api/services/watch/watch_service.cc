@@ -44,21 +44,21 @@ std::string GoErrorText(std::string_view code, EtcdError error) {
   return fmt::format("rpc error: code = {} desc = {}", code, error.text);
 }
 
-std::string TextOf(WatchRefusal refusal) {
+std::string TextOf(WatchRejection refusal) {
   switch (refusal) {
-    case WatchRefusal::kCompacted:
+    case WatchRejection::kCompacted:
       return std::string(Error::kCompacted.text);
-    case WatchRefusal::kEmptyRange:
+    case WatchRejection::kEmptyRange:
       return "mvcc: watcher range is empty";
-    case WatchRefusal::kDuplicateId:
+    case WatchRejection::kDuplicateId:
       return "mvcc: duplicate watch ID provided on the WatchStream";
-    case WatchRefusal::kTooMany:
+    case WatchRejection::kTooMany:
       return std::string(Error::kTooManyRequests.text);
-    case WatchRefusal::kNoLogin:
+    case WatchRejection::kUnauthenticated:
       return GoErrorText("InvalidArgument", Error::kUserEmpty);
-    case WatchRefusal::kInvalidToken:
+    case WatchRejection::kInvalidToken:
       return GoErrorText("Unauthenticated", Error::kInvalidAuthToken);
-    case WatchRefusal::kPermissionDenied:
+    case WatchRejection::kPermissionDenied:
       return GoErrorText("PermissionDenied", Error::kPermissionDenied);
   }
   return {};
@@ -81,7 +81,7 @@ WatchSpec SpecOf(const WatchCreateRequest& request) {
   spec.id = request.watch_id();
   spec.previous = request.prev_kv();
   spec.fragments = request.fragment();
-  spec.reports = request.progress_notify();
+  spec.progress_notify = request.progress_notify();
   for (const int filter : request.filters()) {
     if (filter == WatchCreateRequest::NOPUT) spec.puts = false;
     if (filter == WatchCreateRequest::NODELETE) spec.deletions = false;
@@ -145,7 +145,7 @@ class WatchService::Stream final : public WaitingCall,
     response.set_created(true);
     Send(std::move(response), revision);
   }
-  void Refused(WatchRefusal refusal, Revision revision) override {
+  void Refused(WatchRejection refusal, Revision revision) override {
     WatchResponse response = Cancellation(kNoId, TextOf(refusal));
     response.set_created(true);
     Send(std::move(response), revision);
@@ -221,8 +221,8 @@ class WatchService::Stream final : public WaitingCall,
 
   void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
     const absl::Status allowed =
-        spec.token_ended ? ToStatus(Error::kInvalidAuthToken)
-                         : parts_.context.PermissionsOf(principal_).CheckRead(spec.range);
+        spec.token_expired ? ToStatus(Error::kInvalidAuthToken)
+                           : parts_.context.PermissionsOf(principal_).CheckRead(spec.range);
     if (entry != nullptr) parts_.audit.Finish(*entry, allowed, {});
     parts_.hub.CreateWatcher(id_, std::move(spec));
   }
@@ -242,7 +242,7 @@ class WatchService::Stream final : public WaitingCall,
         const WatchCreateRequest& create = request.create_request();
         const size_t range_bytes = create.key().size() + create.range_end().size();
         WatchSpec spec = SpecOf(create);
-        spec.token_ended = token_ended_();
+        spec.token_expired = token_ended_();
         spec.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
         auto entry =
             parts_.audit.Begin(client(), "Watch/Watch", create,
@@ -259,7 +259,7 @@ class WatchService::Stream final : public WaitingCall,
       case Request::kCancelRequest:
         return parts_.hub.Cancel(id_, request.cancel_request().watch_id());
       case Request::kProgressRequest:
-        return parts_.hub.AskProgress(id_);
+        return parts_.hub.RequestProgress(id_);
       case Request::REQUEST_UNION_NOT_SET:
         return ReadNext();
     }

@@ -47,7 +47,7 @@ struct TokenCluster : MachineFixture {
     return Member().Issue({user, revision() + ahead}, now).value();
   }
   bool Accepts(const std::string& token, absl::Time now) {
-    return Permissions(store().users(), Member().Use(token, now).value()).CheckLogin().ok();
+    return Permissions(store().users(), Member().Use(token, now).value()).CheckAuthenticated().ok();
   }
 };
 
@@ -69,7 +69,7 @@ TEST_CASE("a token lives for its TTL after its last use on any member, whatever 
   }
   CHECK_FALSE(cluster.Accepts(token, At(297 + 110)));
   cluster.Commit(ExtendTokensCommand({}, absl::ToUnixMillis(At(297 + 110))));
-  CHECK(cluster.store().token_ends()->empty());
+  CHECK(cluster.store().token_expiries()->empty());
 }
 
 TEST_CASE("a token that was changed, or comes from before a restore, proves nothing") {

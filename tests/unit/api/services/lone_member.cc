@@ -81,7 +81,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
       network_(std::make_unique<test::NoNetwork>()),
       work_(runtime_.NewWorkQueue("work", 2)) {
   rocksdb::Env* env = rocksdb::Env::Default();
-  KvMachineOptions machine;
+  KvStateMachineOptions machine;
   machine.env = env;
   machine.data_dir = directory_.path();
   machine.work = [this](absl::AnyInvocable<void()&&> task) { work_->Post(std::move(task)); };
@@ -90,13 +90,13 @@ LoneMember::LoneMember(Options options, Cluster cluster)
     if (leases_) leases_->OnLeases(std::move(changes));
   };
 
-  Must(KvMachine::Create(machine, kBootstrapped, MembersOf(cluster)));
+  Must(KvStateMachine::Create(machine, kBootstrapped, MembersOf(cluster)));
   const std::string log_path = directory_.path("log");
   LayLog(log_path);
   auto log = OpenLog(log_path);
   LogStore::Contents contents = Must(log->Load());
   auto watermark = OpenWatermark(log_path, contents);
-  machine_ = Must(KvMachine::Open(std::move(machine)));
+  machine_ = Must(KvStateMachine::Open(std::move(machine)));
   raft::StoredState found =
       Must(LoadStoredState(kId, std::move(contents), *log, *watermark, *machine_));
 

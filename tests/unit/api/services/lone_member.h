@@ -1,4 +1,4 @@
-// A member for tests, in this process and without running peers: Replica and KvMachine in a
+// A member for tests, in this process and without running peers: Replica and KvStateMachine in a
 // temporary directory, the services on a port of 127.0.0.1, and a gRPC channel to it.
 #pragma once
 
@@ -12,7 +12,7 @@
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/services/services.h"
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 #include "server/kv/lease_manager.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
@@ -40,7 +40,7 @@ class LoneMember {
 
   Services& services() { return *services_; }
   Replica& replica() { return *replica_; }
-  KvMachine& machine() { return *machine_; }
+  KvStateMachine& machine() { return *machine_; }
   KvStore& store() { return machine_->store(); }
   KvBackend& backend() { return machine_->backend(); }
   Metrics& metrics() { return metrics_; }
@@ -59,7 +59,7 @@ class LoneMember {
   ThreadRuntime runtime_;
   std::unique_ptr<Network> network_;
   std::unique_ptr<Executor> work_;
-  std::unique_ptr<KvMachine> machine_;
+  std::unique_ptr<KvStateMachine> machine_;
   std::unique_ptr<LeaseManager> leases_;
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<ActivityRecorder> activity_;

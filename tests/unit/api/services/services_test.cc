@@ -361,7 +361,7 @@ TEST_CASE("a revoke succeeds if another one deletes the rest of its keys") {
   PutRequest put;
   put.set_value(std::string(size_t{1} << 20, 'v'));
   put.set_lease(7);
-  for (int i = 0; i < 40; ++i) {  // More than kLeaseEndBytesMax.
+  for (int i = 0; i < 40; ++i) {  // More than kLeaseDeletionBytesMax.
     put.set_key(fmt::format("k{}", i));
     REQUIRE(CallRaw(member.channel(), "/etcdserverpb.KV/Put", put.SerializeAsString()).ok());
   }
@@ -378,7 +378,7 @@ TEST_CASE("a revoke succeeds if another one deletes the rest of its keys") {
 }
 
 TEST_CASE("a lease with more keys than one command may delete is revoked") {
-  constexpr int kKeys = 40;  // Of a MiB each: more than kLeaseEndBytesMax.
+  constexpr int kKeys = 40;  // Of a MiB each: more than kLeaseDeletionBytesMax.
   LoneMember member(
       {.election_timeout = absl::Milliseconds(100), .request_bytes_max = size_t{64} << 20});
   const bool revoked = GENERATE(true, false);

@@ -104,7 +104,7 @@ class Sink final : public WatchSink {
     heard.from = ordered.start == 0 ? revision + 1 : ordered.start;
     Say(revision);
   }
-  void Refused(WatchRefusal refusal, Revision revision) override {
+  void Refused(WatchRejection refusal, Revision revision) override {
     ++answered;
     refusals.push_back(refusal);
     Say(revision);
@@ -169,7 +169,7 @@ class Sink final : public WatchSink {
   int answered = 0;  // Orders.
   size_t told_bytes = 0;
   std::map<int64_t, Heard> watchers;
-  std::vector<WatchRefusal> refusals;
+  std::vector<WatchRejection> refusals;
   std::vector<std::pair<std::optional<int64_t>, Revision>> progress;
 };
 
@@ -186,7 +186,7 @@ class Member {
   const std::vector<Change>& history() const { return history_; }
   Revision revision() { return first_.store().applied_state().revision; }
   Revision compacted() { return first_.store().applied_state().compacted; }
-  KvMachine& machine() { return second_.machine(); }
+  KvStateMachine& machine() { return second_.machine(); }
 
   void Put(const std::string& key, const std::string& value) {
     etcdserverpb::TxnRequest txn;
@@ -406,7 +406,7 @@ TEST_CASE("every watcher receives the complete history of its range") {
       } else {
         for (uint64_t i = dice.Below(20); i > 0; --i) member.runtime().RunOne();
       }
-      if (dice.OneIn(20) && !streams.empty()) member.hub().AskProgress(streams[any].first);
+      if (dice.OneIn(20) && !streams.empty()) member.hub().RequestProgress(streams[any].first);
       for (auto& [id, sink] : streams) {
         for (const auto& [asked, revision] : std::exchange(sink->progress, {})) {
           for (const auto& [watcher, heard] : sink->watchers) CheckHeard(member, heard, revision);
@@ -434,7 +434,7 @@ TEST_CASE("every watcher receives the complete history of its range") {
       }
     }
     REQUIRE((streams.empty() || events > 0));
-    REQUIRE(member.hub().counts().unheard == 0);
+    REQUIRE(member.hub().counts().pending_events == 0);
     REQUIRE(member.hub().counts().slow == 0);
     for (const auto& [id, sink] : streams) member.hub().Close(id);
     member.Settle();
@@ -458,8 +458,8 @@ TEST_CASE("a full sink gets no events until it resumes, and then gets all of the
   CHECK(slow->watchers.at(0).events.empty());
   CHECK(quick->watchers.at(0).events.size() == 100);
   CHECK(member.hub().counts().slow == 1);
-  member.hub().AskProgress(slow_id);
-  member.hub().AskProgress(quick_id);
+  member.hub().RequestProgress(slow_id);
+  member.hub().RequestProgress(quick_id);
   member.Settle();
   CHECK(slow->progress.empty());
   CHECK(quick->progress.size() == 1);
@@ -539,10 +539,11 @@ TEST_CASE("progress notifications are sent to watchers that asked for them and h
   Member member;
   auto sink = std::make_shared<Sink>();
   const auto id = member.hub().Open(sink, absl::Seconds(10));
-  Order(member, *sink, id, {.range = KeyRange::FromRequest("a", ""), .reports = true});
-  Order(member, *sink, id, {.range = KeyRange::FromRequest("b", ""), .reports = true});
+  Order(member, *sink, id, {.range = KeyRange::FromRequest("a", ""), .progress_notify = true});
+  Order(member, *sink, id, {.range = KeyRange::FromRequest("b", ""), .progress_notify = true});
   Order(member, *sink, id, {.range = KeyRange::FromRequest("c", "")});
-  Order(member, *sink, id, {.range = KeyRange::FromRequest("d", ""), .start = 50, .reports = true});
+  Order(member, *sink, id,
+        {.range = KeyRange::FromRequest("d", ""), .start = 50, .progress_notify = true});
   member.Put("a", "v");
   member.Follow(1);
   member.runtime().RunFor(absl::Seconds(11));
@@ -566,19 +567,19 @@ TEST_CASE("a progress request is answered at once if all watchers are synced") {
   Order(member, *sink, id, {.range = KeyRange::FromRequest("a", ""), .start = 2});
   member.RunDue();
   CHECK(sink->watchers.at(0).events.size() == 5);
-  member.hub().AskProgress(id);
+  member.hub().RequestProgress(id);
   member.RunDue();
   REQUIRE(sink->progress.size() == 1);
   CHECK(sink->progress[0] == std::pair(std::optional<int64_t>(), Revision{7}));
 
   // One that is to begin later is not asked before.
   Order(member, *sink, id, {.range = KeyRange::FromRequest("a", ""), .start = 8});
-  member.hub().AskProgress(id);
+  member.hub().RequestProgress(id);
   member.RunDue();
   CHECK(sink->progress.size() == 1);
   member.Put("b", "v");
   member.Follow(8);
-  member.hub().AskProgress(id);
+  member.hub().RequestProgress(id);
   member.RunDue();
   CHECK(sink->progress.size() == 2);
 }
@@ -618,8 +619,8 @@ TEST_CASE("invalid watch requests are refused") {
   Order(member, *sink, id, {.range = KeyRange::FromRequest("b", "a")});
   Order(member, *sink, id, {.range = a, .start = -1});
   Order(member, *sink, id, {.range = KeyRange::FromRequest(std::string(2000, 'x'), "")});
-  CHECK(sink->refusals == std::vector{WatchRefusal::kDuplicateId, WatchRefusal::kEmptyRange,
-                                      WatchRefusal::kCompacted, WatchRefusal::kTooMany});
+  CHECK(sink->refusals == std::vector{WatchRejection::kDuplicateId, WatchRejection::kEmptyRange,
+                                      WatchRejection::kCompacted, WatchRejection::kTooMany});
   CHECK(member.hub().counts().watchers == 1);
   member.hub().Close(id);
   member.Settle();

@@ -1,4 +1,4 @@
-#include "server/kv/kv_machine.h"
+#include "server/kv/kv_state_machine.h"
 
 #include <algorithm>
 #include <atomic>
@@ -45,7 +45,7 @@ uint64_t AddEntryToDigest(uint64_t digest, const Entry& entry, const Batch& batc
   return MixIntoDigest(digest, static_cast<uint64_t>(batch.compacted()));
 }
 
-StateDirectory DirectoryOf(const KvMachineOptions& options) {
+StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
   const auto corrupt = [corruption = options.corruption](const absl::Status& error) {
     ReportCorruption(corruption.get(), StateCorruption::Kind::kFiles, error);
   };
@@ -64,7 +64,7 @@ StateDirectory DirectoryOf(const KvMachineOptions& options) {
                         options.open_database);
 }
 
-absl::StatusOr<std::shared_ptr<Mvcc>> OpenMvcc(const KvMachineOptions& options,
+absl::StatusOr<std::shared_ptr<Mvcc>> OpenMvcc(const KvStateMachineOptions& options,
                                                std::shared_ptr<Database> database) {
   return Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
                                           .cache_hash = options.record_cache_hash});
@@ -82,7 +82,7 @@ absl::Status CreateMvcc(Database& database, Position at, const raft::Members& me
                        {std::string(kClusterVersionRow), EncodeVersion(kInitialClusterVersion)}});
 }
 
-absl::Status CheckNoStateExists(const KvMachineOptions& options) {
+absl::Status CheckNoStateExists(const KvStateMachineOptions& options) {
   ASSIGN_OR_RETURN(const auto version,
                    StateDirectory::ReadClusterVersion(options.env, options.data_dir));
   if (!version) return absl::OkStatus();
@@ -173,8 +173,8 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
 
 }  // namespace
 
-absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
-                               const raft::Members& members) {
+absl::Status KvStateMachine::Create(const KvStateMachineOptions& options, Position at,
+                                    const raft::Members& members) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckNoStateExists(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
@@ -183,9 +183,9 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   return directory.Switch(kInitialClusterVersion);
 }
 
-absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Position at,
-                                           const raft::Members& members, const Snapshot& snapshot,
-                                           const Origin& origin) {
+absl::Status KvStateMachine::CreateFromSnapshot(const KvStateMachineOptions& options, Position at,
+                                                const raft::Members& members,
+                                                const Snapshot& snapshot, const Origin& origin) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckNoStateExists(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Link(snapshot));
@@ -214,7 +214,8 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
   return directory.Switch(metadata.cluster_version);
 }
 
-absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions options) {
+absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::Open(
+    KvStateMachineOptions options) {
   KV_CHECK(options.work || options.read_only, "KvMachineOptions::work is not set");
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
@@ -223,14 +224,13 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
                    StateMetadata::Read(map->Latest(), options.max_cluster_version));
   // Record the version in the STATE file, which lacks it after OpenSnapshot or a manual edit.
   RETURN_IF_ERROR(directory.RaiseClusterVersion(metadata.cluster_version));
-  return std::unique_ptr<KvMachine>(
-      new KvMachine(std::move(options), std::move(directory), std::move(map), std::move(metadata)));
+  return std::unique_ptr<KvStateMachine>(new KvStateMachine(
+      std::move(options), std::move(directory), std::move(map), std::move(metadata)));
 }
 
-absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineOptions options,
-                                                                      Position at,
-                                                                      const raft::Members& members,
-                                                                      const absl::Status& why) {
+absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::OpenPlaceholder(
+    KvStateMachineOptions options, Position at, const raft::Members& members,
+    const absl::Status& why) {
   options.corruption->Report(StateCorruption::Kind::kLost, DiskErrorReport::Of(why));
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.CreatePlaceholder());
@@ -238,12 +238,12 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineO
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
   ASSIGN_OR_RETURN(StateMetadata metadata,
                    StateMetadata::Read(map->Latest(), options.max_cluster_version));
-  return std::unique_ptr<KvMachine>(
-      new KvMachine(std::move(options), std::move(directory), std::move(map), std::move(metadata)));
+  return std::unique_ptr<KvStateMachine>(new KvStateMachine(
+      std::move(options), std::move(directory), std::move(map), std::move(metadata)));
 }
 
-absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOptions options,
-                                                                   const Snapshot& snapshot) {
+absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::OpenSnapshot(
+    KvStateMachineOptions options, const Snapshot& snapshot) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(directory.Link(snapshot).status());
   RETURN_IF_ERROR(directory.Switch(kInitialClusterVersion));
@@ -251,15 +251,15 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOpti
   return Open(std::move(options));
 }
 
-KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> map,
-                     StateMetadata metadata)
+KvStateMachine::KvStateMachine(KvStateMachineOptions options, StateDirectory directory,
+                               std::shared_ptr<Mvcc> map, StateMetadata metadata)
     : options_(std::move(options)),
       directory_(std::move(directory)),
       pending_(metadata),
       store_(std::move(map), std::move(metadata), options_.corruption),
       backend_(options_, store_) {}
 
-bool KvMachine::Require(const absl::Status& status) {
+bool KvStateMachine::Require(const absl::Status& status) {
   if (status.ok()) return true;
   if (!ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status))
     RequireDisk(status);
@@ -267,8 +267,8 @@ bool KvMachine::Require(const absl::Status& status) {
   return false;
 }
 
-absl::Status KvMachine::ClassifyError(const std::shared_ptr<Mvcc>& used,
-                                      absl::Status status) const {
+absl::Status KvStateMachine::ClassifyError(const std::shared_ptr<Mvcc>& used,
+                                           absl::Status status) const {
   if (status.ok()) return status;
   const bool is_data_loss =
       used != mvcc() ||
@@ -277,7 +277,7 @@ absl::Status KvMachine::ClassifyError(const std::shared_ptr<Mvcc>& used,
   return DiskError(absl::DataLossError(status.message()), TypeOfDiskError(status));
 }
 
-absl::Status KvMachine::DryRun(std::string_view bytes) {
+absl::Status KvStateMachine::DryRun(std::string_view bytes) {
   const std::optional<CommandView> command = ReadCommand(bytes);
   const std::optional<CommandTraits> traits = command ? TraitsOf(command->kind) : std::nullopt;
   if (!traits || traits->reads != CommandTraits::Reads::kKeys) return absl::OkStatus();
@@ -291,14 +291,14 @@ absl::Status KvMachine::DryRun(std::string_view bytes) {
   return batch.status();
 }
 
-void KvMachine::RollBackPending(std::shared_ptr<const Users> users,
-                                std::shared_ptr<const TokenEnds> token_ends) {
+void KvStateMachine::RollBackPending(std::shared_ptr<const Users> users,
+                                     std::shared_ptr<const TokenExpiries> token_expiries) {
   pending_ = store_.metadata();
   pending_.users = std::move(users);
-  pending_.token_ends = std::move(token_ends);
+  pending_.token_expiries = std::move(token_expiries);
 }
 
-std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
+std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> map = mvcc();
   const AppliedState state = map->applied_state();
@@ -306,7 +306,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   uint64_t digest = state.digest;
   std::vector<LeaseChange> lease_changes;
   const std::shared_ptr<const Users> users_before = pending_.users;
-  const std::shared_ptr<const TokenEnds> tokens_before = pending_.token_ends;
+  const std::shared_ptr<const TokenExpiries> tokens_before = pending_.token_expiries;
   const uint32_t version_before = pending_.cluster_version;
   std::vector<Reply> replies;
   replies.reserve(run.size());
@@ -369,8 +369,8 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   return replies;
 }
 
-Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
-                            std::vector<LeaseChange>& lease_changes) {
+Reply KvStateMachine::ApplyEntry(Batch& batch, const Committed& committed,
+                                 std::vector<LeaseChange>& lease_changes) {
   const Entry& entry = *committed.entry;
   if (entry.kind == EntryKind::kCommand) {
     const std::optional<CommandView> command = ReadCommand(entry.data);
@@ -393,13 +393,13 @@ Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
   return {};
 }
 
-void KvMachine::NotifyListener(AppliedRevisions applied) {
+void KvStateMachine::NotifyListener(AppliedRevisions applied) {
   const std::shared_ptr<ApplyListener> listener = store_.apply_listener();
   if (listener != nullptr && listener->WantsEvents()) listener->OnApplied(std::move(applied));
 }
 
-Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committed& committed,
-                         std::vector<LeaseChange>& lease_changes) {
+Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Committed& committed,
+                              std::vector<LeaseChange>& lease_changes) {
   using enum CommandTraits::Part;
   const std::optional<CommandTraits> traits = TraitsOf(command.kind);
   if (!traits) return UnknownKindError(command.kind);
@@ -429,7 +429,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   return ExecuteMaintenance(batch, command);
 }
 
-absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command) const {
+absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& command) const {
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
   const auto find = [&batch](int64_t lease, std::string_view from) -> std::optional<std::string> {
     std::vector<std::string> keys = batch.AttachedKeys(lease, 1, from);
@@ -443,7 +443,7 @@ absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command
   return permissions.CheckUser();
 }
 
-Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
+Reply KvStateMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   auto users = std::make_shared<Users>(*pending_.users);
   RETURN_IF_ERROR(ChangeUsers(*users, command));
   std::string row = Encode(*users);
@@ -462,18 +462,19 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   return ReplyWithRevision(batch.revision(), etcdserverpb::AuthEnableResponse());
 }
 
-Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
-  auto ends = std::make_shared<TokenEnds>(*pending_.token_ends);
+Reply KvStateMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
+  auto ends = std::make_shared<TokenExpiries>(*pending_.token_expiries);
   RETURN_IF_ERROR(ExtendTokens(*ends, command));
   std::string row = Encode(*ends);
   batch.AddCost(row.size());
   batch.SetMetadata(kTokensRow, std::move(row));
-  store_.PublishTokenEnds(ends);
-  pending_.token_ends = std::move(ends);  // This frees the old map outside of the store's mutex.
+  store_.PublishTokenExpiries(ends);
+  pending_.token_expiries =
+      std::move(ends);  // This frees the old map outside of the store's mutex.
   return {};
 }
 
-absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
+absl::Status KvStateMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
   RETURN_IF_ERROR(CheckFormat(command, options_.max_cluster_version));
@@ -493,8 +494,8 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   return absl::OkStatus();
 }
 
-Reply KvMachine::ExecuteStateCheck(Batch& batch, const CommandView& command, Index index) {
-  if (command.min_version < kWholeHashVersion) return UnknownKindError(command.kind);
+Reply KvStateMachine::ExecuteStateCheck(Batch& batch, const CommandView& command, Index index) {
+  if (command.min_version < kFullHashVersion) return UnknownKindError(command.kind);
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StateCheck>(command));
   if (request.mismatch()) batch.SetMetadata(kMismatchRow, EncodeU64(index));
   check_index_ = index;
@@ -503,7 +504,7 @@ Reply KvMachine::ExecuteStateCheck(Batch& batch, const CommandView& command, Ind
   return {};
 }
 
-Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
+Reply KvStateMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::ClusterVersion>(command));
   if (request.version() > pending_.cluster_version) {
     // Update the STATE file before the database, so that a crash never leaves the database newer. A
@@ -520,7 +521,7 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
   return Reply(response.SerializeAsString());
 }
 
-Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
+Reply KvStateMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
   auto state = std::make_shared<MaintenanceState>(*pending_.maintenance);
   Reply reply = ChangeMaintenance(*state, command, batch.revision());
   std::string row = state->SerializeAsString();
@@ -531,26 +532,26 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
   return reply;
 }
 
-absl::StatusOr<Position> KvMachine::Durable() const {
+absl::StatusOr<Position> KvStateMachine::Durable() const {
   const std::shared_ptr<Mvcc> used = mvcc();
   const absl::StatusOr<AppliedState> state = used->DurableState();
   RETURN_IF_ERROR(ClassifyError(used, state.status()));
   return state->applied;
 }
 
-absl::Status KvMachine::Flush() {
+absl::Status KvStateMachine::Flush() {
   const std::shared_ptr<Mvcc> used = mvcc();
   return ClassifyError(used, used->Flush());
 }
 
-absl::StatusOr<Snapshot> KvMachine::CreateSnapshot(const std::string& path) {
-  ASSIGN_OR_RETURN(KvBackend::Copied copied, backend_.Copy(path));
+absl::StatusOr<Snapshot> KvStateMachine::CreateSnapshot(const std::string& path) {
+  ASSIGN_OR_RETURN(KvBackend::SnapshotCopy copied, backend_.Copy(path));
   return std::move(copied.snapshot);
 }
 
-absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> entries,
-                                                      const std::string& path) {
-  KvMachineOptions options = options_;
+absl::StatusOr<KvBackend::SnapshotCopy> KvStateMachine::CopyWith(std::span<const EntryPtr> entries,
+                                                                 const std::string& path) {
+  KvStateMachineOptions options = options_;
   options.data_dir = path + ".state";
   options.on_leases = nullptr;
   options.corruption = nullptr;
@@ -560,10 +561,10 @@ absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   const bool usable = health() == raft::Health::kHealthy || options_.corruption->only_bad_values();
   ASSIGN_OR_RETURN(const View view,
                    usable ? mvcc()->Checkpoint(base_path) : backend_.Checkpoint(base_path));
-  ASSIGN_OR_RETURN(const KvBackend::Copied base, backend_.AddManifest(view, base_path));
-  absl::StatusOr<KvBackend::Copied> copied;
+  ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy base, backend_.AddManifest(view, base_path));
+  absl::StatusOr<KvBackend::SnapshotCopy> copied;
   {
-    ASSIGN_OR_RETURN(const std::unique_ptr<KvMachine> machine,
+    ASSIGN_OR_RETURN(const std::unique_ptr<KvStateMachine> machine,
                      OpenSnapshot(options, base.snapshot));
     for (const EntryPtr& entry : entries) {
       const Committed committed{.entry = entry};
@@ -576,7 +577,7 @@ absl::StatusOr<KvBackend::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   return copied;
 }
 
-absl::Status KvMachine::InstallSnapshot(const Snapshot& snapshot) {
+absl::Status KvStateMachine::InstallSnapshot(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory_.Place(snapshot));
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenMvcc(options_, std::move(database)));
   const Position applied = next->applied_state().applied;

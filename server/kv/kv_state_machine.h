@@ -23,7 +23,7 @@
 #include "absl/status/statusor.h"
 #include "server/kv/command.h"
 #include "server/kv/kv_backend.h"
-#include "server/kv/kv_machine_options.h"
+#include "server/kv/kv_state_machine_options.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/state_directory.h"
@@ -35,11 +35,11 @@
 
 namespace kv {
 
-class KvMachine final : public StateMachine {
+class KvStateMachine final : public StateMachine {
  public:
   // Creates the durable state of a new member, with applied position `at`, `members` and no keys.
   // Returns AlreadyExists if data_dir already has a state.
-  static absl::Status Create(const KvMachineOptions& options, Position at,
+  static absl::Status Create(const KvStateMachineOptions& options, Position at,
                              const raft::Members& members);
   // CreateFromSnapshot is like Create, but restores the data from a verified snapshot.
   struct Origin {
@@ -50,25 +50,24 @@ class KvMachine final : public StateMachine {
     // Describes this restore. Earlier restores and `last_write_ms` are taken from the snapshot.
     RestoreRecord record = {};
   };
-  static absl::Status CreateFromSnapshot(const KvMachineOptions& options, Position at,
+  static absl::Status CreateFromSnapshot(const KvStateMachineOptions& options, Position at,
                                          const raft::Members& members, const Snapshot& snapshot,
                                          const Origin& origin);
-  static absl::StatusOr<std::unique_ptr<KvMachine>> Open(KvMachineOptions options);
+  static absl::StatusOr<std::unique_ptr<KvStateMachine>> Open(KvStateMachineOptions options);
   // Returns an empty state machine that applies nothing, for a member whose database cannot be
   // opened. The member can still use its log and receive a snapshot, but must not serve clients.
-  static absl::StatusOr<std::unique_ptr<KvMachine>> OpenPlaceholder(KvMachineOptions options,
-                                                                    Position at,
-                                                                    const raft::Members& members,
-                                                                    const absl::Status& why);
+  static absl::StatusOr<std::unique_ptr<KvStateMachine>> OpenPlaceholder(
+      KvStateMachineOptions options, Position at, const raft::Members& members,
+      const absl::Status& why);
   // Moves the snapshot's database into data_dir, which must have no state yet, and opens it.
-  static absl::StatusOr<std::unique_ptr<KvMachine>> OpenSnapshot(KvMachineOptions options,
-                                                                 const Snapshot& snapshot);
+  static absl::StatusOr<std::unique_ptr<KvStateMachine>> OpenSnapshot(KvStateMachineOptions options,
+                                                                      const Snapshot& snapshot);
 
   // Both parts live as long as the state machine.
   KvStore& store() { return store_; }
   const KvStore& store() const { return store_; }
   KvBackend& backend() { return backend_; }
-  const KvMachineOptions& options() const { return options_; }
+  const KvStateMachineOptions& options() const { return options_; }
 
   // StateMachine implementation.
   std::vector<Reply> Apply(std::span<const Committed> run) override;
@@ -87,12 +86,12 @@ class KvMachine final : public StateMachine {
 
   // Like KvBackend::Copy, but also applies `entries`, which must start right after applied(), to
   // the copy. Tolerates corrupt large values. Uses `path`.base and `path`.state as scratch space.
-  absl::StatusOr<KvBackend::Copied> CopyWith(std::span<const EntryPtr> entries,
-                                             const std::string& path);
+  absl::StatusOr<KvBackend::SnapshotCopy> CopyWith(std::span<const EntryPtr> entries,
+                                                   const std::string& path);
 
  private:
-  KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> map,
-            StateMetadata metadata);
+  KvStateMachine(KvStateMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> map,
+                 StateMetadata metadata);
   std::shared_ptr<Mvcc> mvcc() const { return store_.mutable_mvcc(); }
   // Returns status.ok(). Corruption stalls the state machine; any other error exits the process.
   bool Require(const absl::Status& status);
@@ -100,7 +99,7 @@ class KvMachine final : public StateMachine {
   absl::Status ClassifyError(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   // Rolls back pending_ after a failed batch. Pass the values from before that batch.
   void RollBackPending(std::shared_ptr<const Users> users,
-                       std::shared_ptr<const TokenEnds> token_ends);
+                       std::shared_ptr<const TokenExpiries> token_expiries);
   void NotifyListener(AppliedRevisions applied);
   Reply ApplyEntry(Batch& batch, const Committed& committed,
                    std::vector<LeaseChange>& lease_changes);
@@ -113,7 +112,7 @@ class KvMachine final : public StateMachine {
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command);
 
-  const KvMachineOptions options_;
+  const KvStateMachineOptions options_;
 
   // Only the apply loop uses these fields.
   StateDirectory directory_;

@@ -1,4 +1,4 @@
-// The settings and dependencies of a KvMachine and its KvBackend.
+// The settings and dependencies of a KvStateMachine and its KvBackend.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@
 
 namespace kv {
 
-struct KvMachineOptions {
+struct KvStateMachineOptions {
   rocksdb::Env* env = nullptr;
   std::string data_dir;  // Must exist. See state_directory.h for its layout.
   // The member stops if the cluster version rises above this.

@@ -57,7 +57,7 @@ spec:
             runbook_url: docs/alerts.md#kvdnosparevoter
             summary: kvd cannot lose another voter.
           expr: |
-            max by (job, namespace) (kvd_cluster_spare_voters{job="kvd-peer", namespace="kvd"}) == 0
+            max by (job, namespace) (kvd_cluster_failure_tolerance{job="kvd-peer", namespace="kvd"}) == 0
             and max by (job, namespace) (kvd_cluster_voters{job="kvd-peer", namespace="kvd"}) > 1
           for: 15m
           labels:
@@ -107,7 +107,7 @@ spec:
               quota list` names it.
             runbook_url: docs/alerts.md#kvdprefixnearquota
             summary: A prefix in kvd is near its quota.
-          expr: max by (job, namespace) (kvd_quota_fullest_ratio{job="kvd-peer", namespace="kvd"})
+          expr: max by (job, namespace) (kvd_quota_max_usage_ratio{job="kvd-peer", namespace="kvd"})
             >= 0.8
           for: 2m
           labels:
@@ -361,7 +361,7 @@ spec:
               ended.
             runbook_url: docs/alerts.md#kvdbackuphashole
             summary: The backup of kvd has a hole.
-          expr: max by (job, namespace) (kvd_backup_has_hole{job="kvd-peer", namespace="kvd"})
+          expr: max by (job, namespace) (kvd_backup_has_gap{job="kvd-peer", namespace="kvd"})
             > 0
           for: 15m
           labels:

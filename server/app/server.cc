@@ -167,7 +167,7 @@ Server::Server(Config config, std::function<void(int exit_status)> ended)
       loop_(runtime_.NewSequence("server")) {}
 
 Server::~Server() {
-  metrics_.WatchDisk(nullptr);
+  metrics_.SetDiskHealthSource(nullptr);
   backup_store_.Cancel();
   security_.Stop();
   network_.Stop();
@@ -197,7 +197,7 @@ api::AdminHandlers Server::MakeHandlers() {
   api::AdminHandlers handlers = MakeAdminHandlers(&node_, &security_, config_);
   handlers.describe = [this, describe = handlers.describe](kvd::v1::MemberStatus& status) {
     describe(status);
-    for (const std::string& warning : logins_.warnings()) status.add_warnings(warning);
+    for (const std::string& warning : auth_loader_.warnings()) status.add_warnings(warning);
   };
   // The route has its own thread and a bounded queue. A scrape must not block the client port.
   handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
@@ -284,7 +284,7 @@ void Server::Restart(std::string_view message) { RestartProcess(message, /*disk_
 absl::Status Server::OnDiskLocked() {
   RememberDataDirectory(config_);
   RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
-  logins_.OnDiskTaken(config_.data_dir);
+  auth_loader_.OnDiskTaken(config_.data_dir);
   return network_.Listen();
 }
 
@@ -325,7 +325,7 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
-  RETURN_IF_ERROR(logins_.Start());
+  RETURN_IF_ERROR(auth_loader_.Start());
   // The ports open later, but check them now: if one is unavailable, the process must neither
   // bootstrap a cluster nor convert etcd's data.
   RETURN_IF_ERROR(api::CheckListenUrls(options_.http.listen_http_urls));
@@ -342,7 +342,7 @@ absl::Status Server::Start() {
   }
   const auto disk_health = [this] { return DiskHealthOf(node_); };
   api::ServeCorruptionReports(network_, disk_health);
-  metrics_.WatchDisk(disk_health);
+  metrics_.SetDiskHealthSource(disk_health);
   if (MustAwaitData()) {
     const std::string wait = directory_.DescribeWait();
     spdlog::warn("{}", wait);
@@ -421,8 +421,8 @@ void Server::Serve() {
                                      .activity = activity_.get(),
                                      .monitor = monitor_.get(),
                                      .admin = MakeHandlers(),
-                                     .jwt = logins_.jwt(),
-                                     .service_accounts = logins_.service_accounts(),
+                                     .jwt = auth_loader_.jwt(),
+                                     .service_accounts = auth_loader_.service_accounts(),
                                      .network = &network_,
                                      .spans = spans_.get(),
                                      .journal_keeps = journal_keeps});

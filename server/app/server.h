@@ -18,11 +18,11 @@
 #include "server/api/admin/metrics.h"
 #include "server/api/services/services.h"
 #include "server/api/services/waiting_port.h"
+#include "server/app/auth_loader.h"
 #include "server/app/backup_store.h"
 #include "server/app/config/config.h"
 #include "server/app/cpu_meter.h"
 #include "server/app/directory_watch.h"
-#include "server/app/login_sources.h"
 #include "server/app/platform.h"
 #include "server/app/port_security.h"
 #include "server/member/cluster/shutdown_driver.h"
@@ -117,7 +117,7 @@ class Server final : private ProcessHooks {
       std::make_shared<api::MemoryBudget>(config_.services.http.memory_bytes_max);
   api::AdminServer admin_;
   PeerNetwork network_;
-  LoginSources logins_{&runtime_, &config_.services.auth, &platform_};
+  AuthLoader auth_loader_{&runtime_, &config_.services.auth, &platform_};
   BackupStore backup_store_{config_};
   std::atomic<bool> removed_ = false;
   Node node_;

@@ -60,7 +60,7 @@ const std::string& LandmarkCommand() {
 std::string WithPrincipal(std::string_view command, const Principal& principal) {
   kvd::internal::Command more;
   more.set_user(principal.user);
-  more.set_login_revision(principal.revision);
+  more.set_auth_revision(principal.revision);
   std::string joined;
   // Reserve the exact size, with room for the timestamp that the leader appends. Spare capacity
   // would waste memory while the log holds the string.
@@ -95,7 +95,7 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     const auto narrow = static_cast<uint32_t>(value);
     if (number == Command::kKindFieldNumber) command.kind = narrow;
     if (number == Command::kMinVersionFieldNumber) command.min_version = narrow;
-    if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
+    if (number == Command::kAuthRevisionFieldNumber) command.auth_revision = value;
     if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
     if (number == Command::kAuthorizedFieldNumber) command.authorized = value != 0;
     if (number == Command::kContinuesRevokeFieldNumber) command.continues_revoke = value != 0;

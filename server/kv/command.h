@@ -36,7 +36,7 @@ struct CommandView {
   uint32_t min_version = 0;
   std::string_view body;
   std::optional<std::string_view> user = {};  // Unset if kvd itself issued the command.
-  uint64_t login_revision = 0;
+  uint64_t auth_revision = 0;
   int64_t time_ms = 0;  // The Unix time in milliseconds, or 0 if the command has none.
   std::string_view rate_charges = {};
   bool over_rate = false;

@@ -436,8 +436,8 @@ absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& co
     if (keys.empty()) return std::nullopt;
     return std::move(keys.front());
   };
-  const Permissions permissions(pending_.users,
-                                {std::string(*command.user), command.login_revision}, find);
+  const Permissions permissions(pending_.users, {std::string(*command.user), command.auth_revision},
+                                find);
   RETURN_IF_ERROR(permissions.Check(command));
   if (pending_.cluster_version < kUserRequiredVersion) return absl::OkStatus();
   return permissions.CheckUser();

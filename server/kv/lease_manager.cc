@@ -314,7 +314,7 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
   }
   std::optional<LeaseClient> client;
   if (call.has_users_revision()) {
-    client = LeaseClient{{call.user(), call.login_revision()}, call.users_revision()};
+    client = LeaseClient{{call.user(), call.auth_revision()}, call.users_revision()};
   }
   const RequestKind kind = call.ask() == kvd::internal::LeaseCall::TIME_LEFT
                                ? RequestKind::kTimeLeft
@@ -475,7 +475,7 @@ void LeaseManager::Forward(Request request) {
   call.mutable_more_ids()->Add(request.ids.begin() + 1, request.ids.end());
   if (request.client) {
     call.set_user(request.client->principal.user);
-    call.set_login_revision(request.client->principal.revision);
+    call.set_auth_revision(request.client->principal.revision);
     call.set_users_revision(request.client->users_revision);
   }
   const absl::Duration timeout = request.deadline - Now();

@@ -24,13 +24,13 @@ Permissions::Permissions(std::shared_ptr<const Users> state, const Principal& pr
   if (unlimited_) return;
   const User* user = state_->Find(principal.user);
   if (principal.anonymous()) {
-    login_status_ = ToStatus(api::Error::kUserEmpty);
+    auth_status_ = ToStatus(api::Error::kUserEmpty);
   } else if (user != nullptr &&
              principal.revision >= std::max(user->password_revision, state_->disabled_revision)) {
     user_ = user;
     unlimited_ = HasRole(kRoot);
   } else if (principal.revision != Principal::kByCertificate) {
-    login_status_ = ToStatus(api::Error::kInvalidAuthToken);
+    auth_status_ = ToStatus(api::Error::kInvalidAuthToken);
   }
 }
 
@@ -48,12 +48,12 @@ bool Permissions::MayWriteAnyKey() const {
 }
 
 absl::Status Permissions::CheckUser() const {
-  if (unlimited_ || user_ != nullptr || !login_status_.ok()) return login_status_;
+  if (unlimited_ || user_ != nullptr || !auth_status_.ok()) return auth_status_;
   return PermissionDeniedError();
 }
 
 absl::Status Permissions::CheckRoot() const {
-  if (unlimited_ || !login_status_.ok()) return login_status_;
+  if (unlimited_ || !auth_status_.ok()) return auth_status_;
   return user_ == nullptr ? ToStatus(api::Error::kUserNotFound) : PermissionDeniedError();
 }
 
@@ -82,7 +82,7 @@ std::optional<std::string_view> Permissions::FirstDenied(Access access,
 
 absl::Status Permissions::CheckKeys(Access access, std::string_view key,
                                     std::string_view range_end) const {
-  if (unlimited_ || !login_status_.ok()) return login_status_;
+  if (unlimited_ || !auth_status_.ok()) return auth_status_;
   const std::optional<std::string_view> denied = FirstDenied(access, key);
   const bool allowed =
       !denied || (*denied != key && range_end != kLeastKey && *denied >= range_end);
@@ -116,7 +116,7 @@ std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
 }
 
 absl::Status Permissions::CheckLease(Access access, int64_t lease) const {
-  if (unlimited_ || !login_status_.ok() || lease == 0 || !find_attached_) return login_status_;
+  if (unlimited_ || !auth_status_.ok() || lease == 0 || !find_attached_) return auth_status_;
   for (auto gap = FirstDenied(access, kLeastKey); gap;) {
     ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *gap));
     if (!key) break;
@@ -147,7 +147,7 @@ absl::Status Permissions::Check(const etcdserverpb::DeleteRangeRequest& request)
 }
 
 absl::Status Permissions::Check(const etcdserverpb::TxnRequest& request) const {
-  if (unlimited_ || !login_status_.ok()) return login_status_;
+  if (unlimited_ || !auth_status_.ok()) return auth_status_;
   std::set<int64_t> leases;
   RETURN_IF_ERROR(CheckOps(request, leases));
   for (const int64_t lease : leases) RETURN_IF_ERROR(CheckLease(Access::kWrite, lease));
@@ -173,7 +173,7 @@ absl::Status Permissions::CheckOps(const etcdserverpb::TxnRequest& request,
 }
 
 absl::Status Permissions::Check(const CommandView& command) const {
-  if (unlimited_ || !login_status_.ok()) return login_status_;
+  if (unlimited_ || !auth_status_.ok()) return auth_status_;
   const CommandTraits traits = TraitsOf(command.kind).value_or(CommandTraits());
   if (traits.issuer != CommandTraits::Issuer::kUser) return CheckRoot();
   const auto check = [this](const auto& body) { return body.ok() ? Check(*body) : body.status(); };

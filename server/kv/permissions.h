@@ -46,7 +46,7 @@ class Permissions {
 
   bool unlimited() const { return unlimited_; }
   // Fails unless the principal's credentials are valid.
-  const absl::Status& CheckAuthenticated() const { return login_status_; }
+  const absl::Status& CheckAuthenticated() const { return auth_status_; }
   // Also fails if a certificate names an unknown user, which is still enough for health checks.
   absl::Status CheckUser() const;
   absl::Status CheckRoot() const;
@@ -80,7 +80,7 @@ class Permissions {
   const std::shared_ptr<const Users> state_;
   const FindAttached find_attached_;
   const User* user_ = nullptr;  // Null for invalid credentials or an unknown user.
-  absl::Status login_status_;
+  absl::Status auth_status_;
   bool unlimited_ = false;
 };
 

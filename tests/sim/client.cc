@@ -264,7 +264,7 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
   }
   api::Call call;
   call.timeout = deadline;
-  call.principal = LoginFor(id);
+  call.principal = PrincipalFor(id);
   auto [path, message] = Encode(operation(id).request);
   const auto response = std::make_shared<std::string>();
   host.port().Open(path, std::move(call), std::move(message),

@@ -51,10 +51,10 @@ void FailRun(std::string_view violation) {
   FailCheck("tests/sim", 0, "invariant violated", violation);
 }
 
-Principal LoginFor(OperationId id) { return {.user = "root", .revision = kFirstTag + id}; }
+Principal PrincipalFor(OperationId id) { return {.user = "root", .revision = kFirstTag + id}; }
 
 OperationId OperationOf(std::string_view command) {
-  const uint64_t tag = ReadCommand(command).value_or(CommandView()).login_revision;
+  const uint64_t tag = ReadCommand(command).value_or(CommandView()).auth_revision;
   return tag > kFirstTag && tag < 2 * kFirstTag ? tag - kFirstTag : 0;
 }
 

@@ -133,7 +133,7 @@ bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b);
 
 // A login of root that puts the id of an operation into its command. The services keep no other
 // part of every request.
-Principal LoginFor(OperationId id);
+Principal PrincipalFor(OperationId id);
 OperationId OperationOf(std::string_view command);  // 0: it has no such login.
 
 }  // namespace kv::sim

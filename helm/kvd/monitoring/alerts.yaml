@@ -45,7 +45,7 @@ groups:
       # Waits longer than a rolling restart, in which one member after the other is down.
       - alert: KvdNoSpareVoter
         expr: |
-          max by (job, namespace) (kvd_cluster_spare_voters{job="kvd"}) == 0
+          max by (job, namespace) (kvd_cluster_failure_tolerance{job="kvd"}) == 0
           and max by (job, namespace) (kvd_cluster_voters{job="kvd"}) > 1
         for: 15m
         labels: {severity: critical}
@@ -100,7 +100,7 @@ groups:
 
       # The metrics of each prefix would not do, because a cluster with users hides them.
       - alert: KvdPrefixNearQuota
-        expr: max by (job, namespace) (kvd_quota_fullest_ratio{job="kvd"}) >= 0.8
+        expr: max by (job, namespace) (kvd_quota_max_usage_ratio{job="kvd"}) >= 0.8
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -366,7 +366,7 @@ groups:
           runbook_url: docs/alerts.md#kvdbackupnotverified
 
       - alert: KvdBackupHasHole
-        expr: max by (job, namespace) (kvd_backup_has_hole{job="kvd"}) > 0
+        expr: max by (job, namespace) (kvd_backup_has_gap{job="kvd"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

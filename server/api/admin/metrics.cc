@@ -67,7 +67,7 @@ constexpr std::array<std::string_view, kQuotaCode + 1> kCodes = {
     "Aborted",  "OutOfRange",      "Unimplemented",    "Internal",          "Unavailable",
     "DataLoss", "Unauthenticated", "QuotaExceeded"};
 
-// The errors that kvd_requests_refused_total counts, each with its `reason` label.
+// The errors that kvd_requests_rejected_total counts, each with its `reason` label.
 constexpr auto kRejections = std::to_array<std::pair<EtcdError, const char*>>({
     {Error::kNoLeader, "no_leader"},
     {Error::kNoSpace, "no_space"},
@@ -155,7 +155,7 @@ void AddProcess(MetricsPage& page) {
   page.AddGauge("process_resident_memory_bytes", "Memory in use.", ResidentBytes());
   page.AddGauge("process_open_fds", "Open file descriptors.", files);
   page.AddGauge("process_max_fds", "Limit of open file descriptors.", limit.rlim_cur);
-  page.AddCounter("kvd_descriptor_shortages_total",
+  page.AddCounter("kvd_fd_exhaustions_total",
                   "New connections that found too many files and connections open.",
                   DescriptorShortages());
   page.AddGauge("os_fd_used", "Open file descriptors.", files);
@@ -267,11 +267,11 @@ void AddQuotas(const QuotaReport& report, MetricsPage& page) {
                   quota.writes_per_second(), prefix);
     page.AddCounter("kvd_quota_writes_total", "Puts of the whole cluster below a prefix.",
                     status.writes(), prefix);
-    page.AddCounter("kvd_quota_refusals_total", "Requests to this member that a quota has refused.",
-                    status.refusals(), prefix);
+    page.AddCounter("kvd_quota_rejections_total",
+                    "Requests to this member that a quota has refused.", status.refusals(), prefix);
   }
-  page.AddGauge("kvd_quota_fullest_ratio", "Used share of the bytes or keys of the fullest quota.",
-                fullest / 100);
+  page.AddGauge("kvd_quota_max_usage_ratio",
+                "Used share of the bytes or keys of the fullest quota.", fullest / 100);
 }
 
 void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
@@ -288,7 +288,7 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
   page.AddGauge("kvd_backup_first_timestamp_seconds",
                 "Time from which the backup can restore every state. 0: not known.",
                 backup.first_time());
-  page.AddGauge("kvd_backup_has_hole", "1 if the backup lacks states within its retention.",
+  page.AddGauge("kvd_backup_has_gap", "1 if the backup lacks states within its retention.",
                 backup.has_hole());
   page.AddGauge("kvd_backup_other_timelines", "Other histories of this cluster in the backup.",
                 backup.other_timelines_size());
@@ -314,7 +314,7 @@ void AddClients(const HttpStats& port, const RejectionCounts& refusals, MetricsP
                                              {"too_large", port.too_large.load()}};
   for (size_t i = 0; i < kRejections.size(); ++i) reasons[kRejections[i].second] += refusals[i];
   for (const auto& [reason, count] : reasons) {
-    page.AddCounter("kvd_requests_refused_total", "Requests that this member has refused.", count,
+    page.AddCounter("kvd_requests_rejected_total", "Requests that this member has refused.", count,
                     {{"reason", reason}});
   }
 }
@@ -328,7 +328,7 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   const raft::Members& members = g.replica.core.members;
   const auto is_up = [&](MemberId member) { return member == g.member_id || peers[member].active; };
   page.AddGauge("kvd_cluster_voters", "Voters of the cluster.", members.voters.size());
-  page.AddGauge("kvd_cluster_spare_voters",
+  page.AddGauge("kvd_cluster_failure_tolerance",
                 "Voters that may still fail before the quorum is lost, by this member's "
                 "connections. Negative: it is lost.",
                 raft::FailureTolerance(members, is_up));
@@ -705,12 +705,12 @@ RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, R
   return rpc.get();
 }
 
-void Metrics::Watch(std::function<Gauges()> gauges) {
+void Metrics::SetGaugeSource(std::function<Gauges()> gauges) {
   MutexLock lock(state_->gauges_mutex);
   state_->gauges = std::move(gauges);
 }
 
-void Metrics::WatchDisk(std::function<kvd::v1::DiskHealth()> read) {
+void Metrics::SetDiskHealthSource(std::function<kvd::v1::DiskHealth()> read) {
   MutexLock lock(state_->gauges_mutex);
   state_->disk_health = std::move(read);
 }

@@ -92,14 +92,14 @@ class Metrics {
 
   void SetCertificateExpiry(const std::string& port, absl::Duration left);
   // Sets the callback that reports disk health on each scrape, even before the member is serving.
-  void WatchDisk(std::function<kvd::v1::DiskHealth()> read);
+  void SetDiskHealthSource(std::function<kvd::v1::DiskHealth()> read);
 
   // Returns the counters of one RPC method. They record latencies only if `timed` is true.
   RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type, bool timed);
 
   // Sets the callback that supplies the gauges on each scrape, or removes it if `gauges` is empty.
   // The previous callback is never invoked after this returns.
-  void Watch(std::function<Gauges()> gauges);
+  void SetGaugeSource(std::function<Gauges()> gauges);
   // Operations that clients of this member requested, including those in transactions.
   void CountRange();
   void CountPut(size_t bytes);

@@ -1,4 +1,4 @@
-// Verifies Kubernetes ServiceAccount tokens with the API server's public keys, which LoginSources
+// Verifies Kubernetes ServiceAccount tokens with the API server's public keys, which AuthLoader
 // fetches. While the API server is unreachable, the last known keys stay in use.
 //
 // The API server may have added a key since the last fetch, so a token with an unknown signing key

@@ -53,7 +53,7 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
 RpcMethods ServiceSet::TakeMethods() {
   AddStoreServices();
   AddOperatorServices();
-  for (auto& [path, method] : methods_) method = ServeAsNewVoter(&context_, std::move(method));
+  for (auto& [path, method] : methods_) method = RetryAfterPromotion(&context_, std::move(method));
   return std::move(methods_);
 }
 
@@ -76,7 +76,7 @@ void ServiceSet::BeginStop() {
   health_.Stop();
   maintenance_.Stop();
   eraser_.Stop();
-  quota_keeper_.Stop();
+  quota_reconciler_.Stop();
   waiting_.Stop();
 }
 
@@ -182,7 +182,7 @@ void ServiceSet::Refresh() {
   environment_.each_second();
   audit_.ReportDropped();
   Compact();
-  quota_keeper_.Tick();
+  quota_reconciler_.Tick();
   SyncWithReplica();
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }
@@ -194,10 +194,10 @@ void ServiceSet::SyncWithReplica() {
   if (auto users = parts_.store->users(); users != users_) {
     users_ = std::move(users);
     hub_.CheckPermissions();
-    if (users_->enabled) auth_.StartKeepingTokens();
+    if (users_->enabled) auth_.StartTokenMaintenance();
   }
   const bool serving =
-      !draining_ && parts_.replica->leader() != 0 && context_.CheckNotSteppedAside().ok();
+      !draining_ && parts_.replica->leader() != 0 && context_.CheckStateUsable().ok();
   if (serving != serving_) health_.SetServing(serving);
   serving_ = serving;
   if (context_.LeaderLost()) waiting_.EndWithoutLeader();

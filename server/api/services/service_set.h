@@ -42,8 +42,8 @@ class ServiceSet {
 
   ServiceContext& context() { return context_; }
   SpaceGuard& space() { return space_; }
-  QuotaReporter& quota_guard() { return quota_guard_; }
-  QuotaReconciler& quota_keeper() { return quota_keeper_; }
+  QuotaReporter& quota_reporter() { return quota_reporter_; }
+  QuotaReconciler& quota_reconciler() { return quota_reconciler_; }
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
   const AuthService& auth_service() const { return auth_; }
@@ -68,8 +68,9 @@ class ServiceSet {
   SpaceGuard space_{
       {parts_.runtime, parts_.replica, parts_.store, parts_.backend, options_.measure_disk},
       options_.quota_bytes};
-  QuotaReporter quota_guard_{parts_.store};
-  QuotaReconciler quota_keeper_{{parts_.runtime, parts_.replica, parts_.store}, options_.quotas};
+  QuotaReporter quota_reporter_{parts_.store};
+  QuotaReconciler quota_reconciler_{{parts_.runtime, parts_.replica, parts_.store},
+                                    options_.quotas};
   ActivityRecorder& activity_ = *parts_.activity;
   WaitingCalls waiting_;
   ServiceContext context_;
@@ -93,9 +94,9 @@ class ServiceSet {
   AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
                      parts_.sources, tokens_, audit_, parts_.network}};
   KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
-                 *parts_.backend, *parts_.metrics, reads_, space_, quota_guard_, waiting_,
+                 *parts_.backend, *parts_.metrics, reads_, space_, quota_reporter_, waiting_,
                  parts_.admin.monitor}};
-  QuotaService quotas_{{options_, context_, *parts_.store, reads_, quota_guard_}};
+  QuotaService quotas_{{options_, context_, *parts_.store, reads_, quota_reporter_}};
   NativeKvService native_kv_{&context_, &kv_};
   BrowseService browse_{{*parts_.runtime, *parts_.store, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};
@@ -108,7 +109,7 @@ class ServiceSet {
   ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store}};
   WatchService watch_{
       {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
-  InnerCalls inner_{&kv_, &lease_};
+  InProcessClient inner_{&kv_, &lease_};
   const LockParts lock_parts_{context_, waiting_, inner_, hub_};
   LockService lock_{lock_parts_};
   ElectionService election_{lock_parts_};

@@ -91,7 +91,7 @@ class Services::Running {
     monitor_.Start({.hub = &services_.hub(),
                     .describe = std::bind_front(&Running::Describe, this),
                     .quotas = [this] { return ReadQuotaReport(); }});
-    parts_.metrics->Watch([this] { return ReadGauges(); });
+    parts_.metrics->SetGaugeSource([this] { return ReadGauges(); });
     if (parts_.probes != nullptr) OpenProbes();
     services_.Start();
     return absl::OkStatus();
@@ -107,7 +107,7 @@ class Services::Running {
     server_.Stop(grace);
     if (parts_.probes != nullptr) parts_.probes->AwaitIdle();
     services_.Stop();
-    parts_.metrics->Watch(nullptr);
+    parts_.metrics->SetGaugeSource(nullptr);
   }
 
  private:
@@ -178,9 +178,9 @@ class Services::Running {
     if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
     const absl::Status root = services_.auth_service().CheckRootPasswordFile();
     if (!root.ok()) status.add_warnings(std::string(Message(root)));
-    for (const std::string& warning : user_keeper_.Warnings()) status.add_warnings(warning);
+    for (const std::string& warning : user_reconciler_.Warnings()) status.add_warnings(warning);
     if (parts_.store->users()->enabled) status.mutable_settings()->set_authenticates_clients(true);
-    const std::string declared = services_.quota_keeper().warning();
+    const std::string declared = services_.quota_reconciler().warning();
     if (!declared.empty()) status.add_warnings(declared);
     const std::string snapshot = services_.maintenance().SnapshotWarning();
     if (!snapshot.empty()) status.add_warnings(snapshot);
@@ -189,11 +189,11 @@ class Services::Running {
   // Metrics and diagnostics are unauthenticated, so they hide prefixes if authentication is in use.
   bool HasPublicPrefixes() const {
     return options_.public_quota_prefixes ||
-           !(parts_.store->users()->enabled || context_.users_required() ||
+           !(parts_.store->users()->enabled || context_.auth_required() ||
              options_.certificates_name_users);
   }
   QuotaReport ReadQuotaReport() {
-    return {services_.quota_guard().Describe(), HasPublicPrefixes()};
+    return {services_.quota_reporter().Describe(), HasPublicPrefixes()};
   }
 
   Gauges ReadGauges() {
@@ -263,11 +263,11 @@ class Services::Running {
       };
     };
     add_check(ProbeKind::kReady, "data_corruption", [this, no_alarm] {
-      RETURN_IF_ERROR(context_.CheckNotSteppedAside());
+      RETURN_IF_ERROR(context_.CheckStateUsable());
       return no_alarm(etcdserverpb::CORRUPT, "alarm activated: CORRUPT")();
     });
     // kHealthSerializable ignores corruption: it is a liveness probe, and a restart won't help.
-    add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckNotSteppedAside(); });
+    add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckStateUsable(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
       add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
       add_check(kind, "CORRUPT", no_alarm(etcdserverpb::CORRUPT, "ALARM CORRUPT"));
@@ -282,14 +282,15 @@ class Services::Running {
       });
     });
     add(ProbeKind::kHealthSerializable, "health", local_read);
-    if (context_.users_required()) {
-      add_check(ProbeKind::kReady, "users", [this] { return context_.CheckUsersReady(); });
+    if (context_.auth_required()) {
+      add_check(ProbeKind::kReady, "users", [this] { return context_.CheckAuthReady(); });
     }
     if (options_.http.tls != nullptr && options_.http.tls->context() == nullptr) {
       add_check(ProbeKind::kReady, "certificate", [this] { return CheckHasCertificate(); });
     }
     if (!options_.auth.users_file.empty()) {
-      add_check(ProbeKind::kReady, "declared_users", [this] { return user_keeper_.CheckReady(); });
+      add_check(ProbeKind::kReady, "declared_users",
+                [this] { return user_reconciler_.CheckReady(); });
     }
     if (options_.etcd_probes) KeepEtcdChecks(set);
     parts_.probes->Open(std::move(set));
@@ -342,7 +343,7 @@ class Services::Running {
   GoAwayTimer goaway_;        // Only the services loop uses it.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
-  const UserKeeper& user_keeper_ = services_.auth_service().user_keeper();
+  const UserReconciler& user_reconciler_ = services_.auth_service().user_reconciler();
   ClusterMonitor& monitor_ = *parts_.monitor;
   std::optional<JsonGateway> json_;
   HttpServer server_;
@@ -356,7 +357,7 @@ absl::Status Services::Start() { return running_->Start(); }
 void Services::Drain() { running_->services_.Drain(); }
 void Services::SetQuota(int64_t bytes) { running_->services_.space().SetQuota(bytes); }
 void Services::DeclareQuotas(const std::vector<Quota>& quotas) {
-  running_->services_.quota_keeper().Declare(quotas);
+  running_->services_.quota_reconciler().Declare(quotas);
 }
 void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
 int Services::port() const { return running_->server_.port(); }

@@ -79,8 +79,8 @@ RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod 
         return start(call, std::move(message));
       }
       // Log only a missing password here, because CheckRoot has already logged a wrong one.
-      if (absl::IsUnauthenticated(status)) audit_.Refused(call->call(), rule, status);
-      RefuseCall(*call, metrics, std::move(status));
+      if (absl::IsUnauthenticated(status)) audit_.Rejected(call->call(), rule, status);
+      RejectCall(*call, metrics, std::move(status));
     };
     CheckRoot(call->call(), [call, decide = std::move(decide)](absl::Status status) mutable {
       call->Post(std::bind_front(std::move(decide), std::move(status)));

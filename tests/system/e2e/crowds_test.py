@@ -69,7 +69,7 @@ def test_a_large_event_for_a_crowd_counts_once(new_cluster, stack):
         Client(member).do("KV/Put", key="config", value=MEGABYTE)
         assert last.read_answer().events[0].kv.value == MEGABYTE
     assert metric(member, "kvd_memory_bytes", use="clients") < 100 << 20
-    assert metric(member, "kvd_requests_refused_total", reason="memory") == 0
+    assert metric(member, "kvd_requests_rejected_total", reason="memory") == 0
 
 
 def test_a_crowd_takes_free_locks_and_deletes_prefixes(cluster):
@@ -145,7 +145,7 @@ def test_a_client_cannot_keep_large_responses_by_reading_small_ones(new_cluster,
             with contextlib.suppress(ConnectionError, TypeError):  # The member has closed the connection.
                 send_all(holder, KV + "Range", [etcd.RangeRequest(key="small")] * 100)
                 holder.await_ends(100)
-        return metric(member, "kvd_requests_refused_total", reason="memory") > 0
+        return metric(member, "kvd_requests_rejected_total", reason="memory") > 0
 
     await_condition("the eviction", is_evicted, timeout=50)  # After a minute, any response is stalled.
     assert Client(member).do("KV/Range", key="large").kvs[0].value == MEGABYTE

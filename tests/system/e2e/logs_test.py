@@ -47,9 +47,9 @@ def test_the_line_names_the_caller_and_the_key_but_no_value_and_has_a_rate_limit
     def limited():
         for _ in range(50):
             Client(member).do("KV/Range", key=key)
-        return any(line.get("unlogged") for line in json_lines(member.log()))
+        return any(line.get("suppressed") for line in json_lines(member.log()))
 
-    await_condition("a line that counts the unlogged requests", limited)
+    await_condition("a line that counts the suppressed requests", limited)
     assert metric(member, "kvd_slow_requests_total") > 50
     assert "canary" not in member.log()
     for line in json_lines(member.log()):

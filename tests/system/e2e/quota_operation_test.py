@@ -62,7 +62,7 @@ def test_status_top_and_metrics_show_a_quota_that_fills(cluster):
     await_list(cluster, "/a/|0%|0 B|0 B|0 of 9|-|command", "/b/|100%|500 B|0 B|5 of 5|-|command")
     for member in cluster.members:
         assert "quota exceeded" in Client(member).ask("KV/Put", key="/b/6")
-        assert metric(member, "kvd_quota_refusals_total", prefix="/b/") == 1
+        assert metric(member, "kvd_quota_rejections_total", prefix="/b/") == 1
         assert metric(member, "kvd_quota_used_keys", prefix="/b/") == 5
         await_condition("the count", lambda: metric(member, "grpc_server_handled_total", grpc_code="QuotaExceeded"))
         assert not metric(member, "grpc_server_handled_total", grpc_code="ResourceExhausted")
@@ -90,7 +90,7 @@ def test_with_users_only_a_flag_shows_prefixes_without_a_login(new_cluster, fold
     assert ["acme" in text for text in problems if "quota" in text] == [False, public]
     assert ("acme" in fetch(member, "/metrics")[1]) == public
     assert metric(member, "kvd_quota_used_keys") == (1 if public else None)
-    assert metric(member, "kvd_quota_fullest_ratio") == 1
+    assert metric(member, "kvd_quota_max_usage_ratio") == 1
 
 
 def test_declared_quotas_follow_the_settings_file(new_cluster, folder):

@@ -47,7 +47,7 @@ def test_idle_connections_do_not_take_the_descriptors_of_the_store():
             return
         status, checks = readiness(member)
         assert status == 200 and "[ ]connections: too many" in checks
-        assert metric(member, "kvd_descriptor_shortages_total") > 0
+        assert metric(member, "kvd_fd_exhaustions_total") > 0
         assert "too many connections on http://" in member.log()
         check_that_the_largest_address_loses_its_oldest(member)
 

@@ -37,7 +37,7 @@ LISTED = {
     ("kvd_alarm", "type"),
     ("kvd_member_slow", "cause"),
     ("kvd_memory_bytes", "use"),
-    ("kvd_requests_refused_total", "reason"),
+    ("kvd_requests_rejected_total", "reason"),
 }
 
 

@@ -62,7 +62,7 @@ def cluster(members="abc", unscraped="", **down):
         add(member, "etcd_server_id", [1] * len(minutes), f'server_id="{member}"')
         add(member, "etcd_server_has_leader", [count >= 0 for count in spare])
         add(member, "kvd_cluster_voters", [len(members)] * len(minutes))
-        add(member, "kvd_cluster_spare_voters", spare)
+        add(member, "kvd_cluster_failure_tolerance", spare)
         for peer in set(members) - {member}:
             add(member, "etcd_network_active_peers", [runs(peer, minute) for minute in minutes], link(member, peer))
     return result
@@ -73,9 +73,9 @@ def link(member, peer):
 
 
 def isolated_c():
-    result = series("etcd_server_has_leader", 0, member="c") | series("kvd_cluster_spare_voters", -1, member="c")
+    result = series("etcd_server_has_leader", 0, member="c") | series("kvd_cluster_failure_tolerance", -1, member="c")
     for other in "ab":
-        result |= series("kvd_cluster_spare_voters", 0, member=other)
+        result |= series("kvd_cluster_failure_tolerance", 0, member=other)
         result |= series("etcd_network_active_peers", 0, link(other, "c"), other)
         result |= series("etcd_network_active_peers", 0, link("c", other), "c")
     return result
@@ -164,8 +164,8 @@ CASES = [
     ("the limit is five hours away", OK | data(rising(2, 240)), "", "QuotaFullSoon"),
     ("the data stays near the limit", OK | data(950), "QuotaFullSoon", ""),
     ("a new member receives the data", OK | data("0+100x5 500x75"), "", "QuotaFullSoon"),
-    ("a prefix uses 80% of its quota", OK | series("kvd_quota_fullest_ratio", 0.8), "PrefixNearQuota", ""),
-    ("a prefix uses 79% of its quota", OK | series("kvd_quota_fullest_ratio", 0.79), "", "PrefixNearQuota"),
+    ("a prefix uses 80% of its quota", OK | series("kvd_quota_max_usage_ratio", 0.8), "PrefixNearQuota", ""),
+    ("a prefix uses 79% of its quota", OK | series("kvd_quota_max_usage_ratio", 0.79), "", "PrefixNearQuota"),
     ("there is no limit", OK | data(rising(4), limit=0), "", "QuotaFullSoon"),
     ("kvd fills the disk", OK | disk(rising(-2, 1000), rising(2)), "DiskFullSoon", "DiskFull"),
     ("another program fills the disk", OK | disk(rising(-3, 900), 100), "DiskFullSoon", "DiskFull"),
@@ -236,8 +236,8 @@ CASES = [
     ("hourly uploads", OK | backup(lag=7000, interval=3600), "", "BackupBehind"),
     ("there never was a backup", OK | backup(restorable=0, lag=rising(60), verified=0), "BackupMissing", ""),
     ("a slow first backup", OK | backup(restorable="0x20 1200+60x60", verified="0x50 3000+60x30"), "", BACKUP_ALERTS),
-    ("the backup has a hole", OK | series("kvd_backup_has_hole", 1), "BackupHasHole", ""),
-    ("a member fills a gap", OK | series("kvd_backup_has_hole", "1x10 0x70"), "", "BackupHasHole"),
+    ("the backup has a hole", OK | series("kvd_backup_has_gap", 1), "BackupHasHole", ""),
+    ("a member fills a gap", OK | series("kvd_backup_has_gap", "1x10 0x70"), "", "BackupHasHole"),
     ("a copy uploads too", OK | series("kvd_backup_other_timelines", 1), "BackupForked", ""),
     ("a drill uploads too", OK | series("kvd_backup_other_clusters", 1), "BackupForked", ""),
     ("one timeline", OK | series("kvd_backup_other_timelines", 0), "", "BackupForked"),

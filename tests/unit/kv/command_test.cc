@@ -14,14 +14,14 @@ TEST_CASE("a command is decoded as it was encoded") {
   kvd::internal::Command command;
   command.set_kind(kvd::internal::TXN);
   command.set_min_version(3);
-  command.set_login_revision(UINT64_MAX);
+  command.set_auth_revision(UINT64_MAX);
   command.set_body("body");
   const std::string bytes = command.SerializeAsString();
   const auto view = ReadCommand(bytes);
   REQUIRE(view);
   CHECK(view->kind == kvd::internal::TXN);
   CHECK(view->min_version == 3);
-  CHECK(view->login_revision == UINT64_MAX);
+  CHECK(view->auth_revision == UINT64_MAX);
   CHECK(view->body == "body");
   CHECK(view->body.data() >= bytes.data());
   CHECK(view->body.data() < bytes.data() + bytes.size());

@@ -8,7 +8,7 @@
 
 #include "absl/strings/escaping.h"
 #include "base/status.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/common/validate.h"
 #include "server/api/services/middleware/audit_log.h"
 #include "server/api/services/middleware/authenticator.h"
@@ -126,12 +126,12 @@ void AuthService::Start(RpcService& rpcs) {
                 &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
-  if (parts_.context.users_required()) After(absl::ZeroDuration(), &Self::SyncRootPassword);
-  user_keeper_.Start();
+  if (parts_.context.auth_required()) After(absl::ZeroDuration(), &Self::SyncRootPassword);
+  user_reconciler_.Start();
 }
 
 void AuthService::Stop() {
-  user_keeper_.Stop();
+  user_reconciler_.Stop();
   handle_->Close();
   loop_->Stop();
 }
@@ -161,13 +161,13 @@ void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest re
   };
   Call wait;
   const absl::Duration waited = parts_.options.election_timeout;
-  wait.timeout = std::max(parts_.context.TimeFor(call) / 2 - waited, waited / 10);
+  wait.timeout = std::max(parts_.context.TimeoutFor(call) / 2 - waited, waited / 10);
   parts_.context.Read(wait, OnLoop(handle_, std::move(decide)));
 }
 
 void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,
                                  LoggedIn done) {
-  if (absl::Status ready = parts_.context.CheckUsersReady(); !ready.ok())
+  if (absl::Status ready = parts_.context.CheckAuthReady(); !ready.ok())
     return std::move(done)(ready);
   const std::shared_ptr<const Users> state = parts_.store.users();
   if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
@@ -211,11 +211,11 @@ void AuthService::IssueToken(const Principal& principal, bool has_quorum, Logged
 
 template <Kind kKind, typename Request>
 void AuthService::Pass(const Call& call, Request request, Changed done) {
-  if (kKind == Kind::AUTH_DISABLE && parts_.context.users_required()) {
+  if (kKind == Kind::AUTH_DISABLE && parts_.context.auth_required()) {
     return std::move(done)(ManagedByFlag("users cannot be disabled"));
   }
   const auto [user, role] = UserAndRoleOf<kKind>(request);
-  const absl::Status allowed = user_keeper_.CheckChange(user, role);
+  const absl::Status allowed = user_reconciler_.CheckChange(user, role);
   if (!allowed.ok()) return std::move(done)(allowed);
   Change(call, kKind, request.SerializeAsString(), std::move(done));
 }
@@ -232,11 +232,11 @@ void AuthService::UserAdd(const Call& call, pb::AuthUserAddRequest request, Chan
 
 void AuthService::ChangePassword(const Call& call, pb::AuthUserChangePasswordRequest request,
                                  Changed done) {
-  if (request.name() == kRoot && parts_.context.users_required()) {
+  if (request.name() == kRoot && parts_.context.auth_required()) {
     return std::move(done)(
         ManagedByFlag("change the password of root in that file, or its Secret"));
   }
-  const absl::Status allowed = user_keeper_.CheckChange(request.name(), "");
+  const absl::Status allowed = user_reconciler_.CheckChange(request.name(), "");
   if (!allowed.ok()) return std::move(done)(allowed);
   ChangeWithHash(call, Kind::USER_CHANGE_PASSWORD, std::move(request), std::move(done));
 }
@@ -292,7 +292,7 @@ void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
   loop_->PostAfter(delay, [this, step] { (this->*step)(); });
 }
 
-void AuthService::StartKeepingTokens() {
+void AuthService::StartTokenMaintenance() {
   handle_->Post([this] {
     if (!maintaining_tokens_) MaintainTokens();
   });

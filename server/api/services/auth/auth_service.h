@@ -17,7 +17,7 @@
 #include "server/api/auth/tokens.h"
 #include "server/api/limits/throttle.h"
 #include "server/api/rpc/call.h"
-#include "server/api/services/auth/user_keeper.h"
+#include "server/api/services/auth/user_reconciler.h"
 #include "server/api/services/common/context.h"
 
 namespace kv::api {
@@ -45,11 +45,11 @@ class AuthService {
   void Start(RpcService& rpcs);
   // Starts a periodic task that records token use and, on the leader, rotates the signing key. It
   // runs until authentication is disabled.
-  void StartKeepingTokens();
+  void StartTokenMaintenance();
   void Stop();  // Must be called after the last request has ended.
   // Returns an error if --auth-root-password-file does not contain the current root password.
   absl::Status CheckRootPasswordFile() const;
-  const UserKeeper& user_keeper() const { return user_keeper_; }
+  const UserReconciler& user_reconciler() const { return user_reconciler_; }
 
  private:
   // Every mutating method responds with just a header, so they can share one response type.
@@ -95,8 +95,8 @@ class AuthService {
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
   auth::PasswordHasher passwords_;
-  UserKeeper user_keeper_{{parts_.options, parts_.runtime, parts_.replica, parts_.store,
-                           parts_.network, parts_.sources, passwords_, parts_.audit}};
+  UserReconciler user_reconciler_{{parts_.options, parts_.runtime, parts_.replica, parts_.store,
+                                   parts_.network, parts_.sources, passwords_, parts_.audit}};
 };
 
 }  // namespace kv::api

@@ -5,7 +5,7 @@
 
 #include "base/status.h"
 #include "server/api/admin/cluster_monitor.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/middleware/rpc_service.h"
 
 namespace kv::api {

@@ -17,7 +17,7 @@ namespace {
 // The retry delay while another membership change is in progress.
 constexpr absl::Duration kRetryDelay = absl::Milliseconds(20);
 
-void Fill(const ShownMember& shown, etcdserverpb::Member* member) {
+void Fill(const ApiMember& shown, etcdserverpb::Member* member) {
   member->set_id(shown.id);
   member->set_islearner(shown.learner);
   member->set_name(shown.record.name);
@@ -30,7 +30,7 @@ template <typename Response>
 Response AnswerWith(const ServiceContext& context, const raft::Members& members) {
   Response response;
   context.FillHeader(response.mutable_header());
-  for (const ShownMember& shown : ShownMembers(members)) Fill(shown, response.add_members());
+  for (const ApiMember& shown : ApiMembers(members)) Fill(shown, response.add_members());
   return response;
 }
 
@@ -59,7 +59,7 @@ absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
 // Runs `plan` on the current membership and proposes the change. Retries if a concurrent request
 // changed the membership first. Returns the new membership.
 Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
-  const absl::Duration deadline = parts_.runtime.Uptime() + parts_.context.TimeFor(call);
+  const absl::Duration deadline = parts_.runtime.Uptime() + parts_.context.TimeoutFor(call);
   while (true) {
     call.timeout = deadline - parts_.runtime.Uptime();
     if (parts_.context.stopping()) co_return ToStatus(Error::kStopped);

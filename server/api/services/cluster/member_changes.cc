@@ -11,19 +11,19 @@
 namespace kv::api {
 namespace {
 
-std::pair<std::string, MemberId> FirstUrlAndId(const ShownMember& member) {
+std::pair<std::string, MemberId> FirstUrlAndId(const ApiMember& member) {
   return {member.record.peer_urls.empty() ? "" : member.record.peer_urls.front(), member.id};
 }
 
-const ShownMember* Find(const std::vector<ShownMember>& members, MemberId id) {
-  const auto at = std::ranges::find(members, id, &ShownMember::id);
+const ApiMember* Find(const std::vector<ApiMember>& members, MemberId id) {
+  const auto at = std::ranges::find(members, id, &ApiMember::id);
   return at == members.end() ? nullptr : &*at;
 }
 
 // Whether a member other than `excluded` has one of the URLs.
-bool IsTaken(const std::vector<ShownMember>& members, MemberId excluded,
+bool IsTaken(const std::vector<ApiMember>& members, MemberId excluded,
              const std::vector<std::string>& urls) {
-  return std::ranges::any_of(members, [&](const ShownMember& member) {
+  return std::ranges::any_of(members, [&](const ApiMember& member) {
     return member.id != excluded &&
            std::ranges::find_first_of(urls, member.record.peer_urls) != urls.end();
   });
@@ -35,9 +35,9 @@ struct Voters {
   size_t started = 0;
   bool StartedQuorum() const { return started >= all / 2 + 1; }
 };
-Voters CountVoters(const std::vector<ShownMember>& members, MemberId excluded) {
+Voters CountVoters(const std::vector<ApiMember>& members, MemberId excluded) {
   Voters voters;
-  for (const ShownMember& member : members) {
+  for (const ApiMember& member : members) {
     if (member.learner || member.id == excluded) continue;
     ++voters.all;
     if (member.started()) ++voters.started;
@@ -62,10 +62,10 @@ bool IsPeerUrl(std::string_view text) {
 
 }  // namespace
 
-std::vector<ShownMember> ShownMembers(const raft::Members& members) {
-  std::vector<ShownMember> shown;
+std::vector<ApiMember> ApiMembers(const raft::Members& members) {
+  std::vector<ApiMember> shown;
   for (const MemberId id : members.All()) {
-    ShownMember& member = shown.emplace_back();
+    ApiMember& member = shown.emplace_back();
     member.id = id;
     member.record = RecordOf(members, id).value_or(MemberRecord());
     member.learner = members.IsLearner(id) && !member.record.joins_as_voter;
@@ -76,7 +76,7 @@ std::vector<ShownMember> ShownMembers(const raft::Members& members) {
 
 absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const NewMember& added,
                                            size_t learners_max) {
-  const std::vector<ShownMember> shown = ShownMembers(members);
+  const std::vector<ApiMember> shown = ApiMembers(members);
   if (!added.learner) {
     Voters voters = CountVoters(shown, 0);
     ++voters.all;
@@ -86,7 +86,7 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
   }
   if (IsTaken(shown, 0, added.peer_urls)) return ToStatus(Error::kPeerUrlExists);
   const auto learners = static_cast<size_t>(std::ranges::count_if(
-      shown, [](const ShownMember& member) { return member.learner && !member.record.standby; }));
+      shown, [](const ApiMember& member) { return member.learner && !member.record.standby; }));
   if (added.learner && learners >= learners_max) return ToStatus(Error::kTooManyLearners);
   MemberRecord record;
   record.peer_urls = added.peer_urls;
@@ -98,8 +98,8 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
 }
 
 absl::StatusOr<raft::MemberChange> PlanRemove(const raft::Members& members, MemberId id) {
-  const std::vector<ShownMember> shown = ShownMembers(members);
-  const ShownMember* removed = Find(shown, id);
+  const std::vector<ApiMember> shown = ApiMembers(members);
+  const ApiMember* removed = Find(shown, id);
   if (removed == nullptr) return ToStatus(Error::kMemberNotFound);
   const bool rest_has_quorum = removed->learner || CountVoters(shown, id).StartedQuorum();
   if (!rest_has_quorum) return ToStatus(Error::kMemberNotEnoughStarted);
@@ -111,8 +111,8 @@ absl::StatusOr<raft::MemberChange> PlanRemove(const raft::Members& members, Memb
 
 absl::StatusOr<raft::MemberChange> PlanUpdate(const raft::Members& members, MemberId id,
                                               std::vector<std::string> peer_urls) {
-  const std::vector<ShownMember> shown = ShownMembers(members);
-  const ShownMember* member = Find(shown, id);
+  const std::vector<ApiMember> shown = ApiMembers(members);
+  const ApiMember* member = Find(shown, id);
   if (member == nullptr) return ToStatus(Error::kMemberNotFound);
   if (IsTaken(shown, id, peer_urls)) return ToStatus(Error::kPeerUrlExists);
   MemberRecord record = member->record;
@@ -126,8 +126,8 @@ absl::StatusOr<raft::MemberChange> PlanUpdate(const raft::Members& members, Memb
 }
 
 absl::StatusOr<raft::MemberChange> PlanPromote(const raft::Members& members, MemberId id) {
-  const std::vector<ShownMember> shown = ShownMembers(members);
-  const ShownMember* member = Find(shown, id);
+  const std::vector<ApiMember> shown = ApiMembers(members);
+  const ApiMember* member = Find(shown, id);
   if (member == nullptr) return ToStatus(Error::kMemberNotFound);
   if (!member->learner) return ToStatus(Error::kMemberNotLearner);
   if (!member->started()) return ToStatus(Error::kLearnerNotReady);

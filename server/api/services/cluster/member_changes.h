@@ -16,14 +16,14 @@
 namespace kv::api {
 
 // A member as clients see it. One that was added as a voter is never reported as a learner.
-struct ShownMember {
+struct ApiMember {
   MemberId id = 0;
   bool learner = false;
   MemberRecord record{};
   bool started() const { return !record.name.empty(); }
 };
 // Returns the members, sorted by their first peer URL, as in etcd.
-std::vector<ShownMember> ShownMembers(const raft::Members& members);
+std::vector<ApiMember> ApiMembers(const raft::Members& members);
 
 struct NewMember {
   MemberId id = 0;

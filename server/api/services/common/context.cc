@@ -52,7 +52,7 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool fo
   return absl::OkStatus();
 }
 
-bool ServiceContext::HasEnded(int64_t lease) const {
+bool ServiceContext::LeaseHasEnded(int64_t lease) const {
   return store_.mvcc()->FindLease(lease).value_or(Lease()).ended();
 }
 
@@ -60,8 +60,8 @@ Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
   return {store_.users(), principal};
 }
 
-absl::Status ServiceContext::CheckUsersReady() const {
-  if (!users_required() || store_.users()->enabled) return absl::OkStatus();
+absl::Status ServiceContext::CheckAuthReady() const {
+  if (!auth_required() || store_.users()->enabled) return absl::OkStatus();
   return absl::UnavailableError(
       "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
       "leader for that; try again");
@@ -91,7 +91,7 @@ void ServiceContext::CheckObserver(const Principal& principal, Then then) const 
   });
 }
 
-absl::Duration ServiceContext::TimeFor(const Call& call) const {
+absl::Duration ServiceContext::TimeoutFor(const Call& call) const {
   return std::min(call.timeout,
                   RequestTimeout(options_) + absl::Minutes(call.long_running ? 1 : 0));
 }
@@ -133,13 +133,13 @@ void ServiceContext::Submit(const Call& call, std::string command, Replica::Prop
                          !PermissionsOf(call.principal).CheckRoot().ok();
   const WriteShare& share = is_tenant ? kTenantShare : kUsualShare;
   if (load <= share.unthrottled_bytes) {
-    return replica_.Propose(std::move(command), TimeFor(call), std::move(done));
+    return replica_.Propose(std::move(command), TimeoutFor(call), std::move(done));
   }
   const uint64_t cost = share.write_cost + bytes * Throttle::kCostMax / share.inflight_bytes_max;
   WithTicket(
       writes_, call, cost, std::move(done),
       [this, command = std::move(command)](const Call& later, Replica::ProposalDone then) mutable {
-        replica_.Propose(std::move(command), TimeFor(later), std::move(then));
+        replica_.Propose(std::move(command), TimeoutFor(later), std::move(then));
       });
 }
 
@@ -171,7 +171,7 @@ void ServiceContext::WithTicket(
 void ServiceContext::Read(const Call& call, Then then) const {
   if (absl::Status applies = replica_.CheckApplies(); !applies.ok())
     return std::move(then)(applies);
-  replica_.Read(TimeFor(call),
+  replica_.Read(TimeoutFor(call),
                 [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
                   if (phases != nullptr) phases->Add(result.phases);
                   std::move(then)(ToStatus(result.error));
@@ -199,7 +199,7 @@ bool ServiceContext::LeaderLost() const {
   return replica_.leaderless() > kLeaderlessElections * options_.election_timeout;
 }
 
-absl::Status ServiceContext::CheckNotSteppedAside() const {
+absl::Status ServiceContext::CheckStateUsable() const {
   const bool repair_offered =
       replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
   if (!repair_offered && store_.IsTrusted()) return absl::OkStatus();

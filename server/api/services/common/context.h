@@ -43,13 +43,13 @@ class ServiceContext {
   // Returns the principal's permissions in the applied state. Keys attached to leases are not
   // checked; use KvStore::PermissionsWithLeases for that.
   Permissions PermissionsOf(const Principal& principal) const;
-  bool HasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
-  bool users_required() const { return !options_.auth.root_password_file.empty(); }
+  bool LeaseHasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
+  bool auth_required() const { return !options_.auth.root_password_file.empty(); }
   // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
-  absl::Status CheckUsersReady() const;
+  absl::Status CheckAuthReady() const;
 
   // Returns the client's timeout or the server's request timeout, whichever is shorter.
-  absl::Duration TimeFor(const Call& call) const;
+  absl::Duration TimeoutFor(const Call& call) const;
 
   // Sets cluster_id, member_id and raft_term, leaving the revision unchanged.
   void FillHeader(etcdserverpb::ResponseHeader* header) const;
@@ -92,7 +92,7 @@ class ServiceContext {
   void Read(const Call& call, Then then) const;
   // The coroutine version of Read. It also re-authenticates the caller, who may have been accepted
   // against stale auth state. Methods that require the root role pass Need::kRoot.
-  Task<> ReadIndex(const Call& call, Need need = Need::kLogin) const;
+  Task<> ReadIndex(const Call& call, Need need = Need::kAuthenticated) const;
   // Like Read, but fails fast without a quorum. Call it before denying a request, because the
   // missing permission may have just been granted.
   void CatchUp(Then then) const;
@@ -117,7 +117,7 @@ class ServiceContext {
   // from applying entries. Streams with etcd's `hasleader` metadata must then be closed.
   bool LeaderLost() const;
   // Returns Unavailable if this member's state is untrusted, or is corrupt while others can serve.
-  absl::Status CheckNotSteppedAside() const;
+  absl::Status CheckStateUsable() const;
   // Updates the caches behind learner() and Propose. Call it about once a second.
   void Refresh();
 

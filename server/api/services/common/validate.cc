@@ -260,13 +260,13 @@ int64_t QuotaCost(const TxnRequest& request) {
   return std::max(PutCost(request.success()), PutCost(request.failure()));
 }
 
-bool OnlyReads(const TxnRequest& request) {
+bool IsReadOnlyTxn(const TxnRequest& request) {
   return AllOps(request, [](const RequestOp& op) {
-    return op.has_request_range() || (op.has_request_txn() && OnlyReads(op.request_txn()));
+    return op.has_request_range() || (op.has_request_txn() && IsReadOnlyTxn(op.request_txn()));
   });
 }
 
-bool OnlySerializable(const TxnRequest& request) {
+bool IsSerializableTxn(const TxnRequest& request) {
   return AllOps(request, [](const RequestOp& op) { return op.request_range().serializable(); });
 }
 

@@ -48,8 +48,8 @@ int64_t QuotaCost(const etcdserverpb::PutRequest& request);
 int64_t QuotaCost(const etcdserverpb::TxnRequest& request);
 
 // Whether all operations, including nested ones, are reads. Such a transaction bypasses the log.
-bool OnlyReads(const etcdserverpb::TxnRequest& request);
+bool IsReadOnlyTxn(const etcdserverpb::TxnRequest& request);
 // Whether all operations are serializable reads.
-bool OnlySerializable(const etcdserverpb::TxnRequest& request);
+bool IsSerializableTxn(const etcdserverpb::TxnRequest& request);
 
 }  // namespace kv::api

@@ -12,8 +12,8 @@
 
 #include "base/status.h"
 #include "proto/value_text.h"
-#include "server/api/services/common/answers.h"
-#include "server/api/services/common/inner_calls.h"
+#include "server/api/services/common/in_process_client.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/kv/name_search.h"
 #include "server/api/services/middleware/rpc_service.h"
 #include "server/kv/range.h"

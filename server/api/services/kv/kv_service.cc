@@ -17,7 +17,7 @@
 #include "server/api/admin/cluster_monitor.h"
 #include "server/api/limits/admission.h"
 #include "server/api/rpc/errors.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/common/validate.h"
 #include "server/api/services/kv/page_stream.h"
 #include "server/kv/errors.h"
@@ -109,8 +109,9 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& part
                         request.sort_target() == RangeRequest::KEY &&
                         CheckRangeStream(request).ok();
   if (in_pages) return ReadPages(parts, request, should_continue);
-  return EncodeAnswer(parts.context, parts.store.Range(request, parts.context.UnpagedBytesMax(),
-                                                       should_continue, MeterOf(should_continue)));
+  return EncodeResponse(parts.context,
+                        parts.store.Range(request, parts.context.UnpagedBytesMax(), should_continue,
+                                          MeterOf(should_continue)));
 }
 
 // Answers a transaction that changes nothing in `view`.
@@ -121,7 +122,7 @@ absl::StatusOr<Encoded<TxnResponse>> ReadTxn(const KvService::Parts& parts, cons
   TxnResponse response;
   RETURN_IF_ERROR(
       AnswerTxn(view.WithMeter(MeterOf(should_continue)), request, bytes_max, response));
-  return EncodeAnswer<TxnResponse>(parts.context, std::move(response));
+  return EncodeResponse<TxnResponse>(parts.context, std::move(response));
 }
 
 absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
@@ -162,7 +163,7 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
     status = parts.context.PermissionsOf(principal).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
     if (cached && cached->ok())
-      return std::move(done)(EncodeAnswer(parts.context, *std::move(cached)));
+      return std::move(done)(EncodeResponse(parts.context, *std::move(cached)));
     if (IsPointRead(request)) read_request.kind = ReadScheduler::Kind::kPoint;
     auto read = [&parts, bytes_max, principal = std::move(principal), request = std::move(request)](
                     const ShouldContinue& should_continue) -> absl::StatusOr<Encoded<Response>> {
@@ -281,7 +282,7 @@ template <typename Response>
 void RejectForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
-  parts.space.RejectWrite(bytes, parts.context.TimeFor(call), std::move(done));
+  parts.space.RejectWrite(bytes, parts.context.TimeoutFor(call), std::move(done));
 }
 
 // Records the operations in the metrics. Returns the number of operations plus comparisons.
@@ -387,7 +388,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
     return RejectOrRetry(&KvService::Txn, call, std::move(request), std::move(done));
   }
-  const bool only_reads = OnlyReads(request.message);
+  const bool only_reads = IsReadOnlyTxn(request.message);
   if (!only_reads) {
     status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
     status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
@@ -406,7 +407,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
     };
   }
   if (only_reads) {
-    const bool serializable = OnlySerializable(request.message);
+    const bool serializable = IsSerializableTxn(request.message);
     return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
   }
   ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));

@@ -5,8 +5,8 @@
 #include <utility>
 
 #include "base/status.h"
-#include "server/api/services/common/answers.h"
-#include "server/api/services/common/inner_calls.h"
+#include "server/api/services/common/in_process_client.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/kv/page_stream.h"
 
 namespace kv::api {

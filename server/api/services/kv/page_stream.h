@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/rpc/errors.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/kv/kv_service.h"
 #include "server/kv/kv_store.h"
 #include "server/net/http/client_memory.h"

@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/kv/quota_commands.h"
 
 namespace kv::api {

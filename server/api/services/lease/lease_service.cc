@@ -14,7 +14,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "server/api/rpc/errors.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/middleware/authenticator.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/lease_manager.h"
@@ -314,7 +314,7 @@ absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
     if (page.size() < kPageLeases || page.back().id == INT64_MAX) break;
     from = page.back().id + 1;
   }
-  return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts.context, std::move(response));
+  return EncodeResponse<etcdserverpb::LeaseLeasesResponse>(parts.context, std::move(response));
 }
 
 }  // namespace
@@ -324,7 +324,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
   CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
   if (!parts_.space.HasRoom(kLeaseCost)) {
     co_return co_await Await<absl::Status>([&](auto done) {
-      parts_.space.RejectWrite(kLeaseCost, parts_.context.TimeFor(call), std::move(done));
+      parts_.space.RejectWrite(kLeaseCost, parts_.context.TimeoutFor(call), std::move(done));
     });
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
@@ -392,7 +392,7 @@ void LeaseService::KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAli
 Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
     const Call& call, etcdserverpb::LeaseTimeToLiveRequest request) {
   const int64_t id = request.id();
-  const absl::Duration timeout = parts_.context.TimeFor(call);
+  const absl::Duration timeout = parts_.context.TimeoutFor(call);
   const ReadResult read =
       co_await Await<ReadResult>([&](auto done) { parts_.replica.Read(timeout, std::move(done)); });
   if (call.phases != nullptr) call.phases->Add(read.phases);
@@ -413,7 +413,7 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
     response.set_ttl(lease ? *seconds : -1);
     if (lease) response.set_grantedttl(lease->ttl);
     auto encoded =
-        EncodeAnswer<etcdserverpb::LeaseTimeToLiveResponse>(parts_.context, std::move(response));
+        EncodeResponse<etcdserverpb::LeaseTimeToLiveResponse>(parts_.context, std::move(response));
     if (!lease || !request.keys()) return encoded;
     RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, should_continue, encoded->bytes));
     return encoded;
@@ -445,7 +445,7 @@ Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
     etcdserverpb::LeaseLeasesResponse response;
     response.mutable_header()->set_revision(parts_.store.applied_state().revision);
     for (const int64_t id : ids) response.add_leases()->set_id(id);
-    return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts_.context, std::move(response));
+    return EncodeResponse<etcdserverpb::LeaseLeasesResponse>(parts_.context, std::move(response));
   };
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
 }

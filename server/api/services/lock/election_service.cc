@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/mutex.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/lock/key_watch.h"
 #include "server/kv/range.h"
 #include "server/net/http/client_memory.h"
@@ -203,14 +203,14 @@ class ElectionService::Observer final : public WaitingCall,
 void ElectionService::Campaign(const Call& call, CampaignRequest request,
                                Writer<CampaignResponse>* writer) {
   const std::string name = request.name();
-  AcquirePlace(
+  WaitInQueue(
       parts_, call,
-      {.kind = PlaceRequest::Kind::kElection,
+      {.kind = QueueRequest::Kind::kElection,
        .name = name,
        .lease = request.lease(),
        .value = std::move(*request.mutable_value())},
       [writer](auto gone) { writer->OnCancel(std::move(gone)); },
-      [writer, name](absl::StatusOr<Place> place) {
+      [writer, name](absl::StatusOr<QueueEntry> place) {
         if (!place.ok()) return writer->Finish(place.status());
         CampaignResponse response;
         *response.mutable_header() = std::move(place->header);

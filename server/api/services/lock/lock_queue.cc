@@ -34,18 +34,18 @@ struct FirstEvent final : KeyListener {
   Task<>::Done done;
 };
 
-// One call of AcquirePlace. Any thread may call End at any time. End responds at once, and Run
+// One call of WaitInQueue. Any thread may call End at any time. End responds at once, and Run
 // stops before its next step.
 class LockWaiter final : public WaitingCall, public std::enable_shared_from_this<LockWaiter> {
  public:
-  LockWaiter(const LockParts& parts, Call call, PlaceRequest request, Done<Place> done)
+  LockWaiter(const LockParts& parts, Call call, QueueRequest request, Done<QueueEntry> done)
       : WaitingCall(/*needs_leader=*/false),
         parts_(parts),
         call_(std::move(call)),
         request_(std::move(request)),
         done_(std::move(done)) {}
 
-  Task<Place> Run() {
+  Task<QueueEntry> Run() {
     CO_ASSIGN_OR_RETURN(place_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
     CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
     if (first) co_return place_;
@@ -70,9 +70,9 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     co_return place_;
   }
 
-  void Respond(absl::StatusOr<Place> place) {
+  void Respond(absl::StatusOr<QueueEntry> place) {
     // The key can outlive its lease for a moment, if the lease has very many keys.
-    if (place.ok() && parts_.context.HasEnded(place->lease)) return End(Lost());
+    if (place.ok() && parts_.context.LeaseHasEnded(place->lease)) return End(Lost());
     Finish(std::move(place), OwnKey::kKeep);
   }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
@@ -172,7 +172,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     return response.responses(1).response_range().kvs(0).create_revision() == place_.revision;
   }
 
-  bool is_lock() const { return request_.kind == PlaceRequest::Kind::kLock; }
+  bool is_lock() const { return request_.kind == QueueRequest::Kind::kLock; }
   absl::Status Lost() const {
     return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");
   }
@@ -187,8 +187,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     return done_ != nullptr;
   }
 
-  void Finish(absl::StatusOr<Place> place, OwnKey own_key) {
-    Done<Place> done;
+  void Finish(absl::StatusOr<QueueEntry> place, OwnKey own_key) {
+    Done<QueueEntry> done;
     WatchHub::StreamId watch = 0;
     bool waiting = false;
     {
@@ -222,22 +222,22 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
 
   const LockParts& parts_;
   const Call call_;
-  const PlaceRequest request_;
+  const QueueRequest request_;
   const std::string prefix_ = PrefixOf(request_.name);
   const HeldMemory held_{call_.memory, kWaiterBytes + 4 * prefix_.size()};
-  Place place_;              // Its key and revision are constant after BeginWaiting.
+  QueueEntry place_;         // Its key and revision are constant after BeginWaiting.
   Revision claimed_at_ = 0;  // The revision of the put in Enqueue.
 
   Mutex mutex_;
-  Done<Place> done_ ABSL_GUARDED_BY(mutex_);  // Null after the response.
+  Done<QueueEntry> done_ ABSL_GUARDED_BY(mutex_);  // Null after the response.
   bool waits_ ABSL_GUARDED_BY(mutex_) = false;
   WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
 }  // namespace
 
-void AcquirePlace(const LockParts& parts, const Call& call, PlaceRequest request,
-                  const OnClientGone& on_gone, Done<Place> done) {
+void WaitInQueue(const LockParts& parts, const Call& call, QueueRequest request,
+                 const OnClientGone& on_gone, Done<QueueEntry> done) {
   const auto waiter =
       std::make_shared<LockWaiter>(parts, call, std::move(request), std::move(done));
   on_gone([weak = std::weak_ptr<LockWaiter>(waiter)] {

@@ -16,12 +16,12 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/rpc/call.h"
 #include "server/api/services/common/context.h"
-#include "server/api/services/common/inner_calls.h"
+#include "server/api/services/common/in_process_client.h"
 #include "server/kv/watch/watch_hub.h"
 
 namespace kv::api {
 
-struct PlaceRequest {
+struct QueueRequest {
   enum class Kind : uint8_t { kLock, kElection };
   Kind kind = Kind::kLock;
   std::string name;
@@ -29,7 +29,7 @@ struct PlaceRequest {
   std::string value;  // The value of the client's key in an election.
 };
 
-struct Place {
+struct QueueEntry {
   std::string key;
   Revision revision = 0;  // The key's create_revision.
   int64_t lease = 0;
@@ -40,7 +40,7 @@ struct Place {
 struct LockParts {
   ServiceContext& context;
   WaitingCalls& waiting;
-  InnerCalls& inner;
+  InProcessClient& inner;
   WatchHub& hub;
 };
 
@@ -50,7 +50,7 @@ using OnClientGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;
 // Enqueues the client and calls `done` when it reaches the head of the queue. A lease has at most
 // one entry per queue. If the client disconnects while waiting, its key is deleted. If this member
 // shuts down, the key stays, so the client keeps its position on another member. Thread-safe.
-void AcquirePlace(const LockParts& parts, const Call& call, PlaceRequest request,
-                  const OnClientGone& on_gone, Done<Place> done);
+void WaitInQueue(const LockParts& parts, const Call& call, QueueRequest request,
+                 const OnClientGone& on_gone, Done<QueueEntry> done);
 
 }  // namespace kv::api

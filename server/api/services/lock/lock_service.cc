@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 
 namespace kv::api {
 
@@ -13,14 +13,14 @@ using v3lockpb::UnlockRequest;
 using v3lockpb::UnlockResponse;
 
 void LockService::Lock(const Call& call, LockRequest request, Writer<LockResponse>* writer) {
-  AcquirePlace(
+  WaitInQueue(
       parts_, call,
-      {.kind = PlaceRequest::Kind::kLock,
+      {.kind = QueueRequest::Kind::kLock,
        .name = std::move(*request.mutable_name()),
        .lease = request.lease(),
        .value = {}},
       [writer](auto gone) { writer->OnCancel(std::move(gone)); },
-      [writer](absl::StatusOr<Place> place) {
+      [writer](absl::StatusOr<QueueEntry> place) {
         if (!place.ok()) return writer->Finish(place.status());
         LockResponse response;
         *response.mutable_header() = std::move(place->header);

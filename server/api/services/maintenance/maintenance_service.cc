@@ -13,7 +13,7 @@
 #include "base/version.h"
 #include "proto/error_texts.h"
 #include "server/api/rpc/errors.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/api/services/common/validate.h"
 #include "server/kv/kv_backend.h"
 #include "server/kv/kv_store.h"
@@ -215,7 +215,7 @@ Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
   const MemberId target = request.targetid();
   if (!parts_.store.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);
   const ReplicaError error = co_await Await<ReplicaError>([&](auto done) {
-    parts_.replica.TransferLeadership(target, parts_.context.TimeFor(call), std::move(done));
+    parts_.replica.TransferLeadership(target, parts_.context.TimeoutFor(call), std::move(done));
   });
   if (error == ReplicaError::kNone) co_return etcdserverpb::MoveLeaderResponse();
   if (error != ReplicaError::kNotAccepted) co_return ToStatus(error);

@@ -12,7 +12,7 @@ namespace kv::api {
 
 enum class Need {
   kNothing,
-  kLogin,  // Any authenticated user may call the method.
+  kAuthenticated,  // Any authenticated user may call the method.
   // The service checks the keys or names in the request (server/kv/permissions.h).
   kPermissions,
   kUser,                       // Like kPermissions. Unlike in etcd, a certificate must name a user.
@@ -76,15 +76,15 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
 
     {"Quotas/Set", Need::kRoot, "set the quota of {prefix}"},
     {"Quotas/Remove", Need::kRoot, "remove the quota of {prefix}"},
-    {"Quotas/List", Need::kLogin},  // It lists only the quotas that the user may see.
+    {"Quotas/List", Need::kAuthenticated},  // It lists only the quotas that the user may see.
 
-    {"Cluster/MemberList", Need::kLogin},
+    {"Cluster/MemberList", Need::kAuthenticated},
     {"Cluster/MemberAdd", Need::kRoot, "add a member at {peerURLs} (learner: {isLearner})"},
     {"Cluster/MemberRemove", Need::kRoot, "remove member {ID}"},
     {"Cluster/MemberUpdate", Need::kRoot, "move member {ID} to {peerURLs}"},
     {"Cluster/MemberPromote", Need::kRoot, "make member {ID} a voter"},
 
-    {"Maintenance/Status", Need::kLogin, {}, ServedBy::kMembers},
+    {"Maintenance/Status", Need::kAuthenticated, {}, ServedBy::kMembers},
     // Any user may list the alarms. Only root may change them.
     {"Maintenance/Alarm", Need::kPermissions, "{action} the alarm {alarm} of member {memberID}"},
     {"Maintenance/Defragment", Need::kRoot},
@@ -115,12 +115,12 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
      "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
     // A non-member has no users, so it enforces only kRoot, using the root password file.
-    {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
+    {"Admin/NodeStatus", Need::kAuthenticated, {}, ServedBy::kProcess},
     {"Admin/RecoveryFacts", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
     {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
-    {"Admin/ClusterStatus", Need::kLogin, {}, ServedBy::kMembers},
+    {"Admin/ClusterStatus", Need::kAuthenticated, {}, ServedBy::kMembers},
     {"Admin/Activity", Need::kObserver, {}, ServedBy::kMembers},
     {"Admin/Erase", Need::kRoot, "erase the compacted values", ServedBy::kMembers},
 

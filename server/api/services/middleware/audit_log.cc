@@ -150,7 +150,7 @@ void AuditLog::Finish(const Entry& entry, const absl::Status& status, const Resp
   }
 }
 
-void AuditLog::Refused(const Call& call, const Method& method, const absl::Status& status) {
+void AuditLog::Rejected(const Call& call, const Method& method, const absl::Status& status) {
   WriteRejection(call.client(), method.full_name(), status);
   if ((method.need() != Need::kRoot && method.purpose().empty()) || !RateAllows(failed_calls_))
     return;

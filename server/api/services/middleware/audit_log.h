@@ -59,7 +59,7 @@ class AuditLog {
   void Finish(const Entry& entry, const absl::Status& status, const Response& response);
 
   // Logs a call that was rejected before its request was read, such as an unauthenticated one.
-  void Refused(const Call& call, const Method& method, const absl::Status& status);
+  void Rejected(const Call& call, const Method& method, const absl::Status& status);
   void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
   // Logs a change that this leader has proposed because of --auth-users-file.
   void Declared(const std::string& action, const absl::Status& status);

@@ -85,7 +85,7 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
   }
   if (!users->enabled) {
     if (call.anonymous) SetClientOfConnection(call, call.connection.client);
-    return {parts_.context.CheckUsersReady(), behind};
+    return {parts_.context.CheckAuthReady(), behind};
   }
   const Permissions permissions(users, call.principal);
   if (!call.token.empty() && !behind && permissions.CheckAuthenticated().ok()) {
@@ -119,7 +119,7 @@ absl::Status Authenticator::Reauthenticate(Call& call, Need need,
     return CannotVerify("this member cannot catch up with the leader");
   }
   if (need == Need::kPermissionsForEachMessage && !undecided)
-    return parts_.context.CheckUsersReady();
+    return parts_.context.CheckAuthReady();
   return status;
 }
 
@@ -140,10 +140,11 @@ void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<
   }
   // Work on a copy, because the service of a stream is already reading the original.
   Call copy = call->call();
-  if (Authenticate(copy, Need::kLogin).status.ok()) return std::move(done)(absl::OkStatus());
+  if (Authenticate(copy, Need::kAuthenticated).status.ok())
+    return std::move(done)(absl::OkStatus());
   auto decide = [this, call, done = std::move(done)](const absl::Status& caught_up) mutable {
     Call later = call->call();
-    std::move(done)(Reauthenticate(later, Need::kLogin, caught_up));
+    std::move(done)(Reauthenticate(later, Need::kAuthenticated, caught_up));
   };
   parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
     call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
@@ -161,14 +162,14 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     if (uses_keys && !parts_.store.IsTrusted()) status.Update(CorruptMemberError());
     if (need == Need::kNothing) std::exchange(call->call().token, {});  // Saves copies of it.
     if (status.ok()) return start(std::move(call), std::move(message));
-    parts_.audit.Refused(call->call(), rule, status);
-    RefuseCall(*call, metrics, std::move(status));
+    parts_.audit.Rejected(call->call(), rule, status);
+    RejectCall(*call, metrics, std::move(status));
   };
   method.authenticate = [this, rule, metrics, is_unary = !method.takes_stream](
                             const auto& call, RpcMethod::Checked done) {
     CheckLargeRequest(rule, call, [=, this, done = std::move(done)](absl::Status status) mutable {
       if (!status.ok() && is_unary) {  // A stream has started, so its service reports it.
-        parts_.audit.Refused(call->call(), rule, status);
+        parts_.audit.Rejected(call->call(), rule, status);
         metrics->Started();
         metrics->Handled(status, absl::ZeroDuration());
       }
@@ -183,8 +184,8 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
       absl::Status status = Reauthenticate(call->call(), need, caught_up);
       if (status.ok()) return (*start)(std::move(call), std::move(message));
-      parts_.audit.Refused(call->call(), rule, status);
-      RefuseCall(*call, metrics, std::move(status));
+      parts_.audit.Rejected(call->call(), rule, status);
+      RejectCall(*call, metrics, std::move(status));
     };
     parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
       call->Post(std::bind_front(std::move(decide), std::move(caught_up)));

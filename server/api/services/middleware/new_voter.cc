@@ -73,7 +73,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
 
 }  // namespace
 
-RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method) {
+RpcMethod RetryAfterPromotion(ServiceContext* context, RpcMethod method) {
   auto inner = std::make_shared<const RpcMethod>(method);
   method.start = [context, inner](std::shared_ptr<RpcCall> call, std::string message) {
     if (context->learner())

@@ -12,6 +12,6 @@
 namespace kv::api {
 
 // Wraps `method` so that a learner catches up, and retries as a voter, before it rejects a call.
-RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method);
+RpcMethod RetryAfterPromotion(ServiceContext* context, RpcMethod method);
 
 }  // namespace kv::api

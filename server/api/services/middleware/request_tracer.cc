@@ -81,14 +81,14 @@ class RequestTracer::Trace final : public CallTrace {
 
   void LogSlow(const std::string& result, size_t response_bytes, float total_ms) const {
     tracer_.parts_.metrics->CountSlowRequest();
-    uint64_t unlogged = 0;
+    uint64_t suppressed = 0;
     {
       const MutexLock lock(tracer_.mutex_);
       if (!tracer_.slow_lines_.Allow(tracer_.parts_.runtime->Uptime())) {
-        ++tracer_.unlogged_;
+        ++tracer_.suppressed_;
         return;
       }
-      unlogged = std::exchange(tracer_.unlogged_, 0);
+      suppressed = std::exchange(tracer_.suppressed_, 0);
     }
     const std::string_view method = method_.method.full_name();
     const float queue_ms = std::max(
@@ -108,9 +108,10 @@ class RequestTracer::Trace final : public CallTrace {
       fields += fmt::format(R"(,"{}_ms":{:.1f})", name, time);
     }
     text += fmt::format(" request_bytes={} response_bytes={}", request_bytes_, response_bytes);
-    if (unlogged > 0) text += fmt::format("; {} earlier slow requests were not logged", unlogged);
-    fields += fmt::format(R"(,"request_bytes":{},"response_bytes":{},"unlogged":{})",
-                          request_bytes_, response_bytes, unlogged);
+    if (suppressed > 0)
+      text += fmt::format("; {} earlier slow requests were not logged", suppressed);
+    fields += fmt::format(R"(,"request_bytes":{},"response_bytes":{},"suppressed":{})",
+                          request_bytes_, response_bytes, suppressed);
     WarnWithFields(text, fields);
     if (tracer_.parts_.activity != nullptr) KeepSlow(result, total_ms, queue_ms);
   }

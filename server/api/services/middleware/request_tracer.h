@@ -58,7 +58,7 @@ class RequestTracer {
   std::deque<TracedMethod> methods_;
   Mutex mutex_;
   LogLimit slow_lines_ ABSL_GUARDED_BY(mutex_) = {.interval = absl::Seconds(1), .burst = 10};
-  uint64_t unlogged_ ABSL_GUARDED_BY(mutex_) = 0;  // Slow requests skipped by the rate limit.
+  uint64_t suppressed_ ABSL_GUARDED_BY(mutex_) = 0;  // Slow requests skipped by the rate limit.
 };
 
 }  // namespace kv::api

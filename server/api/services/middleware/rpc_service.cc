@@ -21,7 +21,7 @@ RpcType TypeOf(const MethodDescriptor& method) {
 
 }  // namespace
 
-void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status) {
+void RejectCall(RpcCall& call, RpcMetrics* metrics, absl::Status status) {
   metrics->Started();
   metrics->Handled(status, absl::ZeroDuration());
   call.Send(OnlyStatus(std::move(status)));

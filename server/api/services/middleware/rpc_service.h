@@ -23,7 +23,7 @@ namespace kv::api {
 // Wraps a method, so that it starts only for clients with the required permissions.
 using AccessGuard = std::function<RpcMethod(const Method&, RpcMetrics*, RpcMethod)>;
 // Ends a call that an AccessGuard has rejected, and counts it in `metrics`.
-void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
+void RejectCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
 
 // One protobuf service. Adds its methods to `methods`.
 class RpcService {

@@ -94,7 +94,7 @@ TEST_CASE("a new member counts as a voter if it was added as one") {
     const raft::Members next = raft::PlanChange(members, *change).next;
     // It has no vote until it has started, but is listed as a voter.
     CHECK(next.IsLearner(99));
-    const std::vector<ShownMember> shown = ShownMembers(next);
+    const std::vector<ApiMember> shown = ApiMembers(next);
     REQUIRE(shown.size() == 2);
     CHECK(shown[1].id == 99);
     CHECK(shown[1].learner == learner);

@@ -52,7 +52,7 @@ absl::Status Check(const std::string& method, const std::string& text) {
   if (method == "KV/Txn") {
     const auto request = Parse<TxnRequest>(text);
     absl::Status status = CheckTxn(request, kOpsMax);
-    if (!status.ok() || OnlyReads(request)) return status;
+    if (!status.ok() || IsReadOnlyTxn(request)) return status;
     return CheckEntryBytes(request.ByteSizeLong(), kBytesMax);
   }
   return absl::OkStatus();
@@ -189,14 +189,15 @@ TEST_CASE("the quota only counts the puts of the larger branch") {
 }
 
 TEST_CASE("a transaction enters the log unless it only reads") {
-  CHECK(OnlyReads(Parse<TxnRequest>("")));
-  CHECK(OnlyReads(Parse<TxnRequest>("compare{key:'a'} success{request_range{key:'a'}}")));
-  CHECK_FALSE(OnlyReads(Parse<TxnRequest>("failure{request_put{key:'a'}}")));
-  CHECK_FALSE(OnlyReads(Parse<TxnRequest>("success{request_delete_range{key:'a'}}")));
-  CHECK(OnlyReads(Parse<TxnRequest>("success{request_txn{}}")));
-  CHECK_FALSE(OnlyReads(Parse<TxnRequest>("success{request_txn{failure{request_put{key:'a'}}}}")));
-  CHECK(OnlySerializable(Parse<TxnRequest>("success{request_range{key:'a' serializable:true}}")));
-  CHECK_FALSE(OnlySerializable(Parse<TxnRequest>(
+  CHECK(IsReadOnlyTxn(Parse<TxnRequest>("")));
+  CHECK(IsReadOnlyTxn(Parse<TxnRequest>("compare{key:'a'} success{request_range{key:'a'}}")));
+  CHECK_FALSE(IsReadOnlyTxn(Parse<TxnRequest>("failure{request_put{key:'a'}}")));
+  CHECK_FALSE(IsReadOnlyTxn(Parse<TxnRequest>("success{request_delete_range{key:'a'}}")));
+  CHECK(IsReadOnlyTxn(Parse<TxnRequest>("success{request_txn{}}")));
+  CHECK_FALSE(
+      IsReadOnlyTxn(Parse<TxnRequest>("success{request_txn{failure{request_put{key:'a'}}}}")));
+  CHECK(IsSerializableTxn(Parse<TxnRequest>("success{request_range{key:'a' serializable:true}}")));
+  CHECK_FALSE(IsSerializableTxn(Parse<TxnRequest>(
       "success{request_range{key:'a' serializable:true}} failure{request_range{key:'a'}}")));
 }
 

@@ -21,7 +21,7 @@
 
 namespace kv::api {
 
-class UserKeeper {
+class UserReconciler {
  public:
   struct Parts {  // All must outlive this object.
     const Options& options;
@@ -33,8 +33,8 @@ class UserKeeper {
     auth::PasswordHasher& passwords;
     AuditLog& audit;
   };
-  explicit UserKeeper(const Parts& parts) : parts_(parts) {}
-  ~UserKeeper() { Stop(); }
+  explicit UserReconciler(const Parts& parts) : parts_(parts) {}
+  ~UserReconciler() { Stop(); }
 
   void Start();  // Does nothing without --auth-users-file.
   void Stop();

@@ -1,4 +1,4 @@
-#include "server/api/services/auth/user_keeper.h"
+#include "server/api/services/auth/user_reconciler.h"
 
 #include <fmt/ranges.h>
 #include <spdlog/spdlog.h>
@@ -52,7 +52,7 @@ std::string DescribeDeclaration(const Users& before, const UserDeclaration::User
 
 }  // namespace
 
-void UserKeeper::Start() {
+void UserReconciler::Start() {
   if (parts_.options.auth.users_file.empty()) return;
   const absl::Duration now = parts_.runtime.Uptime();
   {
@@ -63,20 +63,20 @@ void UserKeeper::Start() {
   handle_->Open(loop_.get());
   loop_->Post([this] { Poll(); });
   parts_.network->Handle(kUsersCheckCall,
-                         ServeOnLoop(handle_, std::bind_front(&UserKeeper::Serve, this)));
+                         ServeOnLoop(handle_, std::bind_front(&UserReconciler::Serve, this)));
 }
 
-void UserKeeper::Stop() {
+void UserReconciler::Stop() {
   handle_->Close();
   if (loop_ != nullptr) loop_->Stop();
 }
 
-std::shared_ptr<const UserKeeper::File> UserKeeper::file() const {
+std::shared_ptr<const UserReconciler::File> UserReconciler::file() const {
   const MutexLock lock(mutex_);
   return file_;
 }
 
-absl::Status UserKeeper::CheckChange(std::string_view user, std::string_view role) const {
+absl::Status UserReconciler::CheckChange(std::string_view user, std::string_view role) const {
   const bool declared =
       role.starts_with(kDeclaredRolePrefix) || IsDeclared(*parts_.store.users(), user);
   if (!declared || !file()->ok()) return absl::OkStatus();
@@ -86,14 +86,14 @@ absl::Status UserKeeper::CheckChange(std::string_view user, std::string_view rol
       kDeclaredRolePrefix);
 }
 
-absl::Status UserKeeper::CheckReady() const {
+absl::Status UserReconciler::CheckReady() const {
   const absl::Duration now = parts_.runtime.Uptime();
   const MutexLock lock(mutex_);
   if (now >= ready_at_) return absl::OkStatus();
   return absl::UnavailableError("the users of --auth-users-file do not exist yet");
 }
 
-std::vector<std::string> UserKeeper::Warnings() const {
+std::vector<std::string> UserReconciler::Warnings() const {
   const std::shared_ptr<const Users> state = parts_.store.users();
   const std::shared_ptr<const File> file = this->file();
   const bool any_declared = std::ranges::any_of(
@@ -120,7 +120,7 @@ std::vector<std::string> UserKeeper::Warnings() const {
   return warnings;
 }
 
-void UserKeeper::Poll() {
+void UserReconciler::Poll() {
   loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
   // Read the state before the file: the file is this member's vote, so it must not be older.
   const std::shared_ptr<const Users> state = parts_.store.users();
@@ -148,7 +148,8 @@ void UserKeeper::Poll() {
 }
 
 // The response omits the digest, which would allow offline password guessing on an open peer port.
-void UserKeeper::Serve(const std::string& request, absl::Duration, PeerCompletion caller) const {
+void UserReconciler::Serve(const std::string& request, absl::Duration,
+                           PeerCompletion caller) const {
   const auto check = ParseForward<UsersCheckRequest>(request, IdentityOf(parts_.replica));
   if (!check) return caller.Answer(NotServed());
   const std::shared_ptr<const File> file = this->file();
@@ -157,7 +158,8 @@ void UserKeeper::Serve(const std::string& request, absl::Duration, PeerCompletio
   caller.Answer(response.SerializeAsString());
 }
 
-Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr<const File> file) {
+Task<> UserReconciler::Reconcile(std::shared_ptr<const Users> state,
+                                 std::shared_ptr<const File> file) {
   const auth::UsersFile& own = **file;
   CO_ASSIGN_OR_RETURN(const bool agreed, co_await QuorumHas(own.digest));
   if (!agreed) co_return absl::AbortedError("no quorum");
@@ -183,7 +185,7 @@ Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr
 }
 
 // Also updates `differing_`. A member that does not answer neither agrees nor differs.
-Task<bool> UserKeeper::QuorumHas(const std::string& digest) {
+Task<bool> UserReconciler::QuorumHas(const std::string& digest) {
   const raft::Members members = parts_.replica.Status().core.members;
   UsersCheckRequest request;
   request.set_digest(digest);
@@ -213,8 +215,8 @@ Task<bool> UserKeeper::QuorumHas(const std::string& digest) {
 
 // Returns `stored` if it matches the password, because a new hash would invalidate the user's
 // tokens and watches. Only one bcrypt job is queued at a time, so logins are barely delayed.
-Task<std::string> UserKeeper::HashFor(const std::string& user, const std::string& password,
-                                      const std::string& stored) {
+Task<std::string> UserReconciler::HashFor(const std::string& user, const std::string& password,
+                                          const std::string& stored) {
   Verified& cached = verified_[user];
   if (cached.password == password && (cached.stored == stored || cached.hash == stored)) {
     co_return cached.hash;
@@ -235,7 +237,7 @@ Task<std::string> UserKeeper::HashFor(const std::string& user, const std::string
   co_return hash;
 }
 
-Task<> UserKeeper::Propose(const Users& state, const UserDeclaration& changes) {
+Task<> UserReconciler::Propose(const Users& state, const UserDeclaration& changes) {
   // Check the size here, because the state machine limits only the commands of clients.
   Users after = state;
   CO_RETURN_IF_ERROR(DeclareUsers(after, changes));

@@ -23,12 +23,12 @@
 
 namespace kv {
 
-class LoginSources {
+class AuthLoader {
  public:
   // The arguments must outlive this object.
-  LoginSources(Runtime* runtime, const auth::Settings* settings, Platform* platform)
+  AuthLoader(Runtime* runtime, const auth::Settings* settings, Platform* platform)
       : runtime_(runtime), settings_(settings), platform_(platform) {}
-  ~LoginSources() { platform_->worker.Stop(); }  // The worker's tasks capture `this`.
+  ~AuthLoader() { platform_->worker.Stop(); }  // The worker's tasks capture `this`.
 
   absl::Status Start();  // Fails if a configured file is invalid.
   // Loads the saved keys, and allows saving new ones. Call it once the data directory is locked.

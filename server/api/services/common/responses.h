@@ -15,7 +15,7 @@
 namespace kv::api {
 
 template <typename Response>
-absl::StatusOr<Encoded<Response>> EncodeAnswer(const ServiceContext& context,
+absl::StatusOr<Encoded<Response>> EncodeResponse(const ServiceContext& context,
                                                absl::StatusOr<Response> response) {
   if (!response.ok()) return response.status();
   context.FillHeader(response->mutable_header());

@@ -1,10 +1,10 @@
-#include "server/api/services/common/inner_calls.h"
+#include "server/api/services/common/in_process_client.h"
 
 #include <utility>
 
 #include "base/status.h"
 #include "base/status_tag.h"
-#include "server/api/services/common/answers.h"
+#include "server/api/services/common/responses.h"
 #include "server/net/http/grpc_wire.h"
 #include "storage/disk/disk_error.h"
 
@@ -52,22 +52,22 @@ etcdserverpb::Compare& AddEqual(etcdserverpb::TxnRequest& txn, const std::string
 
 }  // namespace
 
-Task<etcdserverpb::RangeResponse> InnerCalls::Range(const Call& call,
-                                                    etcdserverpb::RangeRequest request) {
+Task<etcdserverpb::RangeResponse> InProcessClient::Range(const Call& call,
+                                                         etcdserverpb::RangeRequest request) {
   return CallKv(kv_, &KvService::Range, call, std::move(request));
 }
 
-Task<etcdserverpb::TxnResponse> InnerCalls::Txn(const Call& call,
-                                                etcdserverpb::TxnRequest request) {
+Task<etcdserverpb::TxnResponse> InProcessClient::Txn(const Call& call,
+                                                     etcdserverpb::TxnRequest request) {
   return CallKv(kv_, &KvService::Txn, call, Receive(std::move(request)));
 }
 
-Task<etcdserverpb::DeleteRangeResponse> InnerCalls::Delete(
+Task<etcdserverpb::DeleteRangeResponse> InProcessClient::Delete(
     const Call& call, etcdserverpb::DeleteRangeRequest request) {
   return CallKv(kv_, &KvService::DeleteRange, call, Receive(std::move(request)));
 }
 
-Task<int64_t> InnerCalls::EnsureLease(const Call& call, int64_t lease) {
+Task<int64_t> InProcessClient::EnsureLease(const Call& call, int64_t lease) {
   if (lease != 0) co_return lease;
   etcdserverpb::LeaseGrantRequest request;
   request.set_ttl(kOwnLeaseTtl);

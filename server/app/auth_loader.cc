@@ -1,4 +1,4 @@
-#include "server/app/login_sources.h"
+#include "server/app/auth_loader.h"
 
 #include <spdlog/spdlog.h>
 
@@ -27,7 +27,7 @@ constexpr absl::Duration kKeysAge = absl::Minutes(5);
 
 }  // namespace
 
-absl::Status LoginSources::Start() {
+absl::Status AuthLoader::Start() {
   if (settings_->jwt) {
     ASSIGN_OR_RETURN(jwt_, auth::JwtKeys::Load(*settings_->jwt));
   }
@@ -42,11 +42,11 @@ absl::Status LoginSources::Start() {
   return absl::OkStatus();
 }
 
-void LoginSources::ReadPassword() {
+void AuthLoader::ReadPassword() {
   platform_->root_secret->Read([this](const auto& read) { OnPassword(read); });
 }
 
-void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
+void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
   absl::Status result = content.status();
   if (absl::IsAborted(result)) return ReadPassword();
   if (result.ok()) {
@@ -70,7 +70,7 @@ void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
 }
 
 // Reads the file on the caller's thread, because the worker may be waiting for the API server.
-void LoginSources::OnDiskTaken(const std::string& data_dir) {
+void AuthLoader::OnDiskTaken(const std::string& data_dir) {
   if (service_accounts_ == nullptr) return;
   const std::string path = fmt::format("{}/{}", data_dir, kSavedKeysFile);
   if (const absl::Status loaded = LoadKeys(path); !loaded.ok() && !absl::IsNotFound(loaded)) {
@@ -82,13 +82,13 @@ void LoginSources::OnDiskTaken(const std::string& data_dir) {
   });
 }
 
-absl::Status LoginSources::LoadKeys(const std::string& path) {
+absl::Status AuthLoader::LoadKeys(const std::string& path) {
   ASSIGN_OR_RETURN(const std::string key_set, auth::ReadSecretFile(path));
   ASSIGN_OR_RETURN(const std::string own_token, platform_->client->token());
   return service_accounts_->SetKeys(KeySource::kSaved, key_set, own_token);
 }
 
-void LoginSources::FetchKeys() {
+void AuthLoader::FetchKeys() {
   const auto later = [this] {
     SaveKeysAndWarn();
     platform_->worker.loop().PostAfter(kKeysPoll, [this] { FetchKeys(); });
@@ -103,7 +103,7 @@ void LoginSources::FetchKeys() {
   });
 }
 
-absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiResponse>& answer) {
+absl::Status AuthLoader::UseKeys(const absl::StatusOr<kube::ApiResponse>& answer) {
   RETURN_IF_ERROR(answer.status());
   if (answer->code != 200) return absl::UnavailableError(kube::Describe(*answer));
   ASSIGN_OR_RETURN(const std::string own_token, platform_->client->token());
@@ -112,7 +112,7 @@ absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiResponse>& answ
   return absl::OkStatus();
 }
 
-absl::Status LoginSources::SaveKeys() {
+absl::Status AuthLoader::SaveKeys() {
   if (keys_path_.empty() || fetched_keys_ == saved_keys_) return absl::OkStatus();
   if (auth::ReadSecretFile(keys_path_).value_or("") != fetched_keys_) {
     if (absl::Status written = tls::WriteKeyFile({keys_path_, fetched_keys_}); !written.ok()) {
@@ -126,7 +126,7 @@ absl::Status LoginSources::SaveKeys() {
   return absl::OkStatus();
 }
 
-void LoginSources::SaveKeysAndWarn() {
+void AuthLoader::SaveKeysAndWarn() {
   std::vector<std::string> found;
   if (const absl::Status saved = SaveKeys(); !saved.ok()) {
     found.push_back(fmt::format(
@@ -149,7 +149,7 @@ void LoginSources::SaveKeysAndWarn() {
   warnings_ = std::move(found);
 }
 
-std::vector<std::string> LoginSources::warnings() const {
+std::vector<std::string> AuthLoader::warnings() const {
   const MutexLock lock(mutex_);
   return warnings_;
 }

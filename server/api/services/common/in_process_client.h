@@ -17,9 +17,9 @@
 
 namespace kv::api {
 
-class InnerCalls {
+class InProcessClient {
  public:
-  InnerCalls(KvService* kv, LeaseService* lease) : kv_(kv), lease_(lease) {}
+  InProcessClient(KvService* kv, LeaseService* lease) : kv_(kv), lease_(lease) {}
 
   Task<etcdserverpb::RangeResponse> Range(const Call& call, etcdserverpb::RangeRequest request);
   Task<etcdserverpb::TxnResponse> Txn(const Call& call, etcdserverpb::TxnRequest request);

@@ -21,7 +21,7 @@ kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& nod
   response.clear_recovery();
   const MembershipStatus now = node.membership_status();
   response.set_state(cluster::ToApi(now.state));
-  for (const std::string& wait : WaitsOf(node)) response.add_waits(wait);
+  for (const std::string& wait : WaitReasons(node)) response.add_waits(wait);
   response.mutable_warnings()->Assign(now.warnings.begin(), now.warnings.end());
   return response;
 }
@@ -98,7 +98,7 @@ Completion<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
 
 kvd::v1::DiskHealth DiskHealthOf(const Node& node) { return node.membership_status().disk; }
 
-std::vector<std::string> WaitsOf(const Node& node) {
+std::vector<std::string> WaitReasons(const Node& node) {
   MembershipStatus status = node.membership_status();
   if (!status.waits.empty() && !status.disk.damage().empty()) {
     status.waits.push_back(status.disk.damage() + ". " + status.disk.next_step());

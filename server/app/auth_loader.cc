@@ -70,7 +70,7 @@ void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
 }
 
 // Reads the file on the caller's thread, because the worker may be waiting for the API server.
-void AuthLoader::OnDiskTaken(const std::string& data_dir) {
+void AuthLoader::OnDiskLocked(const std::string& data_dir) {
   if (service_accounts_ == nullptr) return;
   const std::string path = fmt::format("{}/{}", data_dir, kSavedKeysFile);
   if (const absl::Status loaded = LoadKeys(path); !loaded.ok() && !absl::IsNotFound(loaded)) {

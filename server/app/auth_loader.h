@@ -32,7 +32,7 @@ class AuthLoader {
 
   absl::Status Start();  // Fails if a configured file is invalid.
   // Loads the saved keys, and allows saving new ones. Call it once the data directory is locked.
-  void OnDiskTaken(const std::string& data_dir);
+  void OnDiskLocked(const std::string& data_dir);
   std::vector<std::string> warnings() const;  // Thread-safe.
 
   // Each returns null if its authentication method is not configured.

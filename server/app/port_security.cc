@@ -90,7 +90,7 @@ absl::Status PortSecurity::LoadFiles() {
   return absl::OkStatus();
 }
 
-absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid) {
+absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
   RETURN_IF_ERROR(LoadTlsRequired());
   if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
   for (tls::Credentials* port : Ports()) {

@@ -36,7 +36,7 @@ class PortSecurity {
   // Loads the configured certificate, key and secret files. Writes nothing to disk.
   absl::Status LoadFiles();
   // Loads credentials from the locked data directory. Call it before the peer port opens.
-  absl::Status OnDiskTaken(std::string disk_uuid);
+  absl::Status OnDiskLocked(std::string disk_uuid);
   // Starts the TlsEnforcer if there is a peer secret. Call it once the process runs as a member.
   void OnMember(Network* network, Replica* replica, const KvStateMachine* machine);
   void Stop();  // Afterwards, the arguments of OnMember are no longer used.
@@ -71,7 +71,7 @@ class PortSecurity {
   const std::unique_ptr<tls::Credentials> client_;
   const std::unique_ptr<tls::Credentials> peer_;
 
-  // After OnDiskTaken, only the loop uses these fields.
+  // After OnDiskLocked, only the loop uses these fields.
   bool awaits_keys_ = false;  // A new member must not populate an empty Secret yet.
   int empty_polls_ = 0;       // Polls that found a cluster but an empty Secret.
   std::string secret_failure_;

@@ -194,11 +194,11 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
     if (const std::exception_ptr thrown = std::current_exception()) std::rethrow_exception(thrown);
     spdlog::critical("ending without an exception");
   } catch (const std::bad_alloc&) {
-    EndProcess(
+    LogAndExit(
         "out of memory: the system refused an allocation; give the process more memory, or "
         "lower --memory-bytes");
   } catch (const std::system_error& error) {
-    EndProcess(
+    LogAndExit(
         fmt::format("the system refused to start a thread, or a similar request: {}; check "
                     "its limits of threads and memory (ulimit -u, ulimit -v, pids.max)",
                     error.what()));
@@ -322,7 +322,7 @@ void FlushProcessLog() {
   for (LineWriter* writer : LogWriters()) writer->Flush(kFlushMax);
 }
 
-void EndProcess(std::string_view reason) {
+void LogAndExit(std::string_view reason) {
   spdlog::critical("{}", reason);
   FlushProcessLog();
   std::_Exit(1);

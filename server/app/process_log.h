@@ -76,6 +76,6 @@ absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file);
 void FlushProcessLog();
 
 // Logs `reason` and exits with status 1. Acknowledged writes are safe in the synced Raft log.
-[[noreturn]] void EndProcess(std::string_view reason);
+[[noreturn]] void LogAndExit(std::string_view reason);
 
 }  // namespace kv

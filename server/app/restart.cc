@@ -126,7 +126,7 @@ void RestartProcess(std::string_view reason, bool disk_full) {
   execve(std::filesystem::read_symlink("/proc/self/exe", ignored).c_str(), pointers.data(),
          variables.data());
   execve("/proc/self/exe", pointers.data(), variables.data());  // The file may have been replaced.
-  EndProcess(fmt::format("kvd cannot restart itself: {}; start it again", std::strerror(errno)));
+  LogAndExit(fmt::format("kvd cannot restart itself: {}; start it again", std::strerror(errno)));
 }
 
 }  // namespace kv

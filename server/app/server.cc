@@ -131,7 +131,7 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
 
 [[noreturn]] void EndAfterDiskError(std::string_view error) {
   RestartIfDirectoryIsLost();
-  EndProcess(error);
+  LogAndExit(error);
 }
 
 // Prepares the process before any part of the server exists, and logs the settings.
@@ -283,8 +283,8 @@ void Server::Restart(std::string_view message) { RestartProcess(message, /*disk_
 
 absl::Status Server::OnDiskLocked() {
   RememberDataDirectory(config_);
-  RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
-  auth_loader_.OnDiskTaken(config_.data_dir);
+  RETURN_IF_ERROR(security_.OnDiskLocked(node_.identity().node_uuid));
+  auth_loader_.OnDiskLocked(config_.data_dir);
   return network_.Listen();
 }
 
@@ -362,7 +362,7 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
   // When not serving, answer directly, because a shutdown blocks `loop_`.
   if (!serving_) {
     return std::move(done)(
-        api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitsOf(node_), "; ")))));
+        api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitReasons(node_), "; ")))));
   }
   loop_->Post([this, done = std::move(done)]() mutable {
     if (!serving_) return ReadClusterJson(std::move(done));

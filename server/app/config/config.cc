@@ -22,7 +22,7 @@
 #include "server/app/config/sources.h"
 #include "server/app/config/values.h"
 #include "server/ops/migration/etcd_directory.h"
-#include "server/ops/migration/move_from_etcd.h"
+#include "server/ops/migration/instructions.h"
 #include "storage/disk/disk_error.h"
 #include "storage/etcd/directory.h"
 #include "storage/snapshot/restore.h"
@@ -63,11 +63,11 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   if (flag.type == cli::Type::kBool && !ParseBool(given.value)) {
     return InvalidArgument(setting + ": must be true or false");
   }
-  if (flag.stance == FlagStance::kRefused) {
+  if (flag.support == FlagSupport::kUnsupported) {
     if (IsEtcdDefault(flag, given.value)) return absl::OkStatus();
     return InvalidArgument("{}: not supported; remove it and {}", setting, flag.help);
   }
-  if (flag.stance == FlagStance::kIgnored) {
+  if (flag.support == FlagSupport::kIgnored) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
@@ -91,7 +91,8 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
 // Returns the value for a bug report. It hides tokens, the prefixes of keys, values that kvd has
 // not checked, and anything that looks like a URL with a password or a query.
 std::string ShownValue(const Flag& flag, const std::string& value) {
-  bool hidden = flag.stance != FlagStance::kUsed || value.find_first_of("@?") != std::string::npos;
+  bool hidden =
+      flag.support != FlagSupport::kUsed || value.find_first_of("@?") != std::string::npos;
   for (const char* word : {"-token", "-password", "-secret", "-key", "-prefix", "quotas"}) {
     hidden = hidden || flag.name.ends_with(word);
   }
@@ -348,10 +349,10 @@ absl::StatusOr<Settings> ReadSettingsFile(const Flags& flags, const ConfigSource
 
 absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
   for (const auto& [name, given] : runtime) {
-    if (FindFlag(flags, name)->reloads) continue;
+    if (FindFlag(flags, name)->reloadable) continue;
     std::vector<std::string_view> reload;
     for (const Flag& flag : flags) {
-      if (flag.reloads) reload.push_back(flag.name);
+      if (flag.reloadable) reload.push_back(flag.name);
     }
     return InvalidArgument(
         "{} cannot change while kvd runs; --runtime-config-file may only contain {}; "
@@ -429,7 +430,7 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     }
   }
   std::erase_if(settings, [&](const auto& each) {
-    if (!IsOfEtcd(*FindFlag(flags, each.first), each.second.value)) return false;
+    if (!IsEtcdFlag(*FindFlag(flags, each.first), each.second.value)) return false;
     config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
     return true;
   });
@@ -477,10 +478,10 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
       const auto at = settings->find(flag.name);
       if (at == settings->end()) continue;
       RETURN_IF_ERROR(Apply(flag, at->second, config));
-      Variables& shown = flag.reloads ? config.shown_reloadable : config.shown_fixed;
+      Variables& shown = flag.reloadable ? config.shown_reloadable : config.shown_fixed;
       shown.emplace(flag.name, ShownValue(flag, at->second.value));
       const auto of_etcd = etcd.find(flag.name);
-      if (of_etcd != etcd.end() && flag.stance != FlagStance::kIgnored) {
+      if (of_etcd != etcd.end() && flag.support != FlagSupport::kIgnored) {
         note_etcd(at->second, of_etcd->second);
       }
       break;
@@ -673,7 +674,7 @@ absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& s
   DeriveOptions(config);
   DeriveLeaderPriority(config);
   if (pending.ok() || IsTransientDiskError(pending.status())) return pending.status();
-  return InvalidArgument(HowToMoveFromEtcd(config.node, pending.status()));
+  return InvalidArgument(EtcdMigrationInstructions(config.node, pending.status()));
 }
 
 }  // namespace kv

@@ -112,13 +112,13 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
 
 // An empty `target` allows all hosts.
 FlagResult ReadHostAllowList(std::string_view text, std::vector<std::string>& target) {
-  FlagResult result = ReadAllowed(text, target);
+  FlagResult result = ReadAllowlist(text, target);
   if (std::ranges::count(target, "*") > 0) target.clear();
   return result;
 }
 
 FlagResult ReadOrigins(std::string_view text, std::vector<std::string>& target) {
-  if (!text.empty()) return ReadAllowed(text, target);
+  if (!text.empty()) return ReadAllowlist(text, target);
   target.clear();
   return absl::OkStatus();
 }
@@ -172,7 +172,7 @@ FlagResult ReadGrpcKeepaliveTimeout(std::string_view text, Config& config) {
   if (ParseDuration(text) == absl::ZeroDuration()) {
     config.services.http.keepalive_interval = Config().services.http.keepalive_interval;
   }
-  return ReadNearestDuration(text, absl::Seconds(1), config.services.http.keepalive_timeout);
+  return ReadClampedDuration(text, absl::Seconds(1), config.services.http.keepalive_timeout);
 }
 
 absl::Status ReadEnableLogRotation(std::string_view text, Config& config) {
@@ -299,11 +299,11 @@ Flags UsedFlags(Config& config) {
       {"public-quota-prefixes", Into(config.services.public_quota_prefixes),
        "name the prefixes of quotas in metrics and problems, even if clients need a login", "false",
        kLimits},
-      {"max-request-bytes", IntoNearest(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
+      {"max-request-bytes", IntoClamped(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
        "maximum size of a client request in bytes", "1572864", kLimits},
-      {"max-key-bytes", IntoNearest(config.services.key_bytes_max, 1024, 64 << 20, "bytes"),
+      {"max-key-bytes", IntoClamped(config.services.key_bytes_max, 1024, 64 << 20, "bytes"),
        "maximum size of the key of a put in bytes", "16384", kLimits},
-      {"max-txn-ops", IntoNearest(config.services.txn_ops_max, 0, 1000000),
+      {"max-txn-ops", IntoClamped(config.services.txn_ops_max, 0, 1000000),
        "maximum number of operations in a transaction", "128", kLimits},
       {"auto-compaction-mode", Into(config, ReadAutoCompactionMode),
        "unit of --auto-compaction-retention: periodic (time) or revision (number)", "periodic",
@@ -312,7 +312,7 @@ Flags UsedFlags(Config& config) {
        "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
        "0", kLimits},
       {"compact-hash-check-time",
-       IntoNearest(config.node.repair.state_check_interval, absl::Seconds(1)),
+       IntoClamped(config.node.repair.state_check_interval, absl::Seconds(1)),
        "interval between comparisons of the members' data", "1m", kLimits},
       {"scrub-interval",
        Into(config.node.repair.scrub_interval, ReadLongDuration, absl::ZeroDuration()),
@@ -321,20 +321,20 @@ Flags UsedFlags(Config& config) {
       {"snapshot-format", Into(config.services.snapshot_format, ReadSnapshotFormat),
        "format of the file that \"snapshot save\" gets: kvd, or etcd for etcdutl",
        "kvd; etcd under the name etcd", kLimits},
-      {"max-learners", IntoNearest(config.services.learners_max, 0, raft::kMembersMax),
+      {"max-learners", IntoClamped(config.services.learners_max, 0, raft::kMembersMax),
        "maximum number of learners added with \"member add --learner\"", "1", kLimits},
       {"max-concurrent-streams", Into(config, ReadMaxConcurrentStreams),
        "maximum number of concurrent requests on a client connection", "4294967295", kLimits},
       {"grpc-keepalive-min-time",
-       IntoNearest(config.services.http.keepalive_min_time, absl::ZeroDuration()),
+       IntoClamped(config.services.http.keepalive_min_time, absl::ZeroDuration()),
        "minimum interval at which a client may send pings", "5s", kLimits},
       {"grpc-keepalive-interval",
-       IntoNearest(config.services.http.keepalive_interval, absl::Seconds(1)),
+       IntoClamped(config.services.http.keepalive_interval, absl::Seconds(1)),
        "how long a client connection is idle before the server pings it", "2h", kLimits},
       {"grpc-keepalive-timeout", Into(config, ReadGrpcKeepaliveTimeout).As(kDuration),
        "how long to wait for the ping response before closing the connection", "20s", kLimits},
       {"watch-progress-notify-interval",
-       IntoNearest(config.services.watch_progress_interval, absl::Milliseconds(1)),
+       IntoClamped(config.services.watch_progress_interval, absl::Milliseconds(1)),
        "interval of progress notifications to idle watchers that requested them", "10m", kLimits},
       {"memory-bytes",
        IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes"),
@@ -352,7 +352,7 @@ Flags UsedFlags(Config& config) {
        "size of a log file in MiB, and number of old files to keep; 0 files: 10000",
        R"({"maxsize": 100, "maxbackups": 0})", kLogging},
       {"warning-unary-request-duration",
-       IntoNearest(config.services.slow_request, absl::Microseconds(1)),
+       IntoClamped(config.services.slow_request, absl::Microseconds(1)),
        "log requests that take longer, with their caller and where the time went", "300ms",
        kLogging},
       {"slow-member-tolerance",
@@ -380,7 +380,7 @@ Flags UsedFlags(Config& config) {
 // Flags that only etcd has. The ignored ones let users of etcd keep their command lines.
 // NOLINTNEXTLINE(readability-function-size): a table.
 Flags ForeignFlags() {
-  using enum FlagStance;
+  using enum FlagSupport;
   using enum cli::Type;
   constexpr std::string_view kStorage = "kvd has another storage engine";
   constexpr std::string_view kLogLevel = "use --log-level instead";
@@ -437,25 +437,25 @@ Flags ForeignFlags() {
       {"proxy-write-timeout", kIgnored, kString, kProxy},
       {"proxy-read-timeout", kIgnored, kString, kProxy},
 
-      {"discovery", kRefused, kString, kDiscovery},
-      {"discovery-srv", kRefused, kString, kDiscovery},
-      {"discovery-srv-name", kRefused, kString, kDiscovery},
-      {"discovery-token", kRefused, kString, kDiscovery},
-      {"discovery-endpoints", kRefused, kList, kDiscovery},
-      {"discovery-fallback", kRefused, kString, kDiscovery, "proxy,exit"},
-      {"discovery-proxy", kRefused, kString, kDiscovery},
-      {"discovery-dial-timeout", kRefused, kDuration, kDiscovery, "2s"},
-      {"discovery-request-timeout", kRefused, kDuration, kDiscovery, "5s"},
-      {"discovery-keepalive-time", kRefused, kDuration, kDiscovery, "2s"},
-      {"discovery-keepalive-timeout", kRefused, kDuration, kDiscovery, "6s"},
-      {"discovery-insecure-transport", kRefused, kBool, kDiscovery, "true"},
-      {"discovery-insecure-skip-tls-verify", kRefused, kBool, kDiscovery, "false"},
-      {"discovery-cert", kRefused, kString, kDiscovery},
-      {"discovery-key", kRefused, kString, kDiscovery},
-      {"discovery-cacert", kRefused, kString, kDiscovery},
-      {"discovery-user", kRefused, kString, kDiscovery},
-      {"discovery-password", kRefused, kString, kDiscovery},
-      {"proxy", kRefused, kString, "start a member instead of a proxy", "off"},
+      {"discovery", kUnsupported, kString, kDiscovery},
+      {"discovery-srv", kUnsupported, kString, kDiscovery},
+      {"discovery-srv-name", kUnsupported, kString, kDiscovery},
+      {"discovery-token", kUnsupported, kString, kDiscovery},
+      {"discovery-endpoints", kUnsupported, kList, kDiscovery},
+      {"discovery-fallback", kUnsupported, kString, kDiscovery, "proxy,exit"},
+      {"discovery-proxy", kUnsupported, kString, kDiscovery},
+      {"discovery-dial-timeout", kUnsupported, kDuration, kDiscovery, "2s"},
+      {"discovery-request-timeout", kUnsupported, kDuration, kDiscovery, "5s"},
+      {"discovery-keepalive-time", kUnsupported, kDuration, kDiscovery, "2s"},
+      {"discovery-keepalive-timeout", kUnsupported, kDuration, kDiscovery, "6s"},
+      {"discovery-insecure-transport", kUnsupported, kBool, kDiscovery, "true"},
+      {"discovery-insecure-skip-tls-verify", kUnsupported, kBool, kDiscovery, "false"},
+      {"discovery-cert", kUnsupported, kString, kDiscovery},
+      {"discovery-key", kUnsupported, kString, kDiscovery},
+      {"discovery-cacert", kUnsupported, kString, kDiscovery},
+      {"discovery-user", kUnsupported, kString, kDiscovery},
+      {"discovery-password", kUnsupported, kString, kDiscovery},
+      {"proxy", kUnsupported, kString, "start a member instead of a proxy", "off"},
   };
   for (const std::string_view name :
        {"cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "force",
@@ -483,7 +483,7 @@ Flags MakeFlags(Config& config) {
   return flags;
 }
 
-bool IsOfEtcd(const Flag& flag, std::string_view value) {
+bool IsEtcdFlag(const Flag& flag, std::string_view value) {
   constexpr std::string_view kNames =
       " name data-dir wal-dir listen-client-urls listen-client-http-urls advertise-client-urls "
       "listen-peer-urls listen-metrics-urls enable-grpc-gateway cors host-whitelist "
@@ -498,9 +498,9 @@ bool IsOfEtcd(const Flag& flag, std::string_view value) {
       "peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-cert-allowed-cn "
       "peer-cert-allowed-hostname peer-auto-tls tls-min-version tls-max-version cipher-suites "
       "self-signed-cert-validity auth-token auth-token-ttl bcrypt-cost ";
-  if (flag.stance == FlagStance::kRemoved) return false;
+  if (flag.support == FlagSupport::kRemoved) return false;
   if (flag.name == "force-new-cluster") return value.find('=') == value.npos;
-  return flag.stance != FlagStance::kUsed || flag.group == kTraces ||
+  return flag.support != FlagSupport::kUsed || flag.group == kTraces ||
          kNames.find(fmt::format(" {} ", flag.name)) != kNames.npos;
 }
 
@@ -558,7 +558,7 @@ Default values are in brackets. Commas separate the values of a list.
 )";
   std::vector<std::pair<std::string_view, std::string>> lines;
   for (const Flag& flag : flags) {
-    if (flag.stance != FlagStance::kUsed) continue;
+    if (flag.support != FlagSupport::kUsed) continue;
     lines.emplace_back(flag.group, fmt::format("  --{} [{}]\n      {}\n", flag.name,
                                                flag.default_string, flag.help));
   }
@@ -571,7 +571,7 @@ Default values are in brackets. Commas separate the values of a list.
   size_t column = 1;
   for (const Flag& flag : flags) {
     // List the ignored flags, except the obsolete ones (kOptional), which etcd's help omits too.
-    if (flag.stance != FlagStance::kIgnored || flag.type == cli::Type::kOptional) continue;
+    if (flag.support != FlagSupport::kIgnored || flag.type == cli::Type::kOptional) continue;
     if (column + flag.name.size() + 3 > 98) {
       text += "\n ";
       column = 1;

@@ -18,11 +18,11 @@
 
 namespace kv {
 
-enum class FlagStance {
+enum class FlagSupport {
   kUsed,
-  kIgnored,  // kvd accepts the flag with a warning. `help` is the reason.
-  kRefused,  // Accepted only if empty or set to an etcd default. `help` is the alternative.
-  kRemoved,  // Existed in an earlier kvd release (removed_flags.h). `help` is the advice.
+  kIgnored,      // kvd accepts the flag with a warning. `help` is the reason.
+  kUnsupported,  // Accepted only if empty or set to an etcd default. `help` is the alternative.
+  kRemoved,      // Existed in an earlier kvd release (removed_flags.h). `help` is the advice.
 };
 
 // Binds a flag to a Config field. `read` parses a value and stores it in that field.
@@ -61,14 +61,14 @@ Binding IntoNumber(Number& target, std::type_identity_t<Number> low,
   return Into(target, ReadNumber<Number>, low, high, unit);
 }
 template <typename Number>
-Binding IntoNearest(Number& target, std::type_identity_t<Number> low,
+Binding IntoClamped(Number& target, std::type_identity_t<Number> low,
                     std::type_identity_t<Number> high, std::string_view unit = "") {
-  return Into(target, ReadNearestNumber<Number>, low, high, unit);
+  return Into(target, ReadClampedNumber<Number>, low, high, unit);
 }
 
 // Binds a duration that is clamped to its range. As in etcd, a YAML integer means nanoseconds.
-inline Binding IntoNearest(absl::Duration& target, absl::Duration low) {
-  return Into(target, ReadNearestDuration, low).As(cli::Type::kDuration);
+inline Binding IntoClamped(absl::Duration& target, absl::Duration low) {
+  return Into(target, ReadClampedDuration, low).As(cli::Type::kDuration);
 }
 
 // The definition of a flag. `default_text` is only shown; the default is the field's initial value.
@@ -77,18 +77,18 @@ struct Flag : cli::Flag {
        std::string_view default_text, std::string_view heading, bool may_reload = false)
       : cli::Flag{long_name, binding.type, description, default_text, 0, heading},
         apply(std::move(binding.read)),
-        reloads(may_reload) {}
+        reloadable(may_reload) {}
   // Describes a flag that kvd does not use.
-  Flag(std::string_view long_name, FlagStance treatment, cli::Type syntax, std::string_view reason,
+  Flag(std::string_view long_name, FlagSupport treatment, cli::Type syntax, std::string_view reason,
        std::string_view etcd_default = {})
-      : cli::Flag{long_name, syntax, reason, etcd_default}, stance(treatment) {}
+      : cli::Flag{long_name, syntax, reason, etcd_default}, support(treatment) {}
 
-  FlagStance stance = FlagStance::kUsed;
+  FlagSupport support = FlagSupport::kUsed;
   decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
   // For a removed flag without `apply`: whether kvd may ignore this value and start.
   std::function<bool(std::string_view value)> is_harmless;
   // Whether the flag is allowed in --runtime-config-file.
-  bool reloads = false;
+  bool reloadable = false;
   // If true, a misspelling of this flag is an error, because kvd would run unprotected. It is false
   // for short names such as "cors", which resemble too many other words.
   bool for_security = false;
@@ -100,7 +100,9 @@ inline Flag ForSecurity(Flag flag) {
 }
 
 // Whether the flag is --config-file or --runtime-config-file. Neither may be set in a file.
-inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUsed && !flag.apply; }
+inline bool NamesFile(const Flag& flag) {
+  return flag.support == FlagSupport::kUsed && !flag.apply;
+}
 
 using Flags = std::vector<Flag>;
 
@@ -108,7 +110,7 @@ using Flags = std::vector<Flag>;
 // write into `config`, which must outlive them.
 Flags MakeFlags(Config& config);
 // Whether etcd also has this flag and would accept `value` for it.
-bool IsOfEtcd(const Flag& flag, std::string_view value);
+bool IsEtcdFlag(const Flag& flag, std::string_view value);
 // Strips one "experimental-" prefix, which many flags had in older etcd releases.
 std::string_view WithoutExperimental(std::string_view name);
 // Returns null for an unknown name. Also accepts etcd's old names, such as experimental-NAME.

@@ -17,7 +17,7 @@ namespace {
 // `advice` completes a message, so it names the replacement and the next step.
 Flag Removed(std::string_view name, std::function<bool(std::string_view value)> is_harmless,
              std::string_view advice, cli::Type type = cli::Type::kString) {
-  Flag flag(name, FlagStance::kRemoved, type, advice);
+  Flag flag(name, FlagSupport::kRemoved, type, advice);
   flag.is_harmless = std::move(is_harmless);
   return flag;
 }
@@ -28,7 +28,7 @@ bool AlwaysHarmless(std::string_view /*value*/) { return true; }
 // earlier than the user asked is unsafe, and the 0.3.0 chart has no way to set the new flag. So a
 // longer value raises the timeout instead of stopping the member.
 Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) {
-  Flag flag(name, FlagStance::kRemoved, cli::Type::kString, "");
+  Flag flag(name, FlagSupport::kRemoved, cli::Type::kString, "");
   flag.apply = [multiple, &timeout](std::string_view value) {
     timeout = std::max(timeout, ParseDuration(value).value_or(absl::ZeroDuration()) / multiple);
     return Adjusted(

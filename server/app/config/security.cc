@@ -136,7 +136,7 @@ FlagResult ReadTokenKind(std::string_view text, Config& config) {
       if (!value.empty()) jwt.public_key_files.push_back(value);
     } else if (option.starts_with("ttl=")) {
       if (value.empty()) continue;
-      FlagResult read = ReadNearestDuration(value, absl::Seconds(1), jwt.ttl);
+      FlagResult read = ReadClampedDuration(value, absl::Seconds(1), jwt.ttl);
       if (!read.status.ok()) return read;
       if (!adjusted.warning) adjusted = read;
     } else if (value != option) {
@@ -178,7 +178,7 @@ absl::Status CheckUsers(const Config& config) {
 
 FlagResult ReadAuthTokenTtl(std::string_view text, Config& config) {
   int seconds = 0;
-  FlagResult result = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
+  FlagResult result = ReadClampedNumber(text, 0, INT32_MAX, "seconds", seconds);
   if (seconds > 0) config.services.auth.token_ttl = absl::Seconds(seconds);
   return result;
 }
@@ -193,7 +193,7 @@ FlagResult ReadBcryptCost(std::string_view text, Config& config) {
 
 // NOLINTNEXTLINE(readability-function-size): a table.
 Flags SecurityFlags(Config& config) {
-  using enum FlagStance;
+  using enum FlagSupport;
   using enum cli::Type;
   tls::Settings& client = config.client_tls;
   tls::Settings& peer = config.peer_tls;
@@ -211,9 +211,9 @@ Flags SecurityFlags(Config& config) {
        kClientTls},
       {"client-crl-file", Into(client.crl_file), "list of revoked client certificates (PEM or DER)",
        "none", kClientTls},
-      {"client-cert-allowed-cn", Into(client.allowed_common_names, ReadAllowed),
+      {"client-cert-allowed-cn", Into(client.allowed_common_names, ReadAllowlist),
        "accept only client certificates with one of these common names", "any", kClientTls},
-      {"client-cert-allowed-hostname", Into(client.allowed_hostnames, ReadAllowed),
+      {"client-cert-allowed-hostname", Into(client.allowed_hostnames, ReadAllowlist),
        "accept only client certificates that are valid for one of these hosts", "any", kClientTls},
       {"auto-tls", Into(client.auto_tls),
        "make a self-signed certificate if there is no --cert-file", "false", kClientTls},
@@ -240,9 +240,9 @@ Flags SecurityFlags(Config& config) {
        kPeerTls},
       {"peer-crl-file", Into(peer.crl_file), "list of revoked certificates of members (PEM or DER)",
        "none", kPeerTls},
-      {"peer-cert-allowed-cn", Into(peer.allowed_common_names, ReadAllowed),
+      {"peer-cert-allowed-cn", Into(peer.allowed_common_names, ReadAllowlist),
        "accept only certificates of members with one of these common names", "any", kPeerTls},
-      {"peer-cert-allowed-hostname", Into(peer.allowed_hostnames, ReadAllowed),
+      {"peer-cert-allowed-hostname", Into(peer.allowed_hostnames, ReadAllowlist),
        "accept only certificates of members that are valid for one of these hosts", "any",
        kPeerTls},
       {"peer-auto-tls", Into(peer.auto_tls),
@@ -258,7 +258,7 @@ Flags SecurityFlags(Config& config) {
       {"cipher-suites", Into(config, ReadCipherSuites).As(kList),
        "cipher suites for TLS 1.2, by their IANA names", "ECDHE with AES-GCM or ChaCha20", kAnyTls},
       {"self-signed-cert-validity",
-       IntoNearest(config.tls_protocol.self_signed_years, 1, 1000, "years"),
+       IntoClamped(config.tls_protocol.self_signed_years, 1, 1000, "years"),
        "lifetime of self-signed certificates in years", "1", kAnyTls},
 
       {"auth-root-password-file", Into(config.services.auth.root_password_file),

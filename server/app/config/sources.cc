@@ -29,7 +29,7 @@ std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   std::string_view nearest;
   size_t least = std::max<size_t>(2, name.size() / 3) + 1;
   for (const Flag& flag : flags) {
-    if (flag.stance != FlagStance::kUsed) continue;
+    if (flag.support != FlagSupport::kUsed) continue;
     const size_t distance = EditDistance(name, flag.name);
     if (distance < least) {
       least = distance;

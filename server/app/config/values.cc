@@ -73,7 +73,7 @@ absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Durat
   return absl::OkStatus();
 }
 
-FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
+FlagResult ReadClampedDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
   absl::Status status = ReadDuration(text, low, target);
   const std::optional<absl::Duration> duration = ParseDuration(text);
   if (status.ok() || !duration) return status;
@@ -91,7 +91,7 @@ std::vector<std::string> SplitList(std::string_view text) {
 }
 
 // Refuses a list such as ",": kvd would allow everything, but some etcd releases allow nothing.
-FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target) {
+FlagResult ReadAllowlist(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();
   if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");

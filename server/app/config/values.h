@@ -49,7 +49,7 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
 
 // Like ReadNumber, but clamps to [low, high] with a warning, because etcd has no such limits.
 template <typename Number>
-FlagResult ReadNearestNumber(std::string_view text, Number low, Number high, std::string_view unit,
+FlagResult ReadClampedNumber(std::string_view text, Number low, Number high, std::string_view unit,
                              Number& target) {
   absl::Status status = ReadNumber(text, low, high, unit, target);
   const int64_t number = ParseInteger(text).value_or(-1);
@@ -65,12 +65,12 @@ absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Durat
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Like ReadDuration, but clamps to [low, one year] with a warning. If duration <= 0 and duration <
 // low, it leaves `target` unchanged.
-FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+FlagResult ReadClampedDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 
 // Splits at commas, trims the items, and drops empty ones and duplicates.
 std::vector<std::string> SplitList(std::string_view text);
 // Reads an allowlist. An empty list allows everything, and causes a warning.
-FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target);
+FlagResult ReadAllowlist(std::string_view text, std::vector<std::string>& target);
 
 // Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
 bool IsWildcard(const Url& url);

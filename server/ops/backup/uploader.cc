@@ -366,7 +366,7 @@ absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, u
 }
 
 absl::Status Uploader::WriteHead(const Repository& repository) {
-  const Bases::Findings found = bases_.findings();
+  const BaseManager::Findings found = bases_.findings();
   if (found.chain_end) {
     const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
     // Keep the old restorable range while a gap is unchecked or a new base is ahead of head_.last.

@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/log_limit.h"
-#include "server/ops/backup/bases.h"
+#include "server/ops/backup/base_manager.h"
 #include "server/ops/backup/journal.h"
 #include "server/ops/backup/other_clusters.h"
 
@@ -95,7 +95,7 @@ class Uploader {
   Published published_ ABSL_GUARDED_BY(mutex_);
 
   const std::unique_ptr<Loop> loop_;
-  Bases bases_;
+  BaseManager bases_;
 };
 
 }  // namespace kv::backup

@@ -312,7 +312,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
                            at_limit ? ", so writes that add data fail or soon will" : ""),
                HowToFreeSpace(cluster, history));
   }
-  if (member.standby() && PercentOfOwnLimit(member) >= kFullPercent && !IsShortOfSpace(cluster)) {
+  if (member.standby() && PercentOfOwnLimit(member) >= kFullPercent && !IsLowOnSpace(cluster)) {
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the data of standby {} has reached {} % of its limit", name,
                            PercentOfOwnLimit(member)),
@@ -499,7 +499,7 @@ void CheckVoterLimits(const raft::Members& members, Cluster& cluster) {
 
 }  // namespace
 
-bool IsShortOfSpace(const Cluster& cluster) {
+bool IsLowOnSpace(const Cluster& cluster) {
   return std::ranges::any_of(cluster.members(), [](const MemberStatus& member) {
     return PercentOfLimit(member) >= kFullPercent ||
            std::ranges::any_of(member.alarms(),

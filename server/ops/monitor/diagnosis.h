@@ -20,7 +20,7 @@ struct HistoryShare {
 };
 
 // Whether a member is full or nearly full. Only then does Diagnose need the HistoryShare.
-bool IsShortOfSpace(const kvd::v1::ClusterStatusResponse& cluster);
+bool IsLowOnSpace(const kvd::v1::ClusterStatusResponse& cluster);
 
 // Adds lag, spare voters and problems to `cluster`, which must have the status of all `members`.
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster,

@@ -185,7 +185,7 @@ void Monitor::EndSurvey(const Query& query, const raft::Members& members,
   cluster.set_cluster_id(parts_.replica->cluster_id());
   cluster.set_member_id(parts_.replica->id());
   for (Report& report : reports) cluster.add_members()->Swap(report.mutable_status());
-  if (!IsShortOfSpace(cluster)) return DiagnoseAndAnswer(members, std::move(cluster));
+  if (!IsLowOnSpace(cluster)) return DiagnoseAndAnswer(members, std::move(cluster));
   MeasureHistoryShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
@@ -348,7 +348,8 @@ void Monitor::RecordLoad() {
   const absl::Time now = parts_.now();
   load_recorder_.Add(
       {parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
-  const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;
+  const absl::Duration left =
+      LoadRecorder::kInterval - (now - absl::UnixEpoch()) % LoadRecorder::kInterval;
   loop_->PostAfter(left + kClockStep, [this] { RecordLoad(); });
 }
 

@@ -22,7 +22,7 @@
 #include "server/ops/monitor/activity.h"
 #include "server/ops/monitor/diagnosis.h"
 #include "server/ops/monitor/event_log.h"
-#include "server/ops/monitor/history.h"
+#include "server/ops/monitor/load_recorder.h"
 #include "server/replica/peer_poll.h"
 #include "server/replica/replica.h"
 
@@ -91,7 +91,7 @@ class Monitor final : public ClusterMonitor {
   const Parts parts_;
   MonitoredServices services_;  // Start sets it.
   EventLog events_{parts_.replica->id()};
-  History load_recorder_;
+  LoadRecorder load_recorder_;
   HistoryShare history_share_;
   uint64_t share_data_bytes_ = 0;    // The size of the data when `history_share_` was measured.
   absl::Duration next_measurement_;  // No measurement begins before this uptime.

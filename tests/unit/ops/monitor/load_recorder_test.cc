@@ -1,4 +1,4 @@
-#include "server/ops/monitor/history.h"
+#include "server/ops/monitor/load_recorder.h"
 
 #include <catch2/catch_approx.hpp>
 #include <catch2/catch_test_macros.hpp>
@@ -8,7 +8,7 @@ namespace kv::api {
 namespace {
 
 TEST_CASE("the history has the rates and quantiles of the last 15 minutes, in the order of time") {
-  History history;
+  LoadRecorder history;
   for (int second = 0; second <= 3600; second += 5) {
     const double n = second;
     history.Add(

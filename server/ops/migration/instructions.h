@@ -9,6 +9,6 @@ namespace kv {
 
 // Returns a multi-line message with `reason` (from ReadPendingMembers) and the commands that
 // migrate --data-dir. Each command is on its own indented line, ready to paste into a shell.
-std::string HowToMoveFromEtcd(const StartOptions& config, const absl::Status& reason);
+std::string EtcdMigrationInstructions(const StartOptions& config, const absl::Status& reason);
 
 }  // namespace kv

@@ -1,4 +1,4 @@
-#include "server/ops/migration/move_from_etcd.h"
+#include "server/ops/migration/instructions.h"
 
 #include <fmt/format.h>
 
@@ -41,7 +41,7 @@ std::string StepsWithList(const StartOptions& config, const std::string& new_dir
 
 }  // namespace
 
-std::string HowToMoveFromEtcd(const StartOptions& config, const absl::Status& reason) {
+std::string EtcdMigrationInstructions(const StartOptions& config, const absl::Status& reason) {
   const std::string& old_dir = config.storage.configured_dir();
   const std::string refusal = fmt::format(
       "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,

@@ -1,4 +1,4 @@
-#include "server/ops/backup/bases.h"
+#include "server/ops/backup/base_manager.h"
 
 #include <spdlog/spdlog.h>
 
@@ -49,10 +49,10 @@ std::string CheckpointPath(const Parts& parts) { return parts.directory + "/base
 
 }  // namespace
 
-Bases::Bases(const Parts& parts, std::function<void()> changed)
+BaseManager::BaseManager(const Parts& parts, std::function<void()> changed)
     : parts_(parts), changed_(std::move(changed)), loop_(parts.runtime.NewSequence("bases")) {}
 
-void Bases::Close() {
+void BaseManager::Close() {
   {
     const MutexLock lock(mutex_);
     interrupted_ = closed_ = true;
@@ -60,7 +60,7 @@ void Bases::Close() {
   loop_->Stop();
 }
 
-void Bases::Follow(const std::optional<BackupHead>& head, uint64_t timeline) {
+void BaseManager::Follow(const std::optional<BackupHead>& head, uint64_t timeline) {
   const MutexLock lock(mutex_);
   head_ = head;
   if (!head) {
@@ -74,34 +74,34 @@ void Bases::Follow(const std::optional<BackupHead>& head, uint64_t timeline) {
   }
 }
 
-Bases::Findings Bases::findings() const {
+BaseManager::Findings BaseManager::findings() const {
   const MutexLock lock(mutex_);
   return findings_;
 }
 
-void Bases::Report(const std::function<void(Findings&)>& change) {
+void BaseManager::Report(const std::function<void(Findings&)>& change) {
   const MutexLock lock(mutex_);
   if (!interrupted_) change(findings_);
 }
 
-bool Bases::IsOurTurn() const {
+bool BaseManager::IsOurTurn() const {
   const MutexLock lock(mutex_);
   return !interrupted_;
 }
 
-bool Bases::NeedsCheck() const {
+bool BaseManager::NeedsCheck() const {
   const MutexLock lock(mutex_);
   return !findings_.complete || findings_.chain_end->index < head_->gap_through;
 }
 
 // The limit is 1/8 of the current spare space. Checkpoints and verifications both use up space.
-std::function<bool()> Bases::CancelIfDiskIsLow() const {
+std::function<bool()> BaseManager::CancelIfDiskIsLow() const {
   return [this, least = parts_.options.spare_bytes() / 8] {
     return IsOurTurn() && parts_.options.spare_bytes() > least;
   };
 }
 
-void Bases::Work() {
+void BaseManager::Work() {
   if (IsOurTurn() && parts_.runtime.Uptime() >= next_try_) {
     const absl::Status status = upload_ ? ContinueBase() : TryWork();
     if (status.ok() && upload_) return loop_->Post([this] { Work(); });
@@ -116,7 +116,7 @@ void Bases::Work() {
   working_ = false;
 }
 
-void Bases::Finish(const absl::Status& status) {
+void BaseManager::Finish(const absl::Status& status) {
   const absl::Duration now = parts_.runtime.Uptime();
   const absl::Duration interval = parts_.options.interval;
   backoff_ = status.ok() ? absl::ZeroDuration()
@@ -133,7 +133,7 @@ void Bases::Finish(const absl::Status& status) {
   Report([&error](Findings& found) { found.error = error; });
 }
 
-absl::Status Bases::TryWork() {
+absl::Status BaseManager::TryWork() {
   const Options& options = parts_.options;
   // Don't upload a corrupt state, because it would eventually replace the good bases. The member
   // that an alarm names may be the only one with correct data.
@@ -171,14 +171,14 @@ absl::Status Bases::TryWork() {
   return made;
 }
 
-absl::StatusOr<Repository> Bases::OpenRepository() const {
+absl::StatusOr<Repository> BaseManager::OpenRepository() const {
   return parts_.OpenRepository([this] {
     const MutexLock lock(mutex_);
     return timeline_;
   }());
 }
 
-absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs) {
+absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool scrubs) {
   BackupHead head;
   {
     const MutexLock lock(mutex_);
@@ -229,7 +229,7 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
   return inventory;
 }
 
-std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inventory) {
+std::string BaseManager::WhyNewBase(const Repository& repository, const Inventory& inventory) {
   const std::vector<Base>& bases = inventory.bases;
   const std::vector<Verification>& verifications = inventory.verifications;
   if (corrupt_) return "the verification has found damage";
@@ -264,7 +264,7 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
   return is_old && !is_only_state ? "the newest one is old" : "";
 }
 
-absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> usable) {
+absl::Status BaseManager::BeginBase(const Repository& repository, std::vector<Base> usable) {
   const std::string path = CheckpointPath(parts_);
   upload_wanted_ = CancelIfDiskIsLow();
   // Check the space first: Checkpoint flushes, and a flush to a full disk exits the process.
@@ -288,7 +288,7 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
   return absl::OkStatus();
 }
 
-absl::Status Bases::ContinueBase() {
+absl::Status BaseManager::ContinueBase() {
   if (!upload_wanted_()) return Failed("cannot make a base", NoSpaceError());
   const absl::StatusOr<bool> complete = upload_->Step();
   parts_.backend.CheckSourceFiles(complete.status());
@@ -312,7 +312,7 @@ absl::Status Bases::ContinueBase() {
   return Check(repository, /*scrubs=*/false).status();
 }
 
-absl::Status Bases::RecordHash() {
+absl::Status BaseManager::RecordHash() {
   const absl::Duration begun = parts_.runtime.Uptime();
   const View view = parts_.kv_store.Latest().WithCancel([this] { return IsOurTurn(); });
   const Index index = view.applied_state().applied.index;
@@ -324,7 +324,7 @@ absl::Status Bases::RecordHash() {
   return absl::OkStatus();
 }
 
-absl::Status Bases::Verify(const Repository& repository) {
+absl::Status BaseManager::Verify(const Repository& repository) {
   const absl::Duration begun = parts_.runtime.Uptime();
   const absl::Duration interval = parts_.options.verify_interval;
   next_verification_ = begun + interval / kVerificationTries;

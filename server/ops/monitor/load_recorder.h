@@ -11,7 +11,7 @@
 
 namespace kv::api {
 
-class History {
+class LoadRecorder {
  public:
   static constexpr absl::Duration kInterval = absl::Seconds(5);
 

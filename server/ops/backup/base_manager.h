@@ -19,10 +19,10 @@
 
 namespace kv::backup {
 
-class Bases {
+class BaseManager {
  public:
   // Calls `changed` on this object's loop when findings() has new values for BackupHead.
-  Bases(const Parts& parts, std::function<void()> changed);
+  BaseManager(const Parts& parts, std::function<void()> changed);
   void Close();  // Waits until the running task has finished.
 
   // Call it after each upload round. If this member is the uploader, pass the backup's `head`

@@ -1,4 +1,4 @@
-#include "server/ops/monitor/history.h"
+#include "server/ops/monitor/load_recorder.h"
 
 #include <cmath>
 #include <map>
@@ -30,12 +30,12 @@ void Append(google::protobuf::RepeatedField<Number>* series, auto value) {
 }
 
 int64_t EndOfInterval(absl::Time time) {
-  return absl::ToInt64Seconds(absl::Floor(time - absl::UnixEpoch(), History::kInterval));
+  return absl::ToInt64Seconds(absl::Floor(time - absl::UnixEpoch(), LoadRecorder::kInterval));
 }
 
 }  // namespace
 
-void History::Add(Reading now) {
+void LoadRecorder::Add(Reading now) {
   if (last_ && EndOfInterval(now.time) == EndOfInterval(last_->time)) return;
   const std::optional<Reading> before = std::exchange(last_, now);
   if (!before || now.time < before->time)

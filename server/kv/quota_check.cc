@@ -17,7 +17,7 @@ absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_vi
   return kQuotaExceededTag.AddTo(
       ResourceExhausted("quota exceeded for prefix \"{}\": {}{}{}, or have root raise {} with "
                         "\"kvctl quota set\"",
-                        absl::CHexEscape(quota.prefix), why, kBeforeAdviceText, advice, flag),
+                        absl::CHexEscape(quota.prefix), why, kAdviceSeparator, advice, flag),
       quota.prefix);
 }
 
@@ -102,7 +102,7 @@ absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes) {
 }
 
 absl::Status RateError(const Quota& quota) {
-  return QuotaError(quota, fmt::format("{} {}", kOverRateText, quota.writes_per_second),
+  return QuotaError(quota, fmt::format("{} {}", kRateLimitText, quota.writes_per_second),
                     "retry after a pause", "--writes-per-second");
 }
 

@@ -39,7 +39,7 @@ std::string FullName(const Arguments& arguments) {
   return std::string(ProgramName()) + (arguments.path.empty() ? "" : " " + arguments.path);
 }
 
-Handler CheckingUsage(Handler handler) {
+Handler WithUsageCheck(Handler handler) {
   handler.call = [call = handler.call](const Arguments& arguments) -> Outcome {
     const std::string_view usage = arguments.command->arguments;
     const auto is_optional = [](const std::string& word) { return word.starts_with('['); };

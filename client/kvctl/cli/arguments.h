@@ -75,7 +75,7 @@ struct Handler {
 };
 
 // Wraps `handler` to check the argument count against the usage line, such as "<key> [range_end]".
-Handler CheckingUsage(Handler handler);
+Handler WithUsageCheck(Handler handler);
 
 struct Command {
   std::string_view name;

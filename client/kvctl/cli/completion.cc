@@ -11,18 +11,18 @@ namespace kv::kvctl {
 namespace {
 
 // Returns the kind of name that the user is typing, and the offset of that name in `begun`.
-std::optional<std::pair<Noun, size_t>> NounOf(const PartialLine& at, std::string_view begun) {
+std::optional<std::pair<NameKind, size_t>> NounOf(const PartialLine& at, std::string_view begun) {
   const std::string_view usage = at.arguments.command->arguments;
   constexpr std::string_view kContextFlag = "--context=";
   if (at.awaited) {
-    if (at.awaited->field == Field(&Globals::context)) return {{Noun::kContext, 0}};
+    if (at.awaited->field == Field(&Globals::context)) return {{NameKind::kContext, 0}};
   } else if (begun.starts_with('-') && !at.arguments.separator) {
-    if (begun.starts_with(kContextFlag)) return {{Noun::kContext, kContextFlag.size()}};
+    if (begun.starts_with(kContextFlag)) return {{NameKind::kContext, kContextFlag.size()}};
   } else if (at.arguments.rest.empty() && !usage.empty()) {
     const std::string_view name = usage.substr(1, usage.find_first_of(">]") - 1);
-    if (name == "key" || name == "prefix") return {{Noun::kKey, 0}};
-    if (name == "member") return {{Noun::kMember, 0}};
-    if (name == "context") return {{Noun::kContext, 0}};
+    if (name == "key" || name == "prefix") return {{NameKind::kKey, 0}};
+    if (name == "member") return {{NameKind::kMember, 0}};
+    if (name == "context") return {{NameKind::kContext, 0}};
   }
   return std::nullopt;
 }

@@ -20,13 +20,13 @@ struct Candidate {
   friend bool operator==(const Candidate&, const Candidate&) = default;
 };
 
-enum class Noun { kKey, kMember, kContext };
+enum class NameKind { kKey, kMember, kContext };
 // Returns a superset of the names that start with `begun`, given the preceding `words`.
 using NameLookup = std::function<std::vector<std::string>(
-    Noun, const std::vector<std::string>& words, const std::string& begun)>;
+    NameKind, const std::vector<std::string>& words, const std::string& begun)>;
 // A NameLookup that queries the cluster or reads the contexts file. It completes keys up to the
 // next '/'. It never prompts, times out after a few seconds, and reports no errors.
-std::vector<std::string> LookUpNames(Noun noun, const std::vector<std::string>& words,
+std::vector<std::string> LookUpNames(NameKind noun, const std::vector<std::string>& words,
                                      const std::string& begun);
 
 // Returns completions for the last of `words`, which is "" if the user has not typed it yet. If

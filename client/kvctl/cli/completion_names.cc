@@ -43,7 +43,7 @@ absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
 Names NextLevelOfKeys(const Session& session, const std::string& begun) {
   const auto until = std::chrono::steady_clock::now() + kCompletionTime;
   const auto client = session.Connect();
-  pb::RangeRequest request = KeysBelow(begun);
+  pb::RangeRequest request = PrefixRequest(begun);
   request.set_keys_only(true);
   request.set_serializable(true);
   request.set_limit(kCompletionPageKeys);
@@ -68,16 +68,16 @@ Names NextLevelOfKeys(const Session& session, const std::string& begun) {
 
 }  // namespace
 
-Names LookUpNames(Noun noun, const std::vector<std::string>& words, const std::string& begun) {
+Names LookUpNames(NameKind noun, const std::vector<std::string>& words, const std::string& begun) {
   Names names;
-  if (noun == Noun::kContext) {
+  if (noun == NameKind::kContext) {
     const Contexts contexts = Contexts::Load().value_or(Contexts());
     for (const auto& [name, context] : contexts.by_name) names.push_back(name);
     return names;
   }
   const absl::StatusOr<Session> session = OpenSilently(words);
   if (!session.ok()) return names;
-  if (noun == Noun::kKey) return NextLevelOfKeys(*session, begun);
+  if (noun == NameKind::kKey) return NextLevelOfKeys(*session, begun);
   const auto list = session->Connect()->CallAndWait(client::kMemberList, {}, kCompletionCall);
   for (const pb::Member& member : list.response.members()) {
     names.push_back(member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());

@@ -46,7 +46,7 @@ absl::Status CheckProgram(const std::string& name) {
   return CannotRun(name, "it is not in $PATH");
 }
 
-ProgramEnd RunProgram(std::vector<std::string> program, std::vector<std::string> variables) {
+ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables) {
   for (char** entry = environ; *entry != nullptr; ++entry) variables.emplace_back(*entry);
   posix_spawnattr_t attributes;
   posix_spawnattr_init(&attributes);

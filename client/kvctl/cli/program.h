@@ -8,7 +8,7 @@
 
 namespace kv::kvctl {
 
-struct ProgramEnd {
+struct ProgramResult {
   int code = 0;              // The exit code; 255 if a signal ended the program.
   absl::Status status = {};  // OK if the program exited with 0.
 };
@@ -18,6 +18,6 @@ absl::Status CheckProgram(const std::string& name);
 
 // Runs `program` with kvctl's environment plus `variables`, and waits for it to exit. The program
 // does not inherit kvctl's blocked signals.
-ProgramEnd RunProgram(std::vector<std::string> program, std::vector<std::string> variables);
+ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables);
 
 }  // namespace kv::kvctl

@@ -76,7 +76,7 @@ absl::Status CheckBounds(std::string_view kind, int64_t least, int64_t most) {
 
 }  // namespace
 
-std::string RangeInWords(const RangeArguments& arguments) {
+std::string DescribeKeyRange(const RangeArguments& arguments) {
   const std::string key = ShellQuoted(arguments.rest[0]);
   if (arguments.rest.size() > 1)
     return fmt::format("from {} to {}", key, ShellQuoted(arguments.rest[1]));

@@ -77,7 +77,7 @@ absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(
 absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const WatchArguments& arguments);
 
 // Describes the selected key range for use in a message, such as "under /app/".
-std::string RangeInWords(const RangeArguments& arguments);
+std::string DescribeKeyRange(const RangeArguments& arguments);
 // The selected keys as quoted arguments for a shell, such as "/app/ --prefix".
 std::string RangeAsArguments(const RangeArguments& arguments);
 
@@ -86,7 +86,7 @@ absl::StatusOr<bool> Serializable(const std::string& consistency);
 
 // A request for all keys that begin with `prefix`. An empty prefix means every key.
 template <typename Request = etcdserverpb::RangeRequest>
-Request KeysBelow(const std::string& prefix) {
+Request PrefixRequest(const std::string& prefix) {
   return client::RequestFor<Request>(kvd::KeyRange::Prefix(prefix));
 }
 

@@ -196,7 +196,7 @@ std::string Coloured(std::string_view text, Colour colour) {
 void PrintLabelled(std::string_view label, Colour colour, std::string_view text) {
   FlushOutput().IgnoreError();
   ProgressLine::Clear();
-  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? Coloured(label, colour) : label,
+  fmt::print(stderr, "{} {}\n", SupportsColour(STDERR_FILENO) ? Coloured(label, colour) : label,
              isatty(STDERR_FILENO) != 0 ? EscapeForTerminal(text) : text);
 }
 
@@ -279,7 +279,7 @@ const std::vector<Flag>& DestinationFlags() {
 
 void Print(std::string_view text, Colour colour) {
   if (!Interactive()) return WriteOutput(text);
-  const bool painted = colour != Colour::kNone && Fancy(STDOUT_FILENO);
+  const bool painted = colour != Colour::kNone && SupportsColour(STDOUT_FILENO);
   WriteOutput(painted ? Coloured(EscapeForTerminal(text), colour) : EscapeForTerminal(text));
 }
 
@@ -301,7 +301,7 @@ absl::Status FlushOutput() {
   return absl::ErrnoToStatus(output_error, "cannot write to standard output");
 }
 
-bool Fancy(int descriptor) {
+bool SupportsColour(int descriptor) {
   return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
          EnvironmentVariable("TERM") != "dumb" && !CalledAsEtcd();
 }
@@ -355,8 +355,9 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
   return text;
 }
 
-bool IsOverRate(const absl::Status& status) {
-  return absl::IsResourceExhausted(status) && Text(status).find(kOverRateText) != std::string::npos;
+bool IsRateLimited(const absl::Status& status) {
+  return absl::IsResourceExhausted(status) &&
+         Text(status).find(kRateLimitText) != std::string::npos;
 }
 
 void CatchInterrupts() {
@@ -484,7 +485,7 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::Connect(
   client::Options options = options_;
   options.endpoints = {endpoint};
   RETURN_IF_ERROR(client::RpcClient::Check(options));
-  if (!MayLogInAt(endpoint)) {
+  if (!MaySendCredentialsTo(endpoint)) {
     options.user = options.password = options.token = options.token_file = "";
     options.missing_credentials_message =
         fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
@@ -552,11 +553,11 @@ std::optional<std::string> Session::WhyNoLeader() const {
                      is_kvd && 2 * answering <= cluster->voters ? "recover plan" : "status");
 }
 
-bool Session::MayLogInAt(const std::string& endpoint) const {
+bool Session::MaySendCredentialsTo(const std::string& endpoint) const {
   return !protects_secrets_ || client::RpcClient::IsEncryptedOrListed(options_, endpoint);
 }
 
-absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectElsewhere(
+absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectWithDestFlags(
     const Arguments& arguments, const std::string& endpoints) const {
   const std::string prefix = "dest-";
   Arguments other;  // --dest-user becomes --user, and so on.
@@ -576,7 +577,7 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectElsewhere(
   return std::make_unique<client::RpcClient>(std::move(options));
 }
 
-absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectAlike(
+absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectWithSameSettings(
     const std::string& endpoints) const {
   client::Options options = options_;
   options.endpoints = SplitAtCommas(endpoints);
@@ -620,7 +621,7 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
                               ErrorText(answer));
   }
   std::vector<std::string> endpoints;
-  const auto may_log_in = [this](const std::string& url) { return MayLogInAt(url); };
+  const auto may_log_in = [this](const std::string& url) { return MaySendCredentialsTo(url); };
   for (const pb::Member& member : answer.response.members()) {
     // Take the URLs that may receive credentials, or all URLs if none may.
     const bool takes_all = std::ranges::none_of(member.clienturls(), may_log_in);

@@ -42,7 +42,8 @@ enum Exit : int {
 
 const std::vector<Flag>& GlobalFlags();
 const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
-const std::vector<Flag>& DestinationFlags();    // The --dest-… flags of Session::ConnectElsewhere.
+const std::vector<Flag>&
+DestinationFlags();  // The --dest-… flags of Session::ConnectWithDestFlags.
 
 // The values are ANSI colour codes.
 enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
@@ -73,7 +74,7 @@ const std::atomic<bool>& InterruptFlag();  // The variable that Interrupted() re
 std::jthread RunEvery(absl::Duration period, std::function<void()> task);
 // Whether to use colours and progress bars on this descriptor. They require a capable terminal, and
 // are disabled by NO_COLOR and when running as etcdctl or etcdutl.
-bool Fancy(int descriptor);
+bool SupportsColour(int descriptor);
 
 // Returns `otherwise` if the variable is not set or is empty.
 std::string EnvironmentVariable(const char* name, const std::string& otherwise = "");
@@ -130,10 +131,10 @@ class Session {
   }
   // Returns a client for another cluster ("host:port,host:port"). TLS settings and credentials come
   // from the --dest-… flags, while timeouts and the request size limit come from this session.
-  absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectElsewhere(
+  absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectWithDestFlags(
       const Arguments& arguments, const std::string& endpoints) const;
   // Returns a client for another cluster that reuses all settings, including the credentials.
-  absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectAlike(
+  absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectWithSameSettings(
       const std::string& endpoints) const;
   // Polls the members, which can take seconds, and returns troubleshooting advice if none of those
   // that respond knows a leader. Unreachable members may still have one.
@@ -163,7 +164,7 @@ class Session {
   absl::Status RequireFormat(std::initializer_list<Format> supported) const;
 
  private:
-  bool MayLogInAt(const std::string& endpoint) const;
+  bool MaySendCredentialsTo(const std::string& endpoint) const;
 
   Style style_;
   std::string context_;
@@ -186,7 +187,7 @@ std::string ErrorText(const client::CallResult<Response>& answer) {
 }
 
 // Whether a quota's rate limit rejected a write. Bulk commands then back off and retry.
-bool IsOverRate(const absl::Status& status);
+bool IsRateLimited(const absl::Status& status);
 
 // Converts an error to one that exits with code 1, regardless of the server's status code.
 inline absl::Status AsGeneralError(const absl::Status& status) {

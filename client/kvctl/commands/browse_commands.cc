@@ -29,7 +29,7 @@ Outcome ShowTree(const TreeArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
-  pb::RangeRequest request = KeysBelow(prefix);
+  pb::RangeRequest request = PrefixRequest(prefix);
   request.set_keys_only(!sizes);
   request.set_revision(arguments.rev);
   Pages pages(session.rpc(), request, session.call_options());
@@ -107,7 +107,7 @@ Outcome ShowDiff(const DiffArguments& arguments) {
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool keys_only = arguments.keys_only;
-  pb::RangeRequest range = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
+  pb::RangeRequest range = PrefixRequest(arguments.rest.empty() ? "" : arguments.rest[0]);
   range.set_keys_only(keys_only);
   const auto print = [&](const KeyChange& change) {
     const bool both = change.before != nullptr && change.after != nullptr;
@@ -140,7 +140,7 @@ std::vector<Command> BrowseCommands() {
            "Examples:\n"
            "  kvctl tree /registry/ --depth 1\n"
            "  kvctl tree --sizes",
-       .run = CheckingUsage(ShowTree),
+       .run = WithUsageCheck(ShowTree),
        .suggested_for = {"ls", "list"}},
       {.name = "diff",
        .summary = "Shows what changed between two revisions",
@@ -162,7 +162,7 @@ std::vector<Command> BrowseCommands() {
                "newline added by the editor is removed.\n\n"
                "Examples:\n"
                "  EDITOR=nano kvctl edit /config/app",
-       .run = CheckingUsage(Edit)},
+       .run = WithUsageCheck(Edit)},
   };
 }
 

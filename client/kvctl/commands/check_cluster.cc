@@ -283,7 +283,8 @@ Command CheckCommand() {
       .run = CheckCluster};
   return {.name = "check",
           .summary = "Tests that the cluster works",
-          .children = {cluster, LeftToEtcdctl("perf"), LeftToEtcdctl("datascale")}};
+          .children = {cluster, UnsupportedEtcdctlCommand("perf"),
+                       UnsupportedEtcdctlCommand("datascale")}};
 }
 
 }  // namespace kv::kvctl

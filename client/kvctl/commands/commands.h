@@ -42,7 +42,7 @@ std::vector<Command> UserCommands();         // auth user role
 std::vector<Command> UtilityCommands();      // version peer-key completion options help
 
 // Returns a hidden stub for an unsupported etcdctl command, which fails with an explanation.
-Command LeftToEtcdctl(std::string_view name);
+Command UnsupportedEtcdctlCommand(std::string_view name);
 
 // The root of the command tree: kvctl itself.
 const Command& Root();

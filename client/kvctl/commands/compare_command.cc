@@ -58,7 +58,7 @@ class Comparison {
 
   // If `revision` is 0, compares at the newest revision that both stores have.
   absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
-    pb::RangeRequest request = KeysBelow(prefix);
+    pb::RangeRequest request = PrefixRequest(prefix);
     std::array<int64_t, 2> at = {revision, revision};
     if (revision == 0) {
       ASSIGN_OR_RETURN(at, ChooseRevisions(request.key()));
@@ -207,8 +207,8 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToSecond(const Argumen
                                                                    const Session& first) {
   const bool own_settings = std::ranges::any_of(
       DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.field); });
-  if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1]);
-  if (first.context().empty()) return first.ConnectAlike(arguments.rest[1]);
+  if (own_settings) return first.ConnectWithDestFlags(arguments, arguments.rest[1]);
+  if (first.context().empty()) return first.ConnectWithSameSettings(arguments.rest[1]);
   // Open a new session, so that the context's password goes only to endpoints that it lists.
   ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
   return second.Connect();
@@ -250,7 +250,7 @@ Command CompareCommand() {
           "  kvctl compare etcd:2379 kvd:2379\n"
           "  kvctl compare etcd:2379 kvd:2379 --prefix /registry/pods/ --rev 1234",
       .flags = DestinationFlags(),
-      .run = CheckingUsage(CompareStores)};
+      .run = WithUsageCheck(CompareStores)};
 }
 
 }  // namespace kv::kvctl

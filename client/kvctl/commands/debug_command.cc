@@ -163,7 +163,7 @@ Command DebugCommand() {
           "  kvctl debug bundle\n"
           "  kvctl debug bundle report.tar.gz\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl debug bundle - > report.tar.gz",
-      .run = CheckingUsage(WriteBundle)};
+      .run = WithUsageCheck(WriteBundle)};
   return {.name = "debug", .summary = "Collects facts for a bug report", .children = {bundle}};
 }
 

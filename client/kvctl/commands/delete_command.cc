@@ -80,15 +80,15 @@ absl::StatusOr<bool> ConfirmDeletion(const RangeArguments& arguments, const Sess
                                      const pb::DeleteRangeRequest& request) {
   if (!session.asks() || request.range_end().empty()) return false;
   const absl::StatusOr<int64_t> keys =
-      PreviewDeletion(arguments, session, request, kKeysWithoutQuestion);
+      PreviewDeletion(arguments, session, request, kConfirmationThreshold);
   if (absl::IsPermissionDenied(keys.status())) {
     Print("This user may not read the keys, so their number is unknown.\n");
   } else {
     RETURN_IF_ERROR(AsGeneralError(keys.status()));
-    if (*keys <= kKeysWithoutQuestion) return false;
+    if (*keys <= kConfirmationThreshold) return false;
   }
   RETURN_IF_ERROR(session.Confirm(fmt::format(
-      "Delete {} {}", keys.ok() ? CountOfKeys(*keys) : "all keys", RangeInWords(arguments))));
+      "Delete {} {}", keys.ok() ? CountOfKeys(*keys) : "all keys", DescribeKeyRange(arguments))));
   return true;
 }
 
@@ -107,9 +107,10 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
     RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
     const absl::StatusOr<int64_t> keys = PreviewDeletion(arguments, session, request, 0);
     RETURN_IF_ERROR(AsGeneralError(keys.status()));
-    PrintResult(arguments,
-                fmt::format("Would delete {} {}.\n", CountOfKeys(*keys), RangeInWords(arguments)),
-                {{"would_delete", *keys}});
+    PrintResult(
+        arguments,
+        fmt::format("Would delete {} {}.\n", CountOfKeys(*keys), DescribeKeyRange(arguments)),
+        {{"would_delete", *keys}});
     return kOk;
   }
   ASSIGN_OR_RETURN(const bool asked, ConfirmDeletion(arguments, session, request));

@@ -137,7 +137,7 @@ Command ExportCommand() {
               "  kvctl export > backup.jsonl\n"
               "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
               "  kvctl export a b --rev 1000",
-          .run = CheckingUsage(RunExport)};
+          .run = WithUsageCheck(RunExport)};
 }
 
 }  // namespace kv::kvctl

@@ -136,7 +136,7 @@ Outcome FindKeys(const FindArguments& arguments) {
   if (limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool json = WantsJson(arguments);
-  pb::RangeRequest request = KeysBelow(filter.prefix);
+  pb::RangeRequest request = PrefixRequest(filter.prefix);
   request.set_revision(arguments.rev);
   // Use keys_only unless sizes or leases are needed, because it omits both values and leases.
   request.set_keys_only(!json && !arguments.long_format && !arguments.lease &&

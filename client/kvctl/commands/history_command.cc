@@ -210,7 +210,7 @@ Command HistoryCommand() {
               "Examples:\n"
               "  kvctl history greeting\n"
               "  kvctl history /registry/pods/default/web --limit 10",
-          .run = CheckingUsage(ShowHistory),
+          .run = WithUsageCheck(ShowHistory),
           .suggested_for = {"log", "versions"}};
 }
 

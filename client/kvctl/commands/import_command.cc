@@ -204,7 +204,7 @@ class Import {
     // A put with an unknown outcome is safe to retry, because the retry writes the same value.
     bool again = answer.outcome == client::WriteOutcome::kUnknown ||
                  absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status) ||
-                 text == api::Error::kTooManyRequests.text || IsOverRate(answer.status);
+                 text == api::Error::kTooManyRequests.text || IsRateLimited(answer.status);
     if (again) {
       last_error_ = answer.endpoint + ": " + text;
       retries_.push_back({.due = Clock::now() + kRetryPause, .put = std::move(put)});
@@ -439,7 +439,7 @@ Command ImportCommand() {
               "  kvctl import pairs.jsonl\n"
               "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
               "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-          .run = CheckingUsage(RunImport),
+          .run = WithUsageCheck(RunImport),
           .removed_flags = {{"--inflight",
                              "leave it out; to slow an import down, use `kvctl quota set PREFIX "
                              "--writes-per-second N`"}}};

@@ -58,7 +58,7 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
     Warn(fmt::format("the lock {} is lost, or its lease cannot be renewed; the program still runs",
                      key));
   });
-  const ProgramEnd end = RunProgram(
+  const ProgramResult end = RunProgram(
       program, {"ETCD_LOCK_KEY=" + lock.key(), fmt::format("ETCD_LOCK_REV={}", revision)});
   warner.request_stop();
   warner.join();

@@ -119,17 +119,17 @@ Command QuotaCommand() {
            .text = "0 removes a limit. Prefixes may not overlap. This needs the role root.\n\n"
                    "Examples:\n"
                    "  kvctl quota set /shop/ --bytes 1GiB --keys 100000 --writes-per-second 500",
-           .run = CheckingUsage(SetQuota)},
+           .run = WithUsageCheck(SetQuota)},
           {.name = "list",
            .summary = "Lists the quotas with their limits and their use",
            .text = "A ? means that the leader is still measuring the data of a new quota.\n"
                    "`kvctl top --by quota` shows the writes and the refusals.",
-           .run = CheckingUsage(ListQuotas)},
+           .run = WithUsageCheck(ListQuotas)},
           {.name = "remove",
            .summary = "Removes a quota, and keeps the keys",
            .arguments = "<prefix>",
            .text = "Examples:\n  kvctl quota remove /shop/",
-           .run = CheckingUsage(RemoveQuota)},
+           .run = WithUsageCheck(RemoveQuota)},
       }};
 }
 

@@ -49,7 +49,7 @@ std::string PlanText(const RecoverPlanResponse& plan) {
     rows.push_back(
         WithLog({process.name(), process.has_node_status() ? StateOf(status) : "no answer",
                  IdOrDash(status.cluster_id()), IdOrDash(status.member_id())},
-                status.log(), process.error() + WaitsOf(status)));
+                status.log(), process.error() + WaitReasons(status)));
   }
   for (const RecoverPlanResponse::Backup& backup : plan.backups()) {
     rows.push_back(WithLog(
@@ -248,7 +248,7 @@ std::vector<Command> RecoveryCommands() {
                              "  kvctl recover plan\n"
                              "  kvctl --user root --password-file root.password recover plan\n"
                              "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
-                     .run = CheckingUsage(ShowPlan)}}},
+                     .run = WithUsageCheck(ShowPlan)}}},
       {.name = "cluster",
        .summary = "Gives up a cluster whose disks are all lost",
        .children = {
@@ -264,7 +264,7 @@ std::vector<Command> RecoveryCommands() {
                     "If kvd runs with --auth-root-password-file, add --user root.\n\n"
                     "Example:\n"
                     "  kubectl -n kvd exec kvd-0 -- kvctl cluster forget 1f2e3d4c5b6a7988",
-            .run = CheckingUsage(ForgetCluster)}}}};
+            .run = WithUsageCheck(ForgetCluster)}}}};
 }
 
 }  // namespace kv::kvctl

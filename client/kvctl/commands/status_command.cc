@@ -340,7 +340,7 @@ Command EventsCommand() {
           "Examples:\n"
           "  kvctl events\n"
           "  kvctl events -w json",
-      .run = CheckingUsage(ShowEvents)};
+      .run = WithUsageCheck(ShowEvents)};
 }
 
 Command StatusCommand() {

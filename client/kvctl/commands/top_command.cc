@@ -252,7 +252,7 @@ Outcome RunTop(const TopArguments& arguments) {
   };
   absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());
-  const bool redraw = Fancy(STDOUT_FILENO) && !json;
+  const bool redraw = SupportsColour(STDOUT_FILENO) && !json;
   if (redraw) {
     ClearScreen();
     Print(*table);
@@ -287,7 +287,7 @@ Command TopCommand() {
               "  kvctl top\n"
               "  kvctl top --by prefix\n"
               "  kvctl top --interval 10s --count 6 > rates.txt",
-          .run = CheckingUsage(RunTop)};
+          .run = WithUsageCheck(RunTop)};
 }
 
 }  // namespace kv::kvctl

@@ -172,7 +172,7 @@ Outcome CreateUserWithRoles(const UserAddArguments& arguments,
   RETURN_IF_ERROR(session.CanShow(change({}, "")));
   const std::string& name = request.name();
   const std::string prefix = arguments.prefix.value_or("");
-  auto permission = KeysBelow<authpb::Permission>(prefix);
+  auto permission = PrefixRequest<authpb::Permission>(prefix);
   permission.set_permtype(authpb::Permission::READWRITE);
   bool has_role = false;
   if (!prefix.empty()) {
@@ -333,7 +333,7 @@ absl::StatusOr<authpb::Permission> PermittedKeys(const PermissionArguments& argu
   if (arguments.prefix + arguments.from_key + has_end > 1) {
     return InvalidArgument("use only one of --prefix, --from-key and a range end");
   }
-  auto keys = KeysBelow<authpb::Permission>(arguments.rest[at]);
+  auto keys = PrefixRequest<authpb::Permission>(arguments.rest[at]);
   if (arguments.from_key) {
     keys.set_range_end(std::string(1, '\0'));
   } else if (!arguments.prefix) {
@@ -378,13 +378,13 @@ Command AuthCommand() {
                                 "Example:\n"
                                 "  kvctl user add root\n"
                                 "  kvctl auth enable",
-                        .run = CheckingUsage(EnableAuth)},
+                        .run = WithUsageCheck(EnableAuth)},
                        {.name = "disable",
                         .summary = "Gives all clients all permissions; keeps users and roles",
-                        .run = CheckingUsage(DisableAuth)},
+                        .run = WithUsageCheck(DisableAuth)},
                        {.name = "status",
                         .summary = "Shows whether authentication is enabled",
-                        .run = CheckingUsage(ShowAuthStatus)}}};
+                        .run = WithUsageCheck(ShowAuthStatus)}}};
 }
 
 Command UserCommand() {
@@ -401,28 +401,28 @@ Command UserCommand() {
                    "  kvctl user add shop --prefix /shop/\n"
                    "  kvctl user add oncall --observe\n"
                    "  kvctl user add ann --interactive=false < password.txt",
-           .run = CheckingUsage(CreateUser)},
+           .run = WithUsageCheck(CreateUser)},
           {.name = "delete",
            .summary = "Deletes a user",
            .arguments = "<name>",
-           .run = CheckingUsage(DeleteUser)},
+           .run = WithUsageCheck(DeleteUser)},
           {.name = "get",
            .summary = "Shows the roles of a user",
            .arguments = "<name>",
-           .run = CheckingUsage(GetUser)},
-          {.name = "list", .summary = "Lists all users", .run = CheckingUsage(ListUsers)},
+           .run = WithUsageCheck(GetUser)},
+          {.name = "list", .summary = "Lists all users", .run = WithUsageCheck(ListUsers)},
           {.name = "passwd",
            .summary = "Changes the password of a user",
            .arguments = "<name>",
-           .run = CheckingUsage(ChangePassword)},
+           .run = WithUsageCheck(ChangePassword)},
           {.name = "grant-role",
            .summary = "Grants a role to a user",
            .arguments = "<user> <role>",
-           .run = CheckingUsage(GrantRole)},
+           .run = WithUsageCheck(GrantRole)},
           {.name = "revoke-role",
            .summary = "Revokes a role from a user",
            .arguments = "<user> <role>",
-           .run = CheckingUsage(RevokeRole)}}};
+           .run = WithUsageCheck(RevokeRole)}}};
 }
 
 Command RoleCommand() {
@@ -432,27 +432,27 @@ Command RoleCommand() {
       .children = {{.name = "add",
                     .summary = "Creates a role",
                     .arguments = "<role>",
-                    .run = CheckingUsage(CreateRole)},
+                    .run = WithUsageCheck(CreateRole)},
                    {.name = "delete",
                     .summary = "Deletes a role and revokes it from all users",
                     .arguments = "<role>",
-                    .run = CheckingUsage(DeleteRole)},
+                    .run = WithUsageCheck(DeleteRole)},
                    {.name = "get",
                     .summary = "Shows the permissions of a role",
                     .arguments = "<role>",
-                    .run = CheckingUsage(GetRole)},
-                   {.name = "list", .summary = "Lists all roles", .run = CheckingUsage(ListRoles)},
+                    .run = WithUsageCheck(GetRole)},
+                   {.name = "list", .summary = "Lists all roles", .run = WithUsageCheck(ListRoles)},
                    {.name = "grant-permission",
                     .summary = "Lets a role read or write a key or a range of keys",
                     .arguments = "<role> <read|write|readwrite> <key> [range_end]",
                     .text = "Example:\n"
                             "  kvctl role grant-permission shop readwrite /shop/ --prefix",
-                    .run = CheckingUsage(GrantPermission)},
+                    .run = WithUsageCheck(GrantPermission)},
                    {.name = "revoke-permission",
                     .summary = "Revokes a permission from a role",
                     .arguments = "<role> <key> [range_end]",
                     .text = "The key or range must be exactly the one that was granted.",
-                    .run = CheckingUsage(RevokePermission)}}};
+                    .run = WithUsageCheck(RevokePermission)}}};
 }
 
 }  // namespace
@@ -469,7 +469,7 @@ std::vector<Command> UserCommands() {
                "a different hash, and all members need the same one.\n\n"
                "Example:\n"
                "  kvctl hash-password --interactive=false < shop.password > shop.hash",
-       .run = CheckingUsage(PrintPasswordHash),
+       .run = WithUsageCheck(PrintPasswordHash),
        .offline = true}};
 }
 

@@ -126,7 +126,7 @@ std::vector<Command> UtilityCommands() {
   return commands;
 }
 
-Command LeftToEtcdctl(std::string_view name) {
+Command UnsupportedEtcdctlCommand(std::string_view name) {
   return {
       .name = name,
       .hidden = true,
@@ -158,8 +158,8 @@ const Command& Root() {
                     {BackupCommand(), SnapshotCommand()},
                     RecoveryCommands(),
                     MaintenanceCommands()});
-    add("Other",
-        {{CheckCommand(), CompareCommand(), LeftToEtcdctl("make-mirror")}, UtilityCommands()});
+    add("Other", {{CheckCommand(), CompareCommand(), UnsupportedEtcdctlCommand("make-mirror")},
+                  UtilityCommands()});
     add("Users", {UserCommands()});
     return CalledAsEtcd() ? EtcdRoot(made) : made;
   }();

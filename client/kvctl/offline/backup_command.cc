@@ -150,7 +150,7 @@ void WarnIfHistoriesDiverge(ObjectStore& store, const std::vector<uint64_t>& clu
 Outcome ListBackups(const BackupArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
-  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
+  ASSIGN_OR_RETURN(const auto store, OpenBackupStore(arguments));
   absl::StatusOr<std::vector<uint64_t>> clusters = backup::ListClusters(*store);
   RETURN_IF_ERROR(AsGeneralError(clusters.status()));
   ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));

@@ -49,7 +49,7 @@ absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::RpcClient* 
   const OwnedPath owned(path);
   Descriptor file(owned.Call([](const char* name) { return CreateExclusively(name, 0600); }));
   if (file.get() < 0 || owned.Call(unlink) != 0) return QueueError("create");
-  auto request = KeysBelow<etcdserverpb::WatchCreateRequest>("");
+  auto request = PrefixRequest<etcdserverpb::WatchCreateRequest>("");
   request.set_start_revision(first);
   request.set_fragment(true);
   return std::unique_ptr<ChangeFeed>(new ChangeFeed(client, std::move(request), std::move(file)));

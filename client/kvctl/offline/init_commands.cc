@@ -590,7 +590,7 @@ std::vector<Command> InitCommands() {
       .children = {
           {.name = "ca",
            .summary = "Creates only a CA, for a cluster that already runs",
-           .run = CheckingUsage(CreateCaOnly)},
+           .run = WithUsageCheck(CreateCaOnly)},
           {.name = "client",
            .summary = "Issues a certificate with which a client logs in",
            .arguments = "<user>",

@@ -342,8 +342,8 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToOne(const Session& s
 
 }  // namespace
 
-absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
-                                               std::string_view initial_cluster) {
+absl::StatusOr<SnapshotInfo> RunLiveImport(const Session& session, const std::string& data_dir,
+                                           std::string_view initial_cluster) {
   for (int attempt = 1;; ++attempt) {
     const absl::StatusOr<std::unique_ptr<client::RpcClient>> client = ConnectToOne(session);
     absl::Status why = client.status();

@@ -19,7 +19,7 @@ namespace kv::kvctl {
 // Restores a running store into `data_dir` with its revisions, and follows it until Ctrl-C. Fails
 // if Ctrl-C comes before the snapshot is imported, or if users or roles change. Starts over, a few
 // times at most, if the watch ends. Prints its progress to standard error.
-absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
-                                               std::string_view initial_cluster);
+absl::StatusOr<SnapshotInfo> RunLiveImport(const Session& session, const std::string& data_dir,
+                                           std::string_view initial_cluster);
 
 }  // namespace kv::kvctl

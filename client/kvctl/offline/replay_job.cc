@@ -21,7 +21,7 @@
 
 namespace kv::kvctl {
 
-absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
+absl::StatusOr<std::unique_ptr<ObjectStore>> OpenBackupStore(const Arguments& arguments) {
   const std::string url =
       arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
   if (url.empty() || arguments.rest.size() > 1) {
@@ -54,7 +54,7 @@ absl::StatusOr<backup::Target> TargetOf(std::string_view side,
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
                      const ReplayArguments& arguments, uint64_t usual_cluster) {
   rocksdb::Env* const env = OwnerEnv();
-  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
+  ASSIGN_OR_RETURN(const auto store, OpenBackupStore(arguments));
   ASSIGN_OR_RETURN(const backup::Target target,
                    TargetOf("to", arguments.to_time, arguments.to_revision));
   ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));

@@ -33,7 +33,7 @@ struct ScratchArguments : ReplayArguments {
 };
 
 // Opens the object store at the URL in the command's only argument, or else at $KVD_BACKUP_URL.
-absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
+absl::StatusOr<std::unique_ptr<ObjectStore>> OpenBackupStore(const Arguments& arguments);
 absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments);
 // Parses --SIDE-time and --SIDE-revision, where `side` is "from" or "to".
 absl::StatusOr<backup::Target> TargetOf(std::string_view side,

@@ -181,7 +181,7 @@ class Revert {
     std::string text =
         unlisted > 0 ? fmt::format("... and {} more; --dry-run lists all\n", unlisted) : "";
     if (planned_.total() == 0) {
-      text += fmt::format("Nothing {} {} revision {}.\n", RangeInWords(arguments_),
+      text += fmt::format("Nothing {} {} revision {}.\n", DescribeKeyRange(arguments_),
                           arguments_.only_missing ? "is missing since" : "differs from",
                           range_.revision());
       if (range_.range_end().empty()) text += "For all keys that begin with it, add --prefix.\n";
@@ -230,10 +230,10 @@ class Revert {
     }
     // Ask before overwriting or deleting keys in a range, as the user may not know of them.
     const bool discards = !range_.range_end().empty() && planned_[kReset] + planned_[kDelete] > 0;
-    if (discards || other_cluster_ != 0 || planned_.written() > kKeysWithoutQuestion) {
-      RETURN_IF_ERROR(session_.Confirm(fmt::format("Revert {} {} to revision {}",
-                                                   CountOfKeys(planned_.written()),
-                                                   RangeInWords(arguments_), range_.revision())));
+    if (discards || other_cluster_ != 0 || planned_.written() > kConfirmationThreshold) {
+      RETURN_IF_ERROR(session_.Confirm(
+          fmt::format("Revert {} {} to revision {}", CountOfKeys(planned_.written()),
+                      DescribeKeyRange(arguments_), range_.revision())));
     }
     absl::Status status = Visit(std::bind_front(&Revert::Add, this));
     if (status.ok()) status = Send(waiting_);
@@ -360,8 +360,8 @@ class Revert {
       answer = session_.Call(client::kTxn, request);
       if (writes.size() == 1 && writes[0].action != kDelete && IsTooLarge(status))
         answer = PutWithoutGuard(writes[0]);
-      if (IsOverRate(status)) absl::SleepFor(kOverRatePause);
-    } while (IsOverRate(status) && writes.size() == 1 && !Interrupted());
+      if (IsRateLimited(status)) absl::SleepFor(kOverRatePause);
+    } while (IsRateLimited(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.
     if (writes.size() > 1 && answer.outcome == client::WriteOutcome::kNotDone &&
         (absl::IsInvalidArgument(status) || absl::IsResourceExhausted(status) ||
@@ -375,7 +375,7 @@ class Revert {
     }
     if (absl::IsResourceExhausted(status) && answer.outcome == client::WriteOutcome::kNotDone) {
       return FailedPrecondition("{}; raise that limit, and run the command again",
-                                Text(status).substr(0, Text(status).find(kBeforeAdviceText)));
+                                Text(status).substr(0, Text(status).find(kAdviceSeparator)));
     }
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.responses_size() != std::ssize(writes)) {
@@ -492,7 +492,7 @@ Command RevertCommand() {
               "  kvctl revert greeting --rev 1000\n"
               "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
               "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
-          .run = CheckingUsage(RevertKeys),
+          .run = WithUsageCheck(RevertKeys),
           .suggested_for = {"undo", "undelete", "rollback"}};
 }
 

@@ -9,7 +9,7 @@
 namespace kv::kvctl {
 
 // On a terminal, changes to more than this many keys require confirmation.
-inline constexpr int64_t kKeysWithoutQuestion = 100;
+inline constexpr int64_t kConfirmationThreshold = 100;
 
 // If Interactive(), prints the command that reverts the keys of `arguments` to `revision`.
 void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t revision);

@@ -191,7 +191,7 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(RestoreArguments arguments,
   CatchInterrupts();
   // Only Ctrl-C confirms that the writers have stopped. SIGTERM must not complete the restore.
   std::signal(SIGTERM, SIG_DFL);
-  return FollowIntoRestore(session, data_dir, arguments.initial_cluster);
+  return RunLiveImport(session, data_dir, arguments.initial_cluster);
 }
 
 Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
@@ -312,7 +312,7 @@ Command SnapshotCommand() {
           "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
           "Examples:\n"
           "  kvctl snapshot convert backup.db --to etcd etcd.db",
-      .run = CheckingUsage(ConvertSnapshot),
+      .run = WithUsageCheck(ConvertSnapshot),
       .offline = true};
   return {.name = "snapshot",
           .summary = "Saves, verifies, restores and converts backups",

@@ -24,7 +24,7 @@ std::string ProgressBar(uint64_t done, uint64_t total) {
                      std::string(kCells - full, ' '));
 }
 
-ProgressLine::ProgressLine() : visible_(Fancy(STDERR_FILENO)) {}
+ProgressLine::ProgressLine() : visible_(SupportsColour(STDERR_FILENO)) {}
 
 void ProgressLine::Show(std::string_view text) {
   const auto now = std::chrono::steady_clock::now();

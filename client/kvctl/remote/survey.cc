@@ -237,7 +237,7 @@ std::string StateOf(const kvd::v1::NodeStatusResponse& node_status) {
   return name.empty() ? "?" : name;
 }
 
-std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status) {
+std::string WaitReasons(const kvd::v1::NodeStatusResponse& node_status) {
   std::string text;
   for (const std::string& wait : node_status.waits()) text += (text.empty() ? "" : "; ") + wait;
   const bool halted = node_status.state() == kvd::v1::STATE_HALTED;
@@ -257,7 +257,7 @@ std::string Address(std::string endpoint) {
 }
 
 std::string Errors(const MemberSurvey& line) {
-  std::string text = line.node_status ? WaitsOf(*line.node_status) : line.error;
+  std::string text = line.node_status ? WaitReasons(*line.node_status) : line.error;
   if (line.status) {
     for (const std::string& error : line.status->errors()) {
       text += (text.empty() ? "" : ", ") + error;

@@ -60,7 +60,7 @@ std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count =
 std::string Role(const MemberSurvey& line);
 // The state of a process that does not serve (such as BLANK or HALTED), and what it waits for.
 std::string StateOf(const kvd::v1::NodeStatusResponse& node_status);
-std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status);
+std::string WaitReasons(const kvd::v1::NodeStatusResponse& node_status);
 // How many committed log entries the member has not applied yet.
 uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status);
 // Returns the errors that the member reports, including the reason for a missing status.

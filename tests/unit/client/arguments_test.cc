@@ -112,7 +112,7 @@ TEST_CASE("a command gets its own flags, and as many arguments as its usage line
   const Command root{.name = "",
                      .children = {{.name = "add",
                                    .arguments = "<name[:password]> [end]",
-                                   .run = CheckingUsage(AddSample)}}};
+                                   .run = WithUsageCheck(AddSample)}}};
   const auto run = [&root](const std::vector<std::string>& words) {
     return root.children[0].run.call(Parse(root, {}, words).value());
   };

@@ -79,7 +79,7 @@ QuotaDemands DemandsOf(const Quotas& quotas, const Writes& writes) {
 }
 
 bool SurelyFits(const Quotas& quotas, const QuotaDemand& demand) {
-  const QuotaUsage& usage = quotas.usage(demand.quota);
+  const QuotaUsage& usage = quotas.use(demand.quota);
   return !demand.keeps_values &&
          !ExceedsLimit(usage.bytes() + demand.bytes, quotas[demand.quota].bytes) &&
          !ExceedsLimit(usage.keys + demand.puts, quotas[demand.quota].keys);
@@ -88,7 +88,7 @@ bool SurelyFits(const Quotas& quotas, const QuotaDemand& demand) {
 absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const Writes& writes) {
   for (const QuotaDemand& demand : DemandsOf(quotas, writes)) {
     if (SurelyFits(quotas, demand)) continue;
-    RETURN_IF_ERROR(CheckDemand(quotas[demand.quota], quotas.usage(demand.quota), source, writes,
+    RETURN_IF_ERROR(CheckDemand(quotas[demand.quota], quotas.use(demand.quota), source, writes,
                                 demand.bytes));
   }
   return absl::OkStatus();

@@ -54,7 +54,7 @@ def still_missing(missing, first, mode=None):
 
 def marks_in(program):
     content = program.read_bytes()
-    return {name for name in (*marks(), "HitMark") if name.encode() in content}
+    return {name for name in (*marks(), "HitCoveragePoint") if name.encode() in content}
 
 
 @pytest.mark.sim

@@ -1,7 +1,7 @@
 // Divides the file descriptor limit (ulimit -n) between storage, peers and clients.
 //
 // Storage has priority, because the process must exit if it cannot open a file. Client connections
-// get whatever storage and peer connections can't need.
+// get what is left after the maximum needs of storage and peer connections.
 #pragma once
 
 #include <sys/resource.h>

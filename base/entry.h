@@ -1,7 +1,7 @@
 // Value types shared by the Raft core and storage: indexes, terms, log entries and log updates.
 //
-// This header depends only on the standard library. Apart from it, the only kvd headers that
-// server/raft includes from outside are base/check.h and base/coverage.h.
+// This header depends only on the standard library. server/raft includes just three kvd headers
+// from outside its folder: this one, base/check.h and base/coverage.h.
 #pragma once
 
 #include <compare>
@@ -26,7 +26,8 @@ struct Position {
   friend auto operator<=>(const Position&, const Position&) = default;
 };
 
-// Whether a log that ends at `last` is more up-to-date, as Raft defines it, than one at `other`.
+// Whether a log that ends at `last` is more up-to-date (in Raft's sense) than a log that ends at
+// `other`.
 inline bool IsNewer(Position last, Position other) {
   return last.term != other.term ? last.term > other.term : last.index > other.index;
 }

@@ -48,7 +48,8 @@ class ThreadUser {
   std::vector<gid_t> groups_;
 };
 
-// Returns the owner's primary group if known, because `chown USER` leaves the group as root.
+// Returns the primary group of the directory's owner, if the owner is a known user. The directory's
+// own group is only a fallback, because `chown USER` leaves it as root.
 gid_t GroupOfOwner(const struct stat& directory) {
   passwd entry{};
   passwd* found = nullptr;
@@ -58,7 +59,8 @@ gid_t GroupOfOwner(const struct stat& directory) {
   return directory.st_gid != 0 ? directory.st_gid : directory.st_uid;
 }
 
-// Opens one path component. Follows symlinks only in /proc, where readlink may give no real path.
+// Opens one path component without following a symlink. Links in /proc are followed, because
+// readlink may not return a real path for them.
 Descriptor OpenPart(const Descriptor& directory, const std::string& name) {
   struct statfs system{};
   const bool follows = fstatfs(directory.get(), &system) == 0 && system.f_type == PROC_SUPER_MAGIC;

@@ -27,7 +27,8 @@ class OwnedPath {
   explicit OwnedPath(const std::string& path, Use use = Use::kChange);
 
   uid_t user() const { return user_; }  // Returns 0 if the process keeps its own permissions.
-  // Whether the process is root, and the path has a link that another user may have made.
+  // Whether the process runs as root and the path contains a symlink that another user might have
+  // created.
   bool has_foreign_link() const { return has_foreign_link_; }
 
   // Invokes `call` with a path to the file, while this thread has the user's permissions. Like a

@@ -6,13 +6,14 @@
 
 namespace kv {
 
-// Marks a password file as containing a hash. Prefix and hash together are longer than any valid
-// password, so the two cannot be confused.
+// Marks a password file as containing a hash. The prefix and the hash together are longer than any
+// valid password, so a hash cannot be mistaken for a password.
 inline constexpr std::string_view kPasswordHashPrefix = "password-hash:";
 
 // `random` needs at least 16 bytes.
 std::string NewBcryptSalt(int cost, const std::string& random);
-// `salt` may be a whole hash. Returns an empty string if `salt` is invalid.
+// Hashes `password`. To verify a password, pass its stored hash as `salt`. Returns an empty string
+// if `salt` is invalid.
 std::string Bcrypt(const std::string& password, const std::string& salt);
 
 }  // namespace kv

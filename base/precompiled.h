@@ -15,7 +15,8 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
-// Compile fmt 9's formatter only once. Debian 12's spdlog would compile it in each file that logs.
+// Debian 12's spdlog would instantiate fmt 9's formatter in every file that logs, so declare it
+// extern and compile it once.
 #if FMT_VERSION / 10000 == 9
 extern template void fmt::detail::vformat_to<char>(buffer<char>&, string_view, format_args,
                                                    locale_ref);

@@ -9,7 +9,7 @@
 
 namespace kv {
 
-// Inode numbers alone are not enough, because different file systems reuse them.
+// Compares the device too, because inode numbers are unique only within a file system.
 inline bool IsSameFile(const struct stat& first, const struct stat& second) {
   return first.st_dev == second.st_dev && first.st_ino == second.st_ino;
 }

@@ -26,7 +26,8 @@ std::string Derive(std::string_view purpose, std::string_view key) {
   return sum.Finish();
 }
 
-// Detects repeated patterns, counters and text. It rejects fewer than 1 in 10^13 random keys.
+// Returns false for repeated patterns, counters and text. Fewer than 1 in 10^13 random keys fail
+// this test.
 bool LooksRandom(std::string_view key) {
   std::set<char> steps;
   for (size_t i = 1; i < key.size(); ++i) steps.insert(static_cast<char>(key[i] - key[i - 1]));

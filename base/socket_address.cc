@@ -15,7 +15,8 @@
 namespace kv {
 namespace {
 
-// Returns null for a host name. The port is arbitrary.
+// Parses an IP address, and returns null if `ip` is a host name. The port in the result is
+// meaningless.
 std::unique_ptr<addrinfo, void (*)(addrinfo*)> ParseNumericHost(const std::string& ip) {
   addrinfo hints{};
   hints.ai_flags = AI_NUMERICHOST;
@@ -23,7 +24,8 @@ std::unique_ptr<addrinfo, void (*)(addrinfo*)> ParseNumericHost(const std::strin
   return {getaddrinfo(ip.c_str(), "9", &hints, &found) == 0 ? found : nullptr, freeaddrinfo};
 }
 
-// Returns an empty string unless `address` has the same family as `like`.
+// Formats `address` as text. Returns an empty string if its address family differs from that of
+// `like`.
 std::string NumericHost(const sockaddr* address, const addrinfo& like) {
   std::array<char, NI_MAXHOST> text{};
   if (address == nullptr || address->sa_family != like.ai_family) return {};
@@ -33,7 +35,8 @@ std::string NumericHost(const sockaddr* address, const addrinfo& like) {
 
 }  // namespace
 
-// Trying bind() wouldn't work, because it accepts any address if ip_nonlocal_bind is set.
+// Searches the network interfaces instead of trying bind(), which accepts any address if
+// ip_nonlocal_bind is set.
 bool IsOwnAddress(const std::string& ip) {
   const auto wanted = ParseNumericHost(ip);
   ifaddrs* all = nullptr;

@@ -5,8 +5,9 @@
 
 namespace kv {
 
-// Each history of a cluster has its own backup, a timeline. Timeline 0 has the id of the cluster.
-// The ids of later timelines differ from it in the first four hexadecimal digits.
+// A timeline is one line of a cluster's history, and has its own backup. The ID of timeline 0 is
+// the cluster ID, and the IDs of later timelines differ from it in the first four hexadecimal
+// digits.
 inline uint64_t TimelineId(uint64_t cluster_id, uint64_t number) {
   return cluster_id ^ (number << 48);
 }

@@ -15,8 +15,8 @@ namespace {
 
 constexpr std::string_view kEscapedPercent = "%25";
 
-// Parses the text between the brackets into Url::host. A URL must escape the % before a zone
-// (RFC 6874), which a plain host:port may also do.
+// Parses the text between the brackets into Url::host. The % before a zone must be escaped as %25
+// in a URL (RFC 6874); in a plain host:port, escaping is optional.
 absl::StatusOr<std::string> ParseIpv6(std::string_view text, bool in_url) {
   const size_t percent = std::min(text.find('%'), text.size());
   const std::string address = absl::AsciiStrToLower(std::string(text.substr(0, percent)));

@@ -26,7 +26,8 @@ struct Url {
   bool is_unix() const { return scheme == Scheme::kUnix || scheme == Scheme::kUnixs; }
   bool has_tls() const { return scheme == Scheme::kHttps || scheme == Scheme::kUnixs; }
   Url WithTls(bool tls) const;  // Returns the same address with TLS turned on or off.
-  // The name to verify the certificate against: localhost for unixs://localhost:2380, as in etcd.
+  // Returns the host name that the server's certificate must match. As in etcd, that is localhost
+  // for unixs://localhost:2380.
   std::string TlsName() const;
   bool IsLocal() const;  // Whether the URL names a loopback address or a Unix socket.
 

@@ -13,7 +13,8 @@ namespace {
 constexpr std::chrono::microseconds kPollLimit{200};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
-// A wait this long makes the balance negative, so that an idle leader does not poll for replies.
+// A wait of at least this long makes the balance negative, so that an idle leader does not poll for
+// replies.
 constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
 constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);
 // At most this many threads poll at once: enough for the Raft loop, log loop and one client loop.

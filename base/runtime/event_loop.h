@@ -52,7 +52,8 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
 
   // The next three functions may only be called from this loop.
   bool IsInline() const { return inline_until_.has_value(); }  // True on another loop's thread.
-  // Whether an inline run has used up its time. If so, leave further work to a timer.
+  // Whether an inline run has used up its time. If so, the caller should defer further work with
+  // PostAfter.
   bool MustYield() const { return IsInline() && Clock::now() >= *inline_until_; }
   void SkipPoll() { skips_poll_ = true; }  // Makes the next wait sleep without polling.
 
@@ -76,8 +77,9 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   const std::shared_ptr<Runner> runner_ = std::make_shared<Runner>();
 
   Mutex mutex_;
-  std::atomic<bool> closed_ = false;             // Only written while holding `mutex_`.
-  bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and may need a signal.
+  std::atomic<bool> closed_ = false;  // Only written while holding `mutex_`.
+  // The loop's thread is asleep and needs a signal to wake up.
+  bool asleep_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);
 

@@ -20,7 +20,8 @@ Poller::Poller()
 
 void Poller::Control(int operation, int socket, uint32_t events, uint64_t id) const {
   epoll_event event{.events = events, .data = {.u64 = id}};
-  // A socket that fails to register would hang silently, whereas a failed removal is harmless.
+  // Abort on failure, because a socket that isn't registered would hang silently. Only a failed
+  // removal is harmless.
   KV_CHECK(epoll_ctl(epoll_.get(), operation, socket, &event) == 0 || operation == EPOLL_CTL_DEL,
            std::string(std::strerror(errno)) + "; check the memory and fs.epoll.max_user_watches");
 }
@@ -47,7 +48,7 @@ void Poller::Unwatch(int socket, uint64_t id) {
 void Poller::Signal() { eventfd_write(signal_.get(), 1); }
 
 void Poller::Close() {
-  decltype(watched_) dropped;  // Destroy the callbacks after the unlock: that may call Unwatch.
+  decltype(watched_) dropped;  // Destroyed after the unlock, since that may call Unwatch.
   MutexLock lock(mutex_);
   closed_ = true;
   watched_.swap(dropped);

@@ -27,7 +27,8 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
  public:
   explicit CallbackAwaiter(Start start) : start_(start) {}
 
-  // noinline: clang before 17 could put the locals in the coroutine frame, which Arrive may free.
+  // Not inlined, because clang before 17 could then put the locals in the coroutine frame, which
+  // Arrive may free.
   [[gnu::noinline]] bool await_suspend(std::coroutine_handle<> frame) {
     frame_ = frame;
     start_([self = std::unique_ptr<CallbackAwaiter, Release>(this)](T result) mutable {
@@ -45,8 +46,9 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
     }
   };
 
-  // Called twice, in either order: when `start_` returns and when the callback runs or is dropped.
-  // The second call returns true (resume) if there is a result; otherwise it destroys the frame.
+  // Called twice, in either order: when `start_` returns, and when the callback runs or is dropped.
+  // The first call returns false. The second returns true if there is a result, so that the caller
+  // resumes the coroutine; without a result it destroys the coroutine.
   bool Arrive() {
     if (!arrived_.exchange(true)) return false;
     if (result_) return true;

@@ -80,7 +80,8 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
     current_queue = nullptr;
   }
 
-  // Returns the next task. Once it returns null, another thread may destroy the queue at any time.
+  // Returns the next task, or null if there is none. After a null result, the caller must not touch
+  // the queue, because another thread may destroy it.
   Task TakeOrLeave() {
     MutexLock lock(mutex_);
     if (tasks_.empty()) {

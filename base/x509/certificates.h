@@ -44,7 +44,8 @@ absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& fi
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also accepts a certificate.
 
-// Installs `cert` and `key` in `side` and returns the chain. Fails if the key doesn't match.
+// Installs `cert` and `key` in the TLS context and returns the chain. Fails if the key doesn't
+// match the certificate.
 absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key);
 
 std::string CommonName(const X509& certificate);  // Empty if the subject has no common name.

@@ -192,8 +192,9 @@ class PathSearch {
     }
     ++checks_;
     if (checks_ > kSignatureChecksMax) return false;
-    // Skip the signature check if the issuer is invalid, because an attacker can craft a slow key.
-    // A trust anchor with a good key is checked anyway, to tell a wrong key from an invalid CA.
+    // Skip the signature check if the issuer is invalid, because an attacker can craft a key that
+    // is slow to verify with. The exception is a trust anchor with a good key, where the check lets
+    // the error distinguish a wrong key from an invalid CA.
     const CertificateError issuer_fault{CheckIssuer(path_, requirements_), true};
     const bool may_use_key = !issuer_fault || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {

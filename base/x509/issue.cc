@@ -68,7 +68,7 @@ absl::StatusOr<Signer> FindSigner(const File& certificates, const File& key) {
     if (X509_check_ca(ca.get()) == 1 && X509_check_private_key(ca.get(), parsed.get()) == 1) {
       return Signer{std::move(ca), std::move(parsed)};
     }
-    TakeError();  // A mismatch must not become the reason of this thread's next error.
+    TakeError();  // Clear the mismatch from OpenSSL's error queue.
   }
   return NotFound("{} is not the key of a CA in {}", key.path, certificates.path);
 }
@@ -119,7 +119,7 @@ absl::StatusOr<KeyPair> NewKeyLike(const File& private_key) {
 bool IsPublicKeyOf(const File& public_key, const File& private_key) {
   const auto one = ParsePublicKey(public_key), other = ParsePrivateKey(private_key);
   const bool matches = one.ok() && other.ok() && EVP_PKEY_eq(one->get(), other->get()) == 1;
-  TakeError();  // A mismatch must not become the reason of this thread's next error.
+  TakeError();  // Clear a mismatch from OpenSSL's error queue.
   return matches;
 }
 

@@ -47,9 +47,10 @@ absl::StatusOr<KeyPair> NewKeyLike(const File& private_key);
 // Whether `public_key`, which may be a certificate, belongs to `private_key`. False on any error.
 bool IsPublicKeyOf(const File& public_key, const File& private_key);
 
-// Returns the CRLs in `old` as PEM, with the `revoked` certificates added to the CRL of `signer`,
-// which must have issued them. That CRL expires with its CA. CRLs from issuers not in `cas` are
-// dropped. `old` may be an empty File.
+// Adds the certificates in `revoked` to the signer's CRL, and returns all CRLs as PEM. The signer
+// must have issued those certificates, and its CRL expires when its own certificate does. `old`
+// contains the existing CRLs and may be an empty File; CRLs whose issuer is not in `cas` are
+// dropped.
 absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked,
                                            const Signer& signer, const Chain& cas);
 

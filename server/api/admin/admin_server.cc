@@ -139,7 +139,7 @@ void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpR
         std::string lines;
         bool good = true;
         for (const Probes::Answer& answer : answers) {
-          // /livez succeeds also during startup and shutdown, when the probes are closed.
+          // The probes are closed during startup and shutdown, but /livez must still succeed then.
           const bool ok =
               answer.status.ok() || (kind == ProbeKind::kLive && answer.name == Probes::kClosed);
           good = good && ok;

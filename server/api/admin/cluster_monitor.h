@@ -34,7 +34,8 @@ class ClusterMonitor {
   // future becomes ready when all calls have finished; wait for it, but don't call get().
   virtual std::future<void> AnnounceStop() = 0;
 
-  // kWithClients is protobuf that also identifies clients, so it is for root and observers only.
+  // kWithClients is like kProtobuf but also identifies clients, so only root and observers may
+  // receive it.
   enum class Encoding { kProtobuf, kWithClients, kJson };
   // Yields an encoded kvd.v1.ClusterStatusResponse.
   virtual void ClusterStatus(Encoding encoding, Done<std::string> done) = 0;

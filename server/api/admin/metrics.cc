@@ -48,7 +48,7 @@ Buckets ExponentialBuckets(double first, int count) {
 // The same buckets as in etcd, so that its dashboards work.
 Buckets DiskBuckets() { return ExponentialBuckets(0.001, 14); }
 Buckets RoundTripBuckets() { return ExponentialBuckets(0.0001, 16); }
-// Buckets from 0.1 ms. etcd's begin at 5 ms, which is longer than most of kvd's requests take.
+// These buckets start at 0.1 ms. etcd's start at 5 ms, which is longer than most kvd requests take.
 Buckets RpcBuckets() {
   return {.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10};
 }

@@ -67,7 +67,8 @@ struct RequestTotals {
   double reads = 0;  // Operations, including those in transactions.
   double writes = 0;
   double failures = 0;  // Requests that failed through no fault of their client.
-  // A cumulative latency histogram: request counts by upper bound in seconds, up to infinity.
+  // A cumulative latency histogram, which maps an upper bound in seconds to a request count. The
+  // last bound is infinity.
   std::map<double, double> within = {};
 };
 

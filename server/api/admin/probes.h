@@ -33,11 +33,13 @@ enum class ProbeKind {
 // during startup and shutdown. Thread-safe.
 class Probes {
  public:
-  // `waits_for` returns what the process waits for before the first Open. Called from any thread.
+  // Before the first Open, `waits_for` supplies the reason why the member isn't serving yet. It may
+  // be called from any thread.
   explicit Probes(std::function<std::string()> waits_for = {}) : waits_for_(std::move(waits_for)) {}
   using Set = std::vector<std::pair<ProbeKind, Probe>>;
   void Open(Set set);
-  // Stops running probes. Ask then reports `reason` or, if it is empty, the result of `waits_for`.
+  // Starts no further probes. Ask then reports `reason` or, if that is empty, the result of
+  // `waits_for`.
   void Close(std::string_view reason);
   void AwaitIdle();  // Blocks until all probes that were started have answered.
 

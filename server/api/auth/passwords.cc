@@ -80,7 +80,7 @@ void PasswordHasher::Verify(const api::Call& call, std::string_view user, std::s
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
   if (hash.empty())
-    hash = NewBcryptSalt(cost_, sources_.secret());  // Takes as long, but never matches.
+    hash = NewBcryptSalt(cost_, sources_.secret());  // Just as slow, but never matches.
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
                         std::hash<std::string_view>()(user)});
 }
@@ -100,7 +100,7 @@ void PasswordHasher::Add(const ConnectionId& from, Job job) {
       Trust(from.client);
     } else {
       if (uses_cache) {
-        job.client_waits = {};  // Hash even if the client leaves: the delay reveals the cache miss.
+        job.client_waits = {};  // Always run bcrypt, or a client could guess cheaply by leaving.
         job.disabled_cache = true;
         cache_disabled_.insert(*job.user);
       }
@@ -142,7 +142,8 @@ void PasswordHasher::RunNext() {
   std::vector<Job> abandoned;
   {
     const MutexLock lock(mutex_);
-    // Only wrong passwords can back up the queue, so this is the time to free abandoned calls.
+    // Drop the jobs of clients that have left. Doing so after a wrong password is enough, because
+    // only wrong passwords can back up the queue.
     if (absl::IsUnauthenticated(result.status())) {
       abandoned = queue_.RemoveIf([](const Job& each) { return !each.client_waits(); });
     }

@@ -34,7 +34,8 @@ struct PasswordFile {
   std::string text;  // Without the trailing newline or the hash prefix.
   bool is_hash = false;
 };
-// `cost` is the value of --bcrypt-cost. A hash that would take far longer to check is an error.
+// Reads a password file. `cost` is the value of --bcrypt-cost; a hash with a much higher cost is
+// rejected, because it would be too slow to check.
 absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
                                               const Sources& sources = {});
 
@@ -79,7 +80,7 @@ class PasswordHasher {
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
   // How many hashes were computed for each client since the queue was last empty.
   std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
-  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);       // Sent a correct password.
+  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Clients that sent a correct password.
   std::set<size_t> cache_disabled_ ABSL_GUARDED_BY(mutex_);  // Users whose cache is disabled.
   // The cache of correct passwords: maps a bcrypt hash to the HMAC of that hash and its password.
   std::map<std::string, std::string> cache_ ABSL_GUARDED_BY(mutex_);

@@ -9,7 +9,8 @@
 namespace kv::auth {
 namespace {
 
-// Forgetting a missed token is harmless: it gets UNAVAILABLE again until the next fetch.
+// The limit on remembered tokens with an unknown signing key. Forgetting one is harmless: it just
+// gets UNAVAILABLE again until the next fetch.
 constexpr size_t kMissedTokensMax = 10'000;
 
 }  // namespace

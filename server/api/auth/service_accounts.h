@@ -29,17 +29,19 @@ class ServiceAccounts {
 
   // Call it right before each request for the keys. Only one request may run at a time.
   void BeginFetch();
-  // Replaces all keys with those in `key_set`, a response from /openid/v1/jwks, except that keys
-  // saved by an earlier process are used only if there are none yet. The expected issuer is taken
-  // from `own_token`, this pod's token. Fails if kvd's audience is also the API server's.
+  // Replaces all keys with those in `key_set`, a response from /openid/v1/jwks. Keys that an
+  // earlier process saved (kSaved) are ignored if there already are keys. The expected issuer is
+  // taken from `own_token`, which is this pod's token. Fails if kvd's audience is also the API
+  // server's.
   enum class Source { kFetched, kSaved };
   absl::Status SetKeys(Source source, const std::string& key_set, std::string_view own_token);
   bool has_keys() { return issuer() != nullptr; }
   bool key_missed();  // Whether Verify has seen an unknown key since the last BeginFetch.
 
-  // Checks signature and claims; the caller checks the times. The token needs an expiry, and kvd as
-  // its only audience, so that it cannot be replayed between kvd and another service. Fails with
-  // UNAVAILABLE if the answer depends on keys that this member has not been able to fetch.
+  // Checks the signature and the claims, except for the validity period, which the caller checks.
+  // The token must have an expiry, and kvd must be its only audience, so that it cannot be replayed
+  // between kvd and another service. Fails with UNAVAILABLE if the answer depends on keys that this
+  // member has not been able to fetch.
   absl::StatusOr<bool> Verify(std::string_view token, const Claims& claims);
 
  private:

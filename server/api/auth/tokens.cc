@@ -60,7 +60,8 @@ std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
   return Hmac(users.signing_key.secret, bytes + body);
 }
 
-// Sums the ids of removed members, to detect a removal. A count would not work: the list is capped.
+// Returns the sum of the removed members' IDs, which changes with each removal. Counting them would
+// not work, because the list has a maximum length.
 uint64_t SumOfRemoved(const raft::Members& members) {
   return std::accumulate(members.removed.begin(), members.removed.end(), uint64_t{0});
 }
@@ -75,12 +76,14 @@ absl::Time TokenProvider::Now() const {
 std::optional<std::string> TokenProvider::KeyCommand(absl::Time now) const {
   const std::shared_ptr<const Users> users = parts_.store->users();
   const raft::Members members = parts_.store->members();
-  // Only a current member creates a key: a leader that has removed itself must not know it.
+  // Only a current member may create a key, because a leader that has removed itself must not know
+  // the new key.
   if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id)) {
     return std::nullopt;
   }
   const SigningKey& key = users->signing_key;
-  // Keep a key that is still valid. AbsDuration also expires keys that a wrong clock dated ahead.
+  // Keep the key if it is still valid. AbsDuration makes a key expire even if a wrong clock gave it
+  // a creation time in the future.
   if (key.cluster_id == parts_.cluster_id && key.removed_members == SumOfRemoved(members) &&
       absl::AbsDuration(now - absl::FromUnixMillis(key.created)) < kKeyLifetime) {
     return std::nullopt;
@@ -99,7 +102,8 @@ TokenId TokenProvider::IdOf(const std::string& token) const {
   return {in.U64(), in.U64()};
 }
 
-// Returns now + TTL + 1 to 2 periods. The margin means that short-lived clients need no extension.
+// Returns the current time plus the TTL plus a margin of one to two periods. Thanks to the margin,
+// the token of a short-lived client never needs to be extended.
 absl::Time TokenProvider::ExpiryAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
@@ -111,7 +115,8 @@ std::string TokenProvider::IssueOwn(const Principal& principal, absl::Time now) 
   PutU64(body, principal.revision);
   PutU64(body, static_cast<uint64_t>(end));
   body += Hmac(nonce_key_, body + principal.user).substr(0, kNonceBytes) + principal.user;
-  // Without a signing key the signature is zeros. The token is then valid only as a recorded one.
+  // Without a signing key the signature is all zeros, so the token is accepted only because it is
+  // recorded.
   const std::string signature =
       Signature(*parts_.store->users(), parts_.cluster_id, principal.user, body)
           .value_or(std::string(kSecretBytes, '\0'));
@@ -187,8 +192,8 @@ std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const st
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
   absl::Time end;
-  {  // Read `unreplicated_` first, or a token that moves to token_expiries() meanwhile could be
-     // missed.
+  // Read `unreplicated_` first, to avoid missing a token that is being replicated right now.
+  {
     const MutexLock lock(mutex_);
     end = end_in(unreplicated_);
   }
@@ -203,8 +208,9 @@ Principal TokenProvider::VerifySignature(const std::string& token, absl::Time no
   const std::shared_ptr<const Users> users = parts_.store->users();
   const std::optional<std::string> signature =
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
-  // Reject a future revision, because the token would survive the next password change. Also reject
-  // if a member was removed after the signing key was created, because that member knows the key.
+  // Reject a token with a future auth revision, because it would survive the next password change.
+  // Also reject the token if a member was removed after the signing key was created, because that
+  // member knows the key.
   if (!signature || !ConstantTimeEquals(parts->signature, *signature) ||
       parts->principal.revision > users->revision ||
       users->signing_key.removed_members != SumOfRemoved(parts_.store->members())) {

@@ -110,7 +110,8 @@ class TokenProvider {
   std::unordered_map<std::string, VerifiedToken> cache_ ABSL_GUARDED_BY(mutex_);
   size_t cache_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
   TokenExpiries unreplicated_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.
-  // The JWTs of the current second, by user and revision, so that each is signed once.
+  // Caches the JWTs issued in the current second by user and revision, to avoid signing the same
+  // claims twice.
   std::map<std::pair<std::string, uint64_t>, std::string> signed_ ABSL_GUARDED_BY(mutex_);
   int64_t signed_second_ ABSL_GUARDED_BY(mutex_) = 0;
 };

@@ -22,7 +22,8 @@ constexpr size_t kDeclaredBytesMax = size_t{256} << 10;
 
 using PasswordReader = absl::FunctionRef<absl::StatusOr<PasswordFile>(const std::string& path)>;
 
-// Reads one of the lists of a user. `bytes` counts all lists, because YAML aliases multiply text.
+// Reads a user's read, readwrite or roles list. `bytes` accumulates the size of all lists, because
+// YAML aliases can expand a small file into a huge one.
 absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDeclaration::User& user,
                       size_t& bytes) {
   google::protobuf::RepeatedPtrField<std::string>* target = nullptr;

@@ -19,7 +19,7 @@ struct Cost {
   int64_t deletions = 0;  // The number of deletions of single keys.
   bool deletes_range = false;
   uint64_t read_keys = 0;      // A lower bound of the keys in the ranges that the command reads.
-  uint64_t compared_keys = 0;  // The same for the ranges that it compares.
+  uint64_t compared_keys = 0;  // Likewise for the ranges that it compares.
   uint64_t returned = 0;       // An upper bound of the key-values in the response.
 };
 
@@ -28,7 +28,7 @@ constexpr uint64_t kValueCost = uint64_t{256} << 10;
 // In a multi-tenant cluster, a tenant could enlarge the value after admission, so assume the worst.
 constexpr uint64_t kTenantValueCost = uint64_t{1536} << 10;
 // The assumed cost of a range, and the cost of each key in it. The assumed cost is high, because
-// CountAtLeast misses small ranges, and the recently deleted keys that a read must step over.
+// CountAtLeast sees neither small ranges nor the recently deleted keys that a read must skip.
 struct RangeCost {
   uint64_t range = 0;
   uint64_t key = 0;
@@ -39,7 +39,7 @@ constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
 // so the Throttle must not admit more than 128 of them at a time.
 constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
 constexpr uint64_t kMeasuredKeysMax = 2048;
-constexpr double kMicrosecondCost = 256;  // Tombstones show up only in a dry run's duration.
+constexpr double kMicrosecondCost = 256;  // Cost per µs of a dry run, which reveals tombstones.
 // Once a transaction costs this much, its remaining ranges are not counted.
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
@@ -72,7 +72,8 @@ void AddValue(const KvStore& store, const std::string& key, const std::string& r
   }
 }
 
-// The most key-values that a range returns. No response has more than kReadRowsMax.
+// Returns the maximum number of key-values that a range can return, which is never more than
+// kReadRowsMax.
 uint64_t MostReturned(const std::string& range_end, int64_t limit) {
   if (range_end.empty()) return 1;
   return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;

@@ -30,8 +30,8 @@ struct AdmittedWrite {
   std::string rate_charges = {};          // Appended to the command (server/kv/rate_limiter.h).
   std::optional<WorkLimits> limits = {};  // Not set if the request's size bounds its work.
   uint64_t large_deletion_bytes = 0;      // If not 0, call CheckSpareMemory first.
-  // If set, respond from the dry run's view instead of proposing. No quota limits such no-op
-  // writes, so they could otherwise fill the log.
+  // If set, the write is a no-op, so respond from the dry run's view instead of proposing it.
+  // Quotas don't limit no-op writes, which could otherwise fill the log.
   bool changes_nothing = false;
 };
 

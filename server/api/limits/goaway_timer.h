@@ -9,7 +9,7 @@ namespace kv::api {
 
 class GoAwayTimer {
  public:
-  // Returns true once for each period of slowness, when the GOAWAY is due. Call about once a
+  // Returns true when a GOAWAY is due, which happens once per slow period. Call it about once a
   // second.
   bool Due(bool keeps_up, absl::Duration now) {
     if (keeps_up_ != keeps_up) {
@@ -22,8 +22,8 @@ class GoAwayTimer {
     return true;
   }
 
-  // Like Due, for a member that has had no leader for `leaderless`. This GOAWAY is repeated,
-  // because a client that reconnected to the same member could not write at all.
+  // Like Due, but for a member without a leader; `leaderless` is how long it has had none. This
+  // GOAWAY is repeated, because a client that reconnects to the same member still can't write.
   bool DueWithoutLeader(absl::Duration leaderless) {
     const int64_t delays = leaderless / kDelay;
     const bool is_due = delays > leaderless_delays_;
@@ -32,8 +32,8 @@ class GoAwayTimer {
   }
 
  private:
-  // Exceeds the 15 s that the readiness probe takes to remove the pod from the Kubernetes Service.
-  // Any sooner, and clients could reconnect to this member.
+  // The readiness probe takes 15 s to remove the pod from the Kubernetes Service. The delay must be
+  // longer, or clients could reconnect to this member.
   static constexpr absl::Duration kDelay = absl::Seconds(20);
   static constexpr absl::Duration kRearmAfter = absl::Minutes(1);
 

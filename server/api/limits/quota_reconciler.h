@@ -22,7 +22,7 @@ namespace kv::api {
 
 class QuotaReconciler {
  public:
-  struct Parts {  // They must outlive the keeper.
+  struct Parts {  // They must outlive the reconciler.
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
     const KvStore* store = nullptr;

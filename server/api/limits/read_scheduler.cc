@@ -9,7 +9,8 @@
 namespace kv::api {
 namespace {
 
-// The most point reads posted to the pool at once. Bounds the wait of probes and watchers there.
+// The maximum number of point reads posted to the pool at once. This limits how long probes and
+// watchers, which share the pool, have to wait.
 constexpr int kPointTasksMax = 16;
 
 constexpr absl::Duration kLongReadTime = absl::Milliseconds(2);
@@ -19,7 +20,8 @@ constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
 
 }  // namespace
 
-// A read from its arrival to its response. While it runs, only its own thread changes it.
+// The state of a read, from its arrival to its response. While the read runs, only its own thread
+// changes this state.
 struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
   Read(Request from, Task run)
       : request(std::move(from)),
@@ -140,7 +142,8 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   }
   const MutexLock lock(mutex_);
   if (!read.known_long) {
-    // A read that declares itself long at its first check has no work to lose, so it yields.
+    // If a read declares itself long at its first check, it has no work to lose yet, so it goes to
+    // the backlog when other reads are waiting.
     const bool others_wait = !ready_.empty() || !backlog_.empty();
     const bool yields = is_first && read.bytes == kLongReadBytes && others_wait;
     read.stopped = yields || !MayBegin(read);

@@ -48,10 +48,11 @@ namespace kv::api {
 // paused. If it returns false, the read must end.
 struct ShouldContinue {
   bool operator()() const { return ask(std::nullopt); }
-  // Also charges the client `bytes` in total, for the response that the read builds. A read that
-  // expects to be long should first ask for ReadScheduler::kLongReadBytes.
+  // Like operator(), but also charges the response built so far to the client's memory budget.
+  // `bytes` is the total size. A read that expects to be long should start by calling
+  // Hold(ReadScheduler::kLongReadBytes).
   bool Hold(size_t bytes) const { return ask(bytes); }
-  // Like Hold, for a read that reports each small part of its response.
+  // Like Hold, but takes the increase in size, and checks with the scheduler only every 256 KiB.
   bool Grow(size_t more) const {
     constexpr size_t kStep = 256 << 10;
     grown += more;
@@ -65,8 +66,8 @@ struct ShouldContinue {
 // Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
  public:
-  // Four of these threads are for the slots that all clients share, seven for clients that have no
-  // slot yet, and one for a short read.
+  // The threads that `long_pool` needs per running read: four for the slots that all clients share,
+  // seven for clients that have no slot yet, and one for a short read.
   static constexpr int kThreadsPerRunningRead = 12;
   static constexpr size_t kLongReadBytes = size_t{1} << 20;
 
@@ -147,11 +148,11 @@ class ReadScheduler {
   const Parts parts_;
   const absl::Status stopped_error_ = ToStatus(Error::kStopped);
 
-  // The clients' memory budget bounds the queues.
+  // The queues need no limit of their own, because the client memory budget bounds them.
   Mutex mutex_;
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
   FairQueue<ReadPtr> point_reads_ ABSL_GUARDED_BY(mutex_);
-  int point_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunPointRead that are posted or run.
+  int point_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // RunPointRead calls that are queued or running.
   FairQueue<ReadPtr> ready_ ABSL_GUARDED_BY(mutex_);  // New reads, and paused ones.
   FairQueue<ReadPtr> backlog_ ABSL_GUARDED_BY(mutex_);
   bool backlog_is_next_ ABSL_GUARDED_BY(mutex_) = false;

@@ -22,9 +22,10 @@ namespace {
 
 constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
-// The cluster version of 0.3.0, the last release that raised the alarm for full disks too.
+// The cluster version of 0.3.0, the last release that also raised the NOSPACE alarm for full disks.
 constexpr uint32_t kDiskAlarmVersion = 3;
-// How long a 0.3.0 member may still raise that alarm after this member has seen room on the disks.
+// How long a 0.3.0 member might still raise that alarm after this member has seen that the disks
+// have room again.
 constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kLeastCost = 256;
@@ -32,15 +33,17 @@ constexpr int64_t kLeastCost = 256;
 constexpr uint64_t kEagerReclaimDivisor = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
-// The minimum free space on a disk that stands in for an absent voter (rule 3).
+// The minimum space to keep free on a nearly full disk while another voter is down (rule 3).
 constexpr uint64_t kLeastReserve = uint64_t{8} << 20;
-// The assumed disk of a voter that has not reported one since this member started.
+// The disk space assumed for a voter that has not reported any since this member started.
 constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
 
-// Whether `data` takes 90% of `limit`, so that a large write may have exceeded the limit.
+// Whether `data` is at least 90% of `limit`, in which case a large write might have exceeded the
+// limit.
 bool IsNear(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
-// Returns the `count`-th highest `value` among `disks`, or the lowest if there are fewer disks.
+// Returns the largest value that at least `count` disks reach; `value` selects the quantity to
+// compare. If there are fewer disks, returns the smallest value.
 int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   count = std::min(count, std::ssize(disks));
   if (count <= 0) return kUnlimited;
@@ -48,8 +51,8 @@ int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   return static_cast<int64_t>(std::invoke(value, disks.begin()[count - 1]));
 }
 
-// The data size that rule 2 allows on `count` disks, if this member may use 1/`shares` of the
-// space.
+// Returns the maximum data size at which `count` disks still satisfy rule 2. The spare space is
+// divided into `shares` equal parts, of which this member may use one.
 int64_t LimitOf(ptrdiff_t count, const std::vector<DiskSpace>& disks, int64_t data,
                 int64_t shares) {
   return std::min(ReachedBy(count, disks, &DiskSpace::data_limit),
@@ -161,7 +164,8 @@ void SpaceGuard::Measure() {
     spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
 }
 
-// The most data that rule 3 allows if `needed` voters must have room, or 0 if none is absent.
+// Returns the maximum data size that rule 3 allows, or 0 if the rule doesn't apply. `needed` is the
+// number of voters that must have room.
 int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
                                      const std::vector<MemberId>& absent, int64_t shares) {
   std::vector<DiskSpace> all;
@@ -258,13 +262,15 @@ void SpaceGuard::UpdateAlarm() {
   }
 }
 
-// An alarm doesn't record its cause, and 0.3.0 never clears one while it has a quota. So, while
-// 0.3.0 may have been involved, a voter that is well below its quota clears the members' alarms at
-// startup and after the disks were full. A voter that is over its own quota raises its alarm again.
+// Clears NOSPACE alarms that a 0.3.0 member might have raised for a full disk, since 0.3.0 never
+// clears an alarm while it has a quota. Alarms don't record their cause, so a voter that is well
+// below its quota clears those of all members, at startup and after the disks were full. If a voter
+// really is over its quota, it raises its alarm again.
 void SpaceGuard::ClearDiskAlarms() {
   const KvStore& store = *parts_.store;
   const absl::Duration now = parts_.runtime->Uptime();
-  // A lower version doesn't count: a new cluster has it until its first entries are applied.
+  // Test for equality, because a new cluster also has a lower version until it has applied its
+  // first entries.
   const bool may_have_old_members = store.cluster_version() == kDiskAlarmVersion;
   if (may_have_old_members && IsNear(DataBytes(), disk_capacity_)) {
     disks_full_at_ = now;

@@ -9,9 +9,9 @@
 //     disk. The data may take 40% of a disk, and as much space must be free as kvd uses, because a
 //     deletion first rewrites the old versions and a compaction needs space for its output. This
 //     raises no alarm, so writes resume as soon as there is room.
-//  3. While a voter is down, for example during a rolling update, a disk that fails rule 2 can
-//     stand in for it, provided that the voter had room. Writes may then use only a quarter of that
-//     disk's free space, because the cluster loses its quorum if the disk fills up.
+//  3. While a voter that had room is down, for example during a rolling update, a voter that fails
+//     rule 2 can take its place in that quorum. Writes may then use only a quarter of that voter's
+//     free space, because the cluster loses its quorum if the disk fills up.
 //
 // Deletions and compactions always pass. The data can exceed a limit by the writes that the member
 // doesn't know of: those in flight on other members, and its own that timed out but commit later.
@@ -71,9 +71,9 @@ class SpaceGuard {
   // raises this member's alarm if rule 1 applies.
   using OnRejected = absl::AnyInvocable<void(absl::Status) &&>;
   void RejectWrite(int64_t bytes, absl::Duration timeout, OnRejected done);
-  // Raises this member's NOSPACE alarm by rule 1, and clears alarms that no quota explains: its own
-  // if it has no quota, those of removed members, and those that 0.3.0 raised for full disks. Call
-  // it often and from one thread, because other members keep writing until the alarm is raised.
+  // Raises this member's NOSPACE alarm if rule 1 applies. Also clears obsolete alarms: its own if
+  // it has no quota, those of removed members, and those that 0.3.0 raised for full disks. Call it
+  // from one thread, and often, because other members keep writing until the alarm is raised.
   void UpdateAlarm();
   // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
   // second, always from the same thread.
@@ -98,7 +98,7 @@ class SpaceGuard {
   std::atomic<int64_t> limit_ = 0;
   std::atomic<int64_t> disk_limit_ = 0;      // The size limit from rules 2 and 3.
   std::atomic<int64_t> disk_capacity_ = 0;   // The 40% limit of a quorum of the disks.
-  std::atomic<int64_t> rejected_bytes_ = 0;  // The last write that rule 2 rejected, until it fits.
+  std::atomic<int64_t> rejected_bytes_ = 0;  // Size of the last rejected write, until it fits.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
   bool was_short_ = false;  // The disk was short of space at the last Measure.

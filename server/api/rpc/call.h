@@ -19,7 +19,8 @@
 
 namespace kv::api {
 
-// A parsed request and its encoding without padding (see wire.h), which writes propose to Raft.
+// A parsed request together with its encoding, which a write proposes to Raft. Padding has been
+// removed from the encoding (see wire.h).
 template <typename Message>
 struct Received {
   Message message;

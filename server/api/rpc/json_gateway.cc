@@ -28,9 +28,11 @@ using Converted = absl::StatusOr<std::string>;
 
 constexpr size_t kSmallJsonBytes = 4 << 10;
 constexpr size_t kMediumJsonBytes = 256 << 10;
-// The memory of a conversion, as a multiple of its input: parsed message, copies and result.
+// The memory that a conversion needs for the parsed message, copies and result, as a multiple of
+// its input size.
 constexpr size_t kConversionFactor = 6;
-// The limit on fields and list elements. Parsing them is costly, and precedes authentication.
+// The maximum number of fields and list elements. It is limited because parsing is costly and
+// happens before authentication.
 constexpr ptrdiff_t kJsonElementsMax = 50'000;
 
 std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {

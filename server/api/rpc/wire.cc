@@ -17,7 +17,8 @@ absl::Status NotAMessageError(std::string_view bytes) {
       bytes.size());
 }
 
-// Unlike DiscardUnknownFields, this allocates nothing, so every request can afford it.
+// Unlike DiscardUnknownFields, this allocates nothing, so it is cheap enough to run on every
+// request.
 bool HasUnknownFields(const google::protobuf::Message& message) {
   const google::protobuf::Reflection& reflection = *message.GetReflection();
   if (!reflection.GetUnknownFields(message).empty()) return true;
@@ -53,7 +54,8 @@ absl::Status DecodeBounded(const Call& call, const std::string& bytes,
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message) {
   RETURN_IF_ERROR(DecodeBounded(call, bytes, message));
-  // Unknown fields could reach the log, and take eight times the memory that the budget counts.
+  // Drop unknown fields, because they could end up in the log and take eight times the memory that
+  // the budget accounts for.
   if (HasUnknownFields(*message)) message->DiscardUnknownFields();
   return absl::OkStatus();
 }

@@ -77,7 +77,8 @@ class Services::Running {
         memory_guard_(parts.backend),
         services_(options, parts_,
                   {.each_second = [this] { EachSecond(); },
-                   // In effect no limit: watchers exhaust the clients' memory budget first.
+                   // Effectively unlimited, because watchers exhaust the client memory budget
+                   // first.
                    .watch = {.watcher_bytes_max = options.http.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
@@ -125,7 +126,8 @@ class Services::Running {
     return parts;
   }
 
-  // gRPC health ignores this check, because a client with one endpoint would stop sending requests.
+  // Fails if this member is too slow to keep up. gRPC health ignores this check, because a client
+  // with one endpoint would stop sending requests.
   absl::Status CheckKeepsUp() const {
     const auto health_stats = parts_.replica->Status().health_stats;
     if (health_stats == nullptr || health_stats->falls_behind.empty()) return absl::OkStatus();
@@ -303,7 +305,8 @@ class Services::Running {
     return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
   }
 
-  // A standby raises no alarm, so it would reject writes that all other members accept.
+  // A standby that has reached its quota is not ready. It raises no alarm, so it would reject
+  // writes that all other members accept.
   absl::Status CheckStandbyHasRoom() {
     if (!services_.space().IsFullStandby()) return absl::OkStatus();
     return absl::UnavailableError("the data has reached this standby's --quota-backend-bytes");

@@ -136,7 +136,7 @@ void AuthService::Stop() {
   loop_->Stop();
 }
 
-// Learners accept logins too, because a user must log in to get their status.
+// Learners serve this method too, because a user must authenticate to query a learner's status.
 void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
   parts_.context.CatchUp(
       OnLoop(handle_, [this, call, request = std::move(request),
@@ -315,8 +315,8 @@ void AuthService::MaintainTokens() {
                          OnLoop(handle_, proposed), Replica::Route::kThisLeader);
 }
 
-// Proposes a command that records tokens in the Raft log, then answers the waiting logins. They
-// succeed even if the proposal fails, because MaintainTokens retries it.
+// Proposes a command that records tokens in the Raft log, then responds to the waiting Authenticate
+// calls. Those calls succeed even if the proposal fails, because MaintainTokens retries it.
 void AuthService::RecordTokens() {
   if (recording_) return;
   recording_ = true;
@@ -327,8 +327,9 @@ void AuthService::RecordTokens() {
       if (!unrecorded_.empty()) RecordTokens();
     });
   };
-  // The command drops tokens that have expired according to this member's clock. Without a leader
-  // that may still be an incorrect wall clock, so skip the command.
+  // The command drops tokens that have expired according to this member's clock. Without a leader,
+  // that clock might be the wall clock instead of cluster time, and might be wrong, so skip the
+  // command.
   if (parts_.replica.leader() == 0) return proposed({});
   std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.tokens.Now());
   if (!command) return proposed({});
@@ -354,7 +355,8 @@ void AuthService::SyncRootPassword() {
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
-  // A follower compares each pair only once, because every mismatch costs a bcrypt hash.
+  // A follower compares each pair of stored hash and password only once, because every mismatch
+  // costs a bcrypt hash.
   if (!parts_.replica.leading() && last_compared_ == hash + password->text) {
     return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
   }
@@ -375,7 +377,8 @@ void AuthService::SyncRootPassword() {
   passwords_.Verify({}, kRoot, password->text, hash, OnLoop(handle_, compared));
 }
 
-// Unauthenticated clients can see this result, so it has no digest to guess against offline.
+// Unauthenticated clients can see this error, so it must not include a digest, which would allow
+// offline password guessing.
 absl::Status AuthService::CheckRootPasswordFile() const {
   if (!root_file_differs_) return absl::OkStatus();
   return absl::FailedPreconditionError(

@@ -1,8 +1,8 @@
-// Implements etcdserverpb.Auth: password logins and user and role management. Thread-safe.
+// Implements etcdserverpb.Auth: password authentication, and user and role management. Thread-safe.
 //
-// Passwords are hashed before they are proposed, so plaintext never reaches the Raft log. A login
-// returns only after its token has been recorded in the log. Without a quorum that step is skipped,
-// so that an operator can still log in.
+// Passwords are hashed before they are proposed, so plaintext never reaches the Raft log.
+// Authenticate responds only after its token has been recorded in the log. Without a quorum that
+// step is skipped, so that an operator can still log in.
 #pragma once
 
 #include <atomic>

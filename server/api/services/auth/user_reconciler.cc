@@ -22,7 +22,8 @@ using kvd::internal::UsersCheckResponse;
 
 constexpr char kUsersCheckCall[] = "users-check";
 constexpr absl::Duration kUsersFilePoll = absl::Seconds(1);
-// The longest that readiness waits for declared users, so that a bad file can't block a rollout.
+// The maximum time for which the readiness probe waits for declared users, so that a bad file can't
+// block a rollout.
 constexpr absl::Duration kUsersWaitMax = absl::Seconds(15);
 
 LocalIdentity IdentityOf(const Replica& replica) {
@@ -122,7 +123,8 @@ std::vector<std::string> UserReconciler::Warnings() const {
 
 void UserReconciler::Poll() {
   loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
-  // Read the state before the file: the file is this member's vote, so it must not be older.
+  // Read the state before the file. The file counts toward the quorum that approves a change, so it
+  // must not be older than the state.
   const std::shared_ptr<const Users> state = parts_.store.users();
   const auto file =
       std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
@@ -184,7 +186,8 @@ Task<> UserReconciler::Reconcile(std::shared_ptr<const Users> state,
   co_return co_await Propose(*state, changes);
 }
 
-// Also updates `differing_`. A member that does not answer neither agrees nor differs.
+// Returns whether a quorum of voters has a file with this digest, and updates `differing_`. A
+// member that does not answer counts neither as agreeing nor as differing.
 Task<bool> UserReconciler::QuorumHas(const std::string& digest) {
   const raft::Members members = parts_.replica.Status().core.members;
   UsersCheckRequest request;

@@ -8,8 +8,6 @@
 
 namespace kv::api {
 
-// Any member accepts a membership change and forwards it to the leader, which uses joint consensus.
-// The client gets its response when the change is complete.
 class ClusterService {
  public:
   struct Parts {

@@ -91,7 +91,7 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
   MemberRecord record;
   record.peer_urls = added.peer_urls;
   record.joins_as_voter = !added.learner;
-  // A voter starts as a learner too, and gets its vote when it has caught up.
+  // A new voter also starts as a learner, and is promoted once it has caught up.
   return ChangeOf(members,
                   {.id = added.id, .role = raft::TargetRole::kLearner, .record = Encode(record)},
                   raft::MemberGuard::kAllActive);

@@ -15,7 +15,7 @@
 
 namespace kv::api {
 
-// A member as clients see it. One that was added as a voter is never reported as a learner.
+// A member as clients see it. A member that was added as a voter is never reported as a learner.
 struct ApiMember {
   MemberId id = 0;
   bool learner = false;

@@ -21,7 +21,7 @@ struct WriteShare {
 };
 // About 8 MiB in flight per member, so that the leader has room for the writes of all members.
 constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 20};
-// In a cluster with quotas, users other than root get 128 small writes at a time, or 512 KiB.
+// In a cluster with quotas, users other than root may have 128 small writes or 512 KiB in flight.
 constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
 
 bool RejectsAsLearner(const raft::Members& members, MemberId id) {
@@ -74,9 +74,9 @@ void ServiceContext::CatchUp(Then then) const {
   Read(call, std::move(then));
 }
 
-// While there is a leader, the cluster may have changed the user or extended its token. Root is
-// exempt: it cannot be deleted, and must be able to log in to a stuck member to get its status and
-// plan a disaster recovery.
+// While there is a leader, the cluster might have changed the user or extended its token without
+// this member knowing. Root is exempt, because it cannot be deleted, and must be able to log in to
+// a stuck member to get its status and plan a disaster recovery.
 bool ServiceContext::MustCatchUp(std::string_view user) const {
   return user != kRoot && replica_.leader() != 0 && store_.users()->enabled;
 }

@@ -58,7 +58,8 @@ class ServiceContext {
   // Applies FillHeader to an encoded state machine reply, whose first field must be the header.
   std::string WithHeader(std::string response) const;
 
-  // The size limit of an unpaged response, halved since it is in memory both parsed and encoded.
+  // The size limit of a response that is not built in pages. It is half the usual limit, because
+  // such a response is in memory twice: parsed and encoded.
   size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
 
   // Proposes the command on behalf of the client's user and responds with the state machine's
@@ -96,7 +97,8 @@ class ServiceContext {
   // Like Read, but fails fast without a quorum. Call it before denying a request, because the
   // missing permission may have just been granted.
   void CatchUp(Then then) const;
-  // After CatchUp has failed: whether this member may be too stale to authenticate `user`.
+  // Whether this member might be too stale to authenticate `user`. Call it after CatchUp has
+  // failed.
   bool MustCatchUp(std::string_view user) const;
   // Checks that the principal may see client activity. Catches up first, because activity is
   // fetched from other members even while the local auth state is stale. The root user is exempt,
@@ -116,7 +118,8 @@ class ServiceContext {
   // True after three election timeouts without a leader, or if disk corruption prevents this member
   // from applying entries. Streams with etcd's `hasleader` metadata must then be closed.
   bool LeaderLost() const;
-  // Returns Unavailable if this member's state is untrusted, or is corrupt while others can serve.
+  // Returns Unavailable if this member's state is untrusted, or if it is corrupt and other members
+  // can serve instead.
   absl::Status CheckStateUsable() const;
   // Updates the caches behind learner() and Propose. Call it about once a second.
   void Refresh();

@@ -78,7 +78,7 @@ Task<int64_t> InProcessClient::EnsureLease(const Call& call, int64_t lease) {
 
 absl::Status AsUnknown(const absl::Status& status) {
   const absl::Status unknown = absl::UnknownError(std::string(TextForClients(status)));
-  return IsDiskError(status) ? unknown : WithTagsOf(status, unknown);  // Rephrase it only once.
+  return IsDiskError(status) ? unknown : WithTagsOf(status, unknown);  // Rephrase disk errors once.
 }
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }

@@ -13,7 +13,6 @@
 
 namespace kv::api {
 
-// Thread-safe. All services of a member have the same status.
 class HealthService {
  public:
   using Request = grpc::health::v1::HealthCheckRequest;

@@ -104,7 +104,8 @@ class Browser {
     response.set_mod_revision(record->mod);
     response.set_version(record->version);
     response.set_lease(record->lease);
-    // An old version's lease may have expired, and another user may have reused its ID.
+    // Report the lease's owner only for the current version, because an old version's lease might
+    // have expired and another user might have reused its ID.
     if (view.revision() == view_.revision() && response.delete_revision() == 0)
       response.set_lease_owner(Describe(record->lease).owner());
     response.set_format(decoded.format);
@@ -112,8 +113,9 @@ class Browser {
     return response;
   }
 
-  // The page cursor is always a lease that the user may see, however many others must be skipped.
-  // Any other cursor would leak a hidden ID, at least to a user who probes with many requests.
+  // The page cursor is always the ID of a lease that the user may see, no matter how many hidden
+  // leases must be skipped to find one. Any other cursor would leak a hidden ID to a user who
+  // probes with many requests.
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
     constexpr size_t kCopiedLeases = 1000;  // Writes wait while the store copies them.
     RETURN_IF_ERROR(permissions_.CheckAuthenticated());
@@ -155,8 +157,9 @@ class Browser {
     return response;
   }
 
-  // Returns (Lease::granted, ID) pairs. The cutoff is by age, because a cutoff by ID would let a
-  // user discover a hidden ID by granting leases of their own.
+  // Returns the oldest kScannedLeasesMax leases as (Lease::granted, ID) pairs. They are selected by
+  // age, because a cutoff by ID would let users discover a hidden ID by granting leases of their
+  // own.
   std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
     std::vector<std::pair<uint64_t, int64_t>> oldest;
     for (int64_t from = INT64_MIN;;) {
@@ -268,7 +271,8 @@ class Browser {
     return absl::OkStatus();
   }
 
-  // Visits the readable keys among the lease's first kKeysOfLeaseMax. Returns how many it scanned.
+  // Scans up to kKeysOfLeaseMax keys of the lease, and calls `visit` for those that the user may
+  // read. Returns the number of keys scanned.
   template <typename Visit>
   absl::StatusOr<int64_t> VisitKeys(int64_t lease, Visit visit) const {
     int64_t keys = 0;

@@ -139,8 +139,8 @@ bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& re
   return bytes <= kBurstInlineReadBytesMax || HeldMemory(memory).MayRespond(bytes);
 }
 
-// Serves a read, after waiting for a read index unless it is serializable. The callback may run on
-// the Raft loop, so it serves only small cached results and passes other reads to the
+// Serves a read, after waiting for a read index unless it is serializable. The callback might run
+// on the Raft loop, so it serves only small cached results and passes other reads to the
 // ReadScheduler. Permissions are checked before a disk read, and again after it to catch a
 // revocation.
 //
@@ -399,7 +399,8 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountTxn();
   if (const size_t ops = CountOps(parts_.metrics, request.message); ops > kPointOpsMax) {
-    // The transaction may wait in its parsed form, which is much larger than its encoding.
+    // Charge the parsed transaction to the memory budget, because it may have to wait and is much
+    // larger than its encoding.
     done = [held = std::make_unique<HeldMemory>(call.memory, ops * kParsedOpBytes),
             done = std::move(done)](absl::StatusOr<Encoded<TxnResponse>> response) mutable {
       held.reset();
@@ -419,7 +420,7 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
     done = [this, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      KvBackend& backend = parts_.backend;  // At shutdown, `this` may be freed after Add.
+      KvBackend& backend = parts_.backend;  // `this` might not survive Add at shutdown.
       const auto wait =
           std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
       parts_.waiting.Add(wait);

@@ -18,7 +18,8 @@ absl::StatusOr<kvd::v1::SearchResponse> SearchNames(const View& view, std::vecto
   page.set_revision(view.revision());
   const std::string text = absl::AsciiStrToLower(request.text());
   size_t work = 0;
-  // Returns false if the page has ended before `key`.
+  // Checks one key for a match. Returns false if the page is full, in which case the next page
+  // starts at `key`.
   const auto visit = [&](std::string_view key, Revision revision) -> absl::StatusOr<bool> {
     if (work >= kWorkMax) {
       page.set_next(std::string(key));

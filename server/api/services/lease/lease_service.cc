@@ -75,7 +75,8 @@ class KeepAliveStream final : public WaitingCall,
  private:
   struct Renewal {
     int64_t id = 0;
-    // The header's revision. Read before renewing, as in etcd, so it precedes the lease's expiry.
+    // The revision for the response header. As in etcd, it is read before renewing, so that it
+    // precedes the lease's expiry.
     Revision revision = 0;
     uint64_t users_revision = 0;  // See LeaseClient. Read before the permission check.
     int64_t ttl = 0;
@@ -144,7 +145,8 @@ class KeepAliveStream final : public WaitingCall,
     });
   }
 
-  // Checks that the user may write the keys of each lease. Runs on the pool, as it reads the disk.
+  // Checks that the user may write the keys of each lease. Runs on the thread pool, because it
+  // reads from disk.
   void Authorize(const std::vector<int64_t>& ids) {
     const Permissions permissions = parts_.store.PermissionsWithLeases(principal_);
     const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
@@ -223,8 +225,9 @@ class KeepAliveStream final : public WaitingCall,
   const std::function<bool()> token_ended_;
 
   Mutex mutex_;
-  // Unanswered requests, oldest first. The first `authorized_` passed the permission check. The
-  // first `renewed_` have their TTL, and the next `renewing_` wait for LeaseManager::Renew.
+  // Unanswered requests, oldest first. The first `authorized_` entries have passed the permission
+  // check. The first `renewed_` entries have their TTL, and the `renewing_` entries after them are
+  // waiting for LeaseManager::Renew.
   std::deque<Renewal> pending_ ABSL_GUARDED_BY(mutex_);
   size_t authorized_ ABSL_GUARDED_BY(mutex_) = 0;
   size_t renewed_ ABSL_GUARDED_BY(mutex_) = 0;
@@ -277,7 +280,8 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
   if (permissions.unlimited()) return absl::OkStatus();
   RETURN_IF_ERROR(permissions.CheckUser());  // Locks and elections grant leases too.
   const int64_t owned = parts.store.mvcc()->CountLeasesOf(principal.user);
-  // Leases without an owner count too, because this user may have got them before auth was enabled.
+  // Leases without an owner count too, because this user might have created them before
+  // authentication was enabled.
   if (!permissions.MayWriteAnyKey() &&
       owned + parts.store.mvcc()->CountLeasesOf("") >= kLeasesForReadersMax) {
     return ToStatus(Error::kTooManyRequests);
@@ -286,8 +290,8 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
   return CheckLeaseShare(principal.user, owned, parts.store.mvcc()->lease_count());
 }
 
-// Lists the leases of a user without the role root, ordered by id. A lease without an owner is
-// listed if it has keys and the user may read them all. This is a long read.
+// Lists the leases of a non-root user, ordered by ID. A lease without an owner is listed if it has
+// keys and the user may read them all. This is a long read.
 absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
     const LeaseService::Parts& parts, const Principal& principal,
     const ShouldContinue& should_continue) {
@@ -329,7 +333,8 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
   if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
-    // Read-only users must not fill the log, so propose only what is likely to succeed.
+    // Read-only users must not be able to fill the log with failing grants, so check first that the
+    // ID is free.
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckUser());
     if (parts_.store.mvcc()->FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
@@ -350,7 +355,8 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
 
 Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
     const Call& call, etcdserverpb::LeaseRevokeRequest request) {
-  // Don't propose a revoke that will fail, because the leader rejects renewals once it commits.
+  // Check the permissions before proposing, because the leader rejects renewals as soon as a revoke
+  // commits, even one that then fails.
   if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
@@ -365,7 +371,8 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
   }
   const bool is_final = parts_.store.cluster_version() >= kEndedLeaseVersion;
   for (bool first = true;; first = false) {
-    // The leader deletes the remaining keys too, so the ID may be reused before the next iteration.
+    // The leader also deletes the remaining keys, so the ID might be reused between iterations.
+    // Mark later commands as continuations, so that they can't revoke a new lease.
     const std::string command = RevokeCommand(request, /*continues=*/!first && is_final);
     auto response =
         co_await parts_.context.Propose<etcdserverpb::LeaseRevokeResponse>(call, command);
@@ -440,7 +447,7 @@ Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
   // Hold the ticket until the response, so that concurrent calls don't each keep a copy of the IDs.
   const auto list =
       [&](const ShouldContinue&) -> absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> {
-    // The user may have lost the role root while the call waited.
+    // Check again, because the user might have lost the root role while the call waited.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
     etcdserverpb::LeaseLeasesResponse response;
     response.mutable_header()->set_revision(parts_.store.applied_state().revision);

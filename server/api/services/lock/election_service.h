@@ -8,7 +8,6 @@
 
 namespace kv::api {
 
-// Thread-safe.
 class ElectionService {
  public:
   explicit ElectionService(const LockParts& parts) : parts_(parts) {}

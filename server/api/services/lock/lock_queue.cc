@@ -58,9 +58,9 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     if (!own.ok() && is_lock()) End(own.status());
     CO_RETURN_IF_ERROR(own.status());
     if (own->kvs().empty() || own->kvs(0).create_revision() != place_.revision) co_return Lost();
-    // Another attempt has claimed the key since, possibly one that the client has already
-    // abandoned, so reclaim it. claimed_at_ is not updated, because that attempt may also have
-    // succeeded.
+    // Reclaim the key if another attempt has claimed it since, because the client might have
+    // abandoned that attempt, which would then delete the key. Don't update claimed_at_, because
+    // the other attempt might also have succeeded.
     if (own->kvs(0).mod_revision() != claimed_at_) {
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
                           co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
@@ -71,7 +71,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   }
 
   void Respond(absl::StatusOr<QueueEntry> place) {
-    // The key can outlive its lease for a moment, if the lease has very many keys.
+    // Check the lease too, because a lease with very many keys ends a moment before all its keys
+    // are deleted.
     if (place.ok() && parts_.context.LeaseHasEnded(place->lease)) return End(Lost());
     Finish(std::move(place), OwnKey::kKeep);
   }
@@ -96,7 +97,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       place_.revision = own.create_revision();
       const bool keeps_value = is_lock() || own.value() == request_.value;
       if (keeps_value && IsFirst(created)) {
-        // A key that never had to wait is never cleaned up, so leave it unchanged, as etcd does.
+        // If the key was first in the queue when it was created, no attempt will ever delete it. It
+        // then needs no claim, so leave it unchanged, as etcd does.
         RangeRequest at_creation = NewestBefore(prefix_, place_.revision);
         at_creation.set_revision(place_.revision);
         const auto older = co_await parts_.inner.Range(call_, std::move(at_creation));
@@ -180,7 +182,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     const MutexLock lock(mutex_);
     return done_ == nullptr;
   }
-  // From now on, End deletes the key. Returns false if the call has already ended.
+  // Marks the call as waiting, so that End will delete the key. Returns false if the call has
+  // already ended.
   bool BeginWaiting() {
     const MutexLock lock(mutex_);
     waits_ = true;
@@ -204,7 +207,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     std::move(done)(std::move(place));
   }
 
-  // A call of the same client that has no deadline and cannot be canceled.
+  // Returns a Call for the same client that has no deadline and cannot be canceled.
   Call Detached() const {
     Call call;
     call.principal = call_.principal;

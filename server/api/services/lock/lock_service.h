@@ -8,7 +8,6 @@
 
 namespace kv::api {
 
-// Thread-safe.
 class LockService {
  public:
   explicit LockService(const LockParts& parts) : parts_(parts) {}

@@ -145,7 +145,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
   const Parts& parts_;
   const Call call_;
   Writer<EraseResponse>* const writer_;
-  // The function has a cache, so each thread needs its own copy.
+  // Copied, because the function has a cache that is not thread-safe.
   const decltype(Options::measure_disk) measure_disk_ = parts_.options.measure_disk;
   std::shared_ptr<const Database> database_;  // Keeps the state open for `pass_`.
   AppliedState state_;

@@ -14,7 +14,6 @@
 
 namespace kv::api {
 
-// Thread-safe.
 class Eraser {
  public:
   struct Parts {

@@ -47,7 +47,7 @@ using OpenedFile = absl::StatusOr<std::unique_ptr<SnapshotFileSource>>;
 absl::Status CheckRoomToExport(DiskSpace disk, uint64_t backlog_bytes, uint64_t more_bytes) {
   constexpr uint64_t kMarginBytes = uint64_t{128} << 20;
   const uint64_t needed = disk.used + 2 * more_bytes + kMarginBytes;
-  // As in the SpaceGuard, the backlog counts as free and not as used.
+  // As in the SpaceGuard, log entries kept for lagging members (the backlog) count as free space.
   if (disk.total() == 0 || disk.free + 2 * backlog_bytes > needed) return absl::OkStatus();
   return ResourceExhausted(
       "the member's disk has too little room to sort the keys for a backup in etcd's format; "
@@ -104,7 +104,8 @@ MaintenanceService::MaintenanceService(const Parts& parts)
 
 std::string MaintenanceService::SnapshotWarning() const {
   constexpr uint64_t kSortedInMemory = uint64_t{2} << 20;
-  // The sorted copy omits large values. A 25% margin gives the operator time to act.
+  // Estimate the size of the sorted copy, which omits large values. The check adds a 25% margin to
+  // give the operator time to act.
   const auto keys = static_cast<uint64_t>(parts_.store.applied_state().keys);
   const DiskSpace disk = parts_.space.disk();
   const uint64_t bytes =

@@ -16,8 +16,8 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
       : loop_(loop), writer_(writer), slots_(std::move(slots)) {}
   ~Stream() { End(ToStatus(Error::kStopped)); }
 
-  // Runs on the copier, and then passes the call to the loop. End releases `slot` after it has
-  // deleted the snapshot's files.
+  // Creates the snapshot on the copier loop, then starts sending it on the main loop. End releases
+  // `slot` after it has deleted the snapshot's files.
   void Begin(Throttle::Ticket slot, const Open& open, const Check& check) {
     slot_ = std::move(slot);
     if (slot_ == nullptr) return End(CanceledError());

@@ -21,7 +21,6 @@
 
 namespace kv::api {
 
-// Thread-safe.
 class SnapshotStreams {
  public:
   static constexpr size_t kStreamsMax = 4;

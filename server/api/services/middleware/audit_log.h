@@ -1,9 +1,9 @@
 // The audit log, which has two destinations. Thread-safe, and never blocks on the disk.
 //
-//  - The process's log gets a line that begins with "audit:" for each administrative change and
-//    each failed login.
-//  - The file of --audit-log gets a JSON line for these, for every other call that needs root, for
-//    each write, and for each read below an --audit-prefix.
+//  - The process log gets a line that begins with "audit:" for each administrative change and
+//    each failed authentication.
+//  - The --audit-log file gets a JSON line for the same events, for every other call that requires
+//    root, for each write, and for each read under an --audit-prefix.
 //
 // A call that may have changed something is always logged. Lines for rejected calls are short and
 // rate-limited, because any client can cause them. Client strings are escaped and truncated.
@@ -27,7 +27,7 @@
 
 namespace kv::api {
 
-// The file of --audit-log. Its functions are thread-safe and do not block.
+// The --audit-log file. Its functions are thread-safe and do not block.
 struct AuditFile {
   // Writes a line with the time and these fields (log_json.h). Unset without --audit-log.
   std::function<void(std::string_view fields)> write = {};
@@ -39,7 +39,8 @@ class AuditLog {
  public:
   AuditLog(Runtime* runtime, AuditFile file);  // `runtime` must outlive the log.
 
-  // A call's unfinished lines: `text` for the process log, `fields` for --audit-log.
+  // The audit lines of a call whose result isn't known yet: `text` for the process log, and the
+  // rest for --audit-log.
   struct Entry {
     std::string text;
     std::string fields;

@@ -17,7 +17,7 @@ namespace {
 struct AcceptedToken {
   std::shared_ptr<const Users> users;  // The users at the time when the token was accepted.
   absl::Time time;          // The entry is valid until this coarse clock ticks (a few ms).
-  ConnectionId connection;  // Compared before `token`, to prevent a timing attack on it.
+  ConnectionId connection;  // Compared first, to prevent timing attacks on `token`.
   std::string token;
   Principal principal;
 };
@@ -41,7 +41,8 @@ void AttributeToUser(Call& call) {
   SetClientOfConnection(call, user);
 }
 
-// The client library matches the beginning of this text, and then retries even a write.
+// Keep the beginning of this message unchanged: the client library recognizes it and then retries,
+// even for a write.
 absl::Status CannotVerify(std::string_view reason) {
   return kTryAnotherMemberTag.AddTo(
       Unavailable("cannot verify the token: {}; try again, or use another member", reason));
@@ -75,8 +76,9 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
     const uint64_t token_revision = call.principal.user.empty()
                                         ? auth::TokenProvider::RevisionOf(call.token)
                                         : call.principal.revision;
-    // This member is behind if the token has a newer auth revision. While authentication is
-    // disabled here, an equal one counts too, because AuthEnable does not raise the revision.
+    // This member is behind if the token has a newer auth revision. If authentication is still
+    // disabled on this member, an equal revision also means that it is behind, because AuthEnable
+    // does not raise the revision.
     behind =
         token_revision != Principal::kByServiceAccount &&
         (users->enabled ? token_revision > users->revision : token_revision >= users->revision);
@@ -102,8 +104,8 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
   return {permissions.CheckAuthenticated(), behind};
 }
 
-// Whether entries that this member has not applied could make the call's invalid token valid, by
-// recording or extending it, or by adding its user.
+// Whether the call's invalid token might become valid once this member catches up. Unapplied
+// entries could record or extend the token, or add its user.
 bool Authenticator::MayHaveMissedToken(const Call& call) const {
   const std::string user =
       call.principal.user.empty() ? auth::TokenProvider::UserOf(call.token) : call.principal.user;
@@ -138,7 +140,8 @@ void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<
     return std::move(done)(ResourceExhausted("a request to {} may have at most {} bytes",
                                              rule.full_name(), kAnonymousBytesMax));
   }
-  // Work on a copy, because the service of a stream is already reading the original.
+  // Authenticate a copy of the Call, because for a stream the service is already using the
+  // original.
   Call copy = call->call();
   if (Authenticate(copy, Need::kAuthenticated).status.ok())
     return std::move(done)(absl::OkStatus());
@@ -153,7 +156,8 @@ void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<
 
 RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
   const Need need = rule.need();
-  // etcd's client logs in before it opens a stream, with the metadata of that stream.
+  // Treat Authenticate like a stream, because etcd's client calls it before opening a stream, with
+  // that stream's metadata.
   const bool for_stream = method.takes_stream || rule.full_name() == "Auth/Authenticate";
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
     absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
@@ -168,7 +172,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   method.authenticate = [this, rule, metrics, is_unary = !method.takes_stream](
                             const auto& call, RpcMethod::Checked done) {
     CheckLargeRequest(rule, call, [=, this, done = std::move(done)](absl::Status status) mutable {
-      if (!status.ok() && is_unary) {  // A stream has started, so its service reports it.
+      if (!status.ok() && is_unary) {  // For a stream, the service reports the error.
         parts_.audit.Rejected(call->call(), rule, status);
         metrics->Started();
         metrics->Handled(status, absl::ZeroDuration());

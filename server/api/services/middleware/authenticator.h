@@ -33,8 +33,9 @@ class Authenticator {
   };
   explicit Authenticator(const Parts& parts) : parts_(parts) {}
 
-  // Wraps `method` with authentication. The wrapper sets Call::principal, and refuses the call
-  // unless the client has the permissions of `rule` and ServiceContext::Admit accepts it.
+  // Wraps `method` with authentication. The wrapper sets Call::principal, and rejects the call
+  // unless the client has the permissions that `rule` requires and ServiceContext::Admit accepts
+  // it.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
   // Returns a predicate with which a stream checks whether its token has expired. It always returns

@@ -30,7 +30,8 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   void Send(ResponsePart outgoing) override {
     if (outgoing.status != LearnerError()) return client_->Send(std::move(outgoing));
     context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
-      // A client with other endpoints needs the rest of its time to try them.
+      // Wait for at most a third of the timeout, so that the client has time to try other
+      // endpoints.
       const absl::Duration wait = std::min(kPromotionWait, self->call_.timeout / 3);
       self->DecideOnLoop(caught_up.ok() ? wait : absl::ZeroDuration());
     });
@@ -59,7 +60,8 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
         self->DecideOnLoop(wait - kPromotionPoll);
       });
     }
-    // etcd's client retries a rejected request elsewhere, but resumes a stream only on UNAVAILABLE.
+    // etcd's client retries a rejected request on another member, but resumes a stream only after
+    // UNAVAILABLE, so use that code for streams.
     const bool resumes = promotion_expected && method_->takes_stream;
     client_->Send(
         OnlyStatus(resumes ? absl::UnavailableError(LearnerError().message()) : LearnerError()));

@@ -141,7 +141,8 @@ class RequestTracer::Trace final : public CallTrace {
   bool responded_ = false;
   bool sampled_ = false;      // The request has a span that has not ended.
   size_t sampled_bytes_ = 0;  // The size of the responses in that span.
-  // The first key that the request writes, or else reads, truncated to kActivityNameBytesMax.
+  // The first key that the request writes or, if there is none, the first that it reads. Truncated
+  // to kActivityNameBytesMax.
   std::string key_;
 };
 

@@ -60,7 +60,8 @@ RpcMetrics* RpcService::MetricsOf(const Method& method) const {
 
 void RpcService::Add(const Method& method, RpcType type, RpcMethod rpc) {
   KV_CHECK(TypeOf(Find(method)) == type, method.name());
-  // This bounds the time spent in any queue. Only root's maintenance calls may take longer.
+  // Limit the time that a call can spend in queues. Root-only maintenance calls are exempt, because
+  // they can take longer.
   if (type == RpcType::kUnary && method.timed() && method.need() != Need::kRoot)
     rpc.timeout = kQueueTimeMax;
   rpc = guard_(method, MetricsOf(method), std::move(rpc));

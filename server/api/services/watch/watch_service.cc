@@ -158,8 +158,9 @@ class WatchService::Stream final : public WaitingCall,
     Send(std::move(response), 0);
   }
   void Failed(int64_t id, const absl::Status& status) override {
-    // The stream began before authentication was enabled, when no client could get a token. After
-    // UNAVAILABLE, a client logs in and resumes its watches. A cancellation would end them.
+    // If the stream was opened before authentication was enabled, its client had no way to get a
+    // token. End the stream with UNAVAILABLE, so that the client authenticates and resumes its
+    // watches; canceling them would be final.
     if (principal_.anonymous() && absl::IsPermissionDenied(status)) {
       return End(absl::UnavailableError("authentication was enabled; log in, and watch again"));
     }
@@ -187,7 +188,8 @@ class WatchService::Stream final : public WaitingCall,
       const std::span events = rest.first(count);
       rest = rest.subspan(count);
       header.set_fragment(!rest.empty());
-      // A fragment has its last event's revision, so that it is not ahead of unsent events.
+      // Give a fragment the revision of its last event, so that its header is not ahead of unsent
+      // events.
       Response response{
           EncodeAt(header, rest.empty() ? batch.revision : events.back()->revision())};
       AddEvents(events, batch.previous, bytes, response);
@@ -273,7 +275,7 @@ class WatchService::Stream final : public WaitingCall,
   }
   void Send(WatchResponse response, Revision revision) { Enqueue({EncodeAt(response, revision)}); }
 
-  // Adds the encoding of `events`, which takes about `bytes`, to the response.
+  // Appends the encoded `events` to the response. `bytes` is their approximate size.
   void AddEvents(std::span<const SharedEvent* const> events, bool previous, size_t bytes,
                  Response& response) {
     const auto append = [&](std::string& encoded) {

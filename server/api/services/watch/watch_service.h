@@ -53,7 +53,8 @@ class WatchService {
     std::weak_ptr<const std::string> encoded;
   };
 
-  // Returns watch_progress_interval plus up to 10 % jitter, so that streams do not report at once.
+  // Returns watch_progress_interval plus up to 10% jitter, so that streams don't all report at the
+  // same time.
   absl::Duration ProgressInterval() const;
 
   const Parts parts_;

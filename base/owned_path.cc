@@ -86,7 +86,8 @@ void OwnedPath::Resolve(Use use) {
   resolved_ = Descriptor(open(name_.starts_with('/') ? "/" : ".", O_PATH | O_CLOEXEC));
   struct stat directory{};
   bool passes_other_user = false;
-  for (int links = 0; !rest.empty() && fstat(resolved_.get(), &directory) == 0;) {
+  int links = 0;
+  while (!rest.empty() && fstat(resolved_.get(), &directory) == 0) {
     passes_other_user |= directory.st_uid != 0;
     Descriptor part = OpenPart(resolved_, rest.front());
     struct stat info{};

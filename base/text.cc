@@ -74,7 +74,8 @@ size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost) {
   std::vector<std::vector<size_t>> distance(a.size() + 1, std::vector<size_t>(b.size() + 1));
   for (size_t i = 0; i <= a.size(); ++i) {
     for (size_t j = 0; j <= b.size(); ++j) {
-      size_t& here = distance[i][j] = std::max(i, j);
+      size_t& here = distance[i][j];
+      here = std::max(i, j);
       if (i == 0 || j == 0) continue;
       here = std::min({distance[i - 1][j] + 1, distance[i][j - 1] + 1,
                        distance[i - 1][j - 1] + (a[i - 1] == b[j - 1] ? 0 : 1)});

@@ -89,15 +89,16 @@ bool EventLoop::IsCurrent() const { return current_loop == this; }
 
 void EventLoop::AssertCurrent() const { KV_CHECK(IsCurrent(), "called from outside its loop"); }
 
-std::unique_ptr<SocketWatch> EventLoop::Watch(int socket, std::function<void()> ready) {
+std::unique_ptr<SocketWatch> EventLoop::Watch(int socket, std::function<void()> on_ready) {
   return Watch(socket, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET,
-               [ready = std::move(ready)](uint32_t) { ready(); });
+               [on_ready = std::move(on_ready)](uint32_t) { on_ready(); });
 }
 
 void EventLoop::Run() {
   SignalStack signal_stack;
   current_loop = this;
-  for (bool may_poll = false; !closed_;) {
+  bool may_poll = false;
+  while (!closed_) {
     poller_->Wait(PrepareToSleep(), may_poll);
     {
       MutexLock lock(mutex_);
@@ -119,9 +120,9 @@ int EventLoop::PrepareToSleep() {
   if (closed_ || !tasks_.empty()) return 0;
   int64_t timeout = -1;
   if (!timers_.empty()) {
-    const Clock::duration left = timers_.begin()->first - Clock::now();
-    timeout =
-        std::clamp<int64_t>(std::chrono::ceil<std::chrono::milliseconds>(left).count(), 0, INT_MAX);
+    const Clock::duration until_due = timers_.begin()->first - Clock::now();
+    timeout = std::clamp<int64_t>(std::chrono::ceil<std::chrono::milliseconds>(until_due).count(),
+                                  0, INT_MAX);
   }
   asleep_ = timeout != 0;
   return static_cast<int>(timeout);
@@ -139,8 +140,9 @@ bool EventLoop::RunTasks() {
     }
   }
   const bool any = !batch_.empty();
-  for (; !batch_.empty() && !closed_ && !MustYield(); batch_.pop_front()) {
+  while (!batch_.empty() && !closed_ && !MustYield()) {
     std::move(batch_.front())();
+    batch_.pop_front();
   }
   if (!batch_.empty()) {  // Put the tasks that did not run back at the front of the queue.
     MutexLock lock(mutex_);

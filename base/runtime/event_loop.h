@@ -40,15 +40,15 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override;
   bool IsCurrent() const;  // Whether the calling thread runs this loop.
 
-  // Calls `ready` on this loop when epoll reports one of `events` for `socket`. Thread-safe.
+  // Calls `on_ready` on this loop when epoll reports one of `events` for `socket`. Thread-safe.
   // Returns null if the loop has stopped.
   [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, uint32_t events,
-                                                   Poller::Ready ready) {
-    return poller_->Watch(socket, events, std::move(ready));
+                                                   Poller::Ready on_ready) {
+    return poller_->Watch(socket, events, std::move(on_ready));
   }
-  // Edge-triggered: calls `ready` once initially, and then whenever `socket` receives data, becomes
-  // writable again or is closed.
-  [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> ready);
+  // Edge-triggered: calls `on_ready` once initially, and then whenever `socket` receives data,
+  // becomes writable again or is closed.
+  [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> on_ready);
 
   // The next three functions may only be called from this loop.
   bool IsInline() const { return inline_until_.has_value(); }  // True on another loop's thread.

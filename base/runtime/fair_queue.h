@@ -61,14 +61,14 @@ class FairQueue {
   template <typename Matches>
   std::optional<Item> PopFirst(Matches matches) {
     constexpr int kConnectionsMax = 32;
-    int left = 512;
+    int checks_left = 512;
     for (const auto& client : clients_.by_finish) {
       const auto& connections = clients_.flows.at(client.second).connections;
       int seen = 0;
       for (const auto& connection : connections.by_finish) {
         const auto entry = connections.flows.at(connection.second).entries.begin();
         if (matches(entry->item)) return Remove(entry, Position::kServed);
-        if (--left == 0) return std::nullopt;
+        if (--checks_left == 0) return std::nullopt;
         if (++seen == kConnectionsMax) break;
       }
     }

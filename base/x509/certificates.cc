@@ -120,7 +120,7 @@ absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file) {
   return key;
 }
 
-absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key) {
+absl::StatusOr<Chain> UseCertificate(SSL_CTX& context, const File& cert, const File& key) {
   ASSIGN_OR_RETURN(Chain chain, ParseCertificates(cert));
   ASSIGN_OR_RETURN(const Owned<EVP_PKEY> private_key, ParsePrivateKey(key));
   if (X509_check_private_key(chain.front().get(), private_key.get()) != 1) {
@@ -129,9 +129,10 @@ absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File
                            key.path, cert.path);
   }
   bool used =
-      SSL_CTX_use_cert_and_key(&side, chain.front().get(), private_key.get(), nullptr, 1) == 1;
+      SSL_CTX_use_cert_and_key(&context, chain.front().get(), private_key.get(), nullptr, 1) == 1;
   for (const Owned<X509>& each : chain) {
-    if (each != chain.front()) used &= SSL_CTX_ctrl(&side, SSL_CTRL_CHAIN_CERT, 1, each.get()) == 1;
+    if (each != chain.front())
+      used &= SSL_CTX_ctrl(&context, SSL_CTRL_CHAIN_CERT, 1, each.get()) == 1;
   }
   if (used) return chain;
   const int code = ERR_GET_REASON(ERR_peek_error());

@@ -46,7 +46,7 @@ absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also accep
 
 // Installs `cert` and `key` in the TLS context and returns the chain. Fails if the key doesn't
 // match the certificate.
-absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key);
+absl::StatusOr<Chain> UseCertificate(SSL_CTX& context, const File& cert, const File& key);
 
 std::string CommonName(const X509& certificate);  // Empty if the subject has no common name.
 absl::Time TimeOf(const ASN1_TIME* time);         // Returns the infinite future if `time` is null.

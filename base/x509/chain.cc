@@ -153,7 +153,8 @@ CertificateError CheckPath(const Chain& path) {
   if (!HasGoodSignature(*path.front())) return {X509_V_ERR_CA_MD_TOO_WEAK};
   for (size_t at = 1; at < path.size(); ++at) {
     for (size_t below = 0; below < at; ++below) {
-      if (!PermitsNamesOf(*path[at], *path[below])) return {X509_V_ERR_PERMITTED_VIOLATION, true};
+      if (!PermitsNamesOf(*path[at], *path[below]))
+        return {X509_V_ERR_PERMITTED_VIOLATION, /*in_ca=*/true};
     }
   }
   return {HasValidPolicies(path) ? X509_V_OK : X509_V_ERR_NO_EXPLICIT_POLICY};
@@ -195,7 +196,7 @@ class PathSearch {
     // Skip the signature check if the issuer is invalid, because an attacker can craft a key that
     // is slow to verify with. The exception is a trust anchor with a good key, where the check lets
     // the error distinguish a wrong key from an invalid CA.
-    const CertificateError issuer_fault{CheckIssuer(path_, requirements_), true};
+    const CertificateError issuer_fault{CheckIssuer(path_, requirements_), /*in_ca=*/true};
     const bool may_use_key = !issuer_fault || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
       wrong_key_ = true;

@@ -227,21 +227,21 @@ struct JwtKeys::Key {
 };
 
 absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
-  JwtKeys made;
-  made.signs_ = !settings.private_key_file.empty();
+  JwtKeys result;
+  result.signs_ = !settings.private_key_file.empty();
   std::vector<std::string> paths = settings.public_key_files;
-  if (made.signs_) paths.insert(paths.begin(), settings.private_key_file);
+  if (result.signs_) paths.insert(paths.begin(), settings.private_key_file);
   for (const std::string& path : paths) {
-    const bool is_private = made.signs_ && made.keys_.empty();
+    const bool is_private = result.signs_ && result.keys_.empty();
     ASSIGN_OR_RETURN(auto key, ReadJwtKey(path, settings.sign_method, is_private));
-    made.keys_.push_back(std::make_shared<Key>(Key{settings.sign_method, std::move(key)}));
+    result.keys_.push_back(std::make_shared<Key>(Key{settings.sign_method, std::move(key)}));
   }
-  if (made.signs_) RETURN_IF_ERROR(made.Sign({}).status());
-  return made;
+  if (result.signs_) RETURN_IF_ERROR(result.Sign({}).status());
+  return result;
 }
 
 absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
-  JwtKeys made;
+  JwtKeys result;
   json set = ParseJson(text);
   if (!set.is_object()) set = json::object();
   for (json& jwk : set["keys"]) {
@@ -249,10 +249,10 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
     Key key{jwk["alg"].get<std::string>(), ParseJwk(jwk)};
     if (key.key == nullptr || !CheckKeyFits(*key.key, key.method).ok()) continue;
     if (jwk["kid"].is_string()) key.id = jwk["kid"].get<std::string>();
-    made.keys_.push_back(std::make_shared<Key>(std::move(key)));
+    result.keys_.push_back(std::make_shared<Key>(std::move(key)));
   }
-  if (made.keys_.empty()) return absl::InvalidArgumentError("it contains no usable public key");
-  return made;
+  if (result.keys_.empty()) return absl::InvalidArgumentError("it contains no usable public key");
+  return result;
 }
 
 absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {

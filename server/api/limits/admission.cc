@@ -100,7 +100,7 @@ void AddCost(const KvStore& store, const etcdserverpb::TxnRequest& request, Cost
     if (OrdersValues(compare)) AddValue(store, compare.key(), compare.range_end(), cost);
   }
   const uint64_t before = cost.bytes;
-  uint64_t most = before;  // Only one of the branches runs.
+  uint64_t costliest_branch = before;  // Only one of the branches runs.
   for (const auto* ops : {&request.success(), &request.failure()}) {
     cost.bytes = before;
     for (const etcdserverpb::RequestOp& op : *ops) {
@@ -113,9 +113,9 @@ void AddCost(const KvStore& store, const etcdserverpb::TxnRequest& request, Cost
         cost.read_keys += AddRange(store, range.key(), range.range_end(), kReadCost, cost);
       }
     }
-    most = std::max(most, cost.bytes);
+    costliest_branch = std::max(costliest_branch, cost.bytes);
   }
-  cost.bytes = most;
+  cost.bytes = costliest_branch;
 }
 
 bool MayReturnTooMuch(const Cost& cost, uint64_t request_bytes_max, uint64_t reply_bytes_max) {
@@ -179,9 +179,9 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
                    PrecheckWrite(view, request, may_be_large ? large : usual, reply_limit));
   Cost measured{.view = &view};
   AddCost(store, request, measured);
-  const auto time =
+  const auto time_cost =
       static_cast<uint64_t>(absl::ToDoubleMicroseconds(clock.Uptime() - began) * kMicrosecondCost);
-  AdmittedWrite admitted{.cost = std::max(measured.bytes, std::min(time, assumed.bytes)),
+  AdmittedWrite admitted{.cost = std::max(measured.bytes, std::min(time_cost, assumed.bytes)),
                          .limits = usual};
   if (admitted.cost > 0) admitted.cost = std::max(admitted.cost, trial.deletion_bytes);
   if (trial.keys > usual.keys || trial.deletion_bytes > deletion_bytes_max) {

@@ -55,8 +55,10 @@ struct ShouldContinue {
   // Like Hold, but takes the increase in size, and checks with the scheduler only every 256 KiB.
   bool Grow(size_t more) const {
     constexpr size_t kStep = 256 << 10;
+    const size_t steps_before = grown / kStep;
     grown += more;
-    return grown / kStep == (grown - more) / kStep || Hold(grown);
+    if (grown / kStep == steps_before) return true;
+    return Hold(grown);
   }
 
   std::function<bool(std::optional<size_t> bytes)> ask;

@@ -277,9 +277,9 @@ void SpaceGuard::ClearDiskAlarms() {
     return;  // A 0.3.0 member would raise its alarm again at once.
   }
   if (parts_.replica->leader() == 0 || store.applied().index < last_index_at_start_) return;
-  const bool just_started =
-      may_have_disk_alarms_->exchange(false) &&
-      (may_have_old_members || store.cluster_version_at_open() == kDiskAlarmVersion);
+  const bool check_pending = may_have_disk_alarms_->exchange(false);
+  const bool just_started = check_pending && (may_have_old_members ||
+                                              store.cluster_version_at_open() == kDiskAlarmVersion);
   // The disks may have been full until just now, and 0.3.0 members may not have noticed the change.
   if (just_started && may_have_old_members) disks_full_at_ = now;
   if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;

@@ -82,9 +82,9 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
     });
   }
 
-  void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) override {
+  void Write(Response response, absl::AnyInvocable<void(bool) &&> on_written) override {
     ResponsePart outgoing{
-        .message = std::nullopt, .ready = std::move(ready), .status = std::nullopt};
+        .message = std::nullopt, .ready = std::move(on_written), .status = std::nullopt};
     if constexpr (requires { response.tail; }) {
       metrics_->Sent(response.size());
       outgoing.message = std::move(response.bytes);

@@ -45,14 +45,14 @@ struct PartlyShared {
 template <typename Response>
 using Done = absl::AnyInvocable<void(absl::StatusOr<Response>) &&>;
 
-// Sends a stream's responses one at a time. `ready` is called once for each Write: with true when
-// the next message may be written, or with false if the client is gone and writing must stop. The
-// service must call Finish exactly once, even if the client is gone. Finish deletes the writer.
+// Sends a stream's responses one at a time. `on_written` is called once for each Write: with true
+// when the next message may be written, or with false if the client is gone and writing must stop.
+// The service must call Finish exactly once, even if the client is gone. Finish deletes the writer.
 template <typename Response>
 class Writer {
  public:
   virtual ~Writer() = default;
-  virtual void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) = 0;
+  virtual void Write(Response response, absl::AnyInvocable<void(bool) &&> on_written) = 0;
   virtual void Finish(absl::Status status) = 0;
   // Calls `gone` if the client leaves before Finish. Streams that rarely write need this.
   virtual void OnCancel(absl::AnyInvocable<void() &&> gone) = 0;

@@ -24,7 +24,8 @@ WaitingPort::WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handl
       admin_(std::move(handlers)),
       reason_(std::move(reason)),
       root_password_file_(settings.root_password_file) {
-  if (!root_password_file_.empty()) passwords_.emplace(runtime, settings.bcrypt_cost, 1);
+  if (!root_password_file_.empty())
+    passwords_.emplace(runtime, settings.bcrypt_cost, /*threads=*/1);
 }
 
 WaitingPort::~WaitingPort() { Stop(); }

@@ -78,13 +78,13 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
                                            size_t learners_max) {
   const std::vector<ApiMember> shown = ApiMembers(members);
   if (!added.learner) {
-    Voters voters = CountVoters(shown, 0);
+    Voters voters = CountVoters(shown, /*excluded=*/0);
     ++voters.all;
     // A cluster of one may always grow to two.
-    const bool first = voters.started == 1 && voters.all == 2;
-    if (!first && !voters.StartedQuorum()) return ToStatus(Error::kMemberNotEnoughStarted);
+    const bool grows_to_two = voters.started == 1 && voters.all == 2;
+    if (!grows_to_two && !voters.StartedQuorum()) return ToStatus(Error::kMemberNotEnoughStarted);
   }
-  if (IsTaken(shown, 0, added.peer_urls)) return ToStatus(Error::kPeerUrlExists);
+  if (IsTaken(shown, /*excluded=*/0, added.peer_urls)) return ToStatus(Error::kPeerUrlExists);
   const auto learners = static_cast<size_t>(std::ranges::count_if(
       shown, [](const ApiMember& member) { return member.learner && !member.record.standby; }));
   if (added.learner && learners >= learners_max) return ToStatus(Error::kTooManyLearners);

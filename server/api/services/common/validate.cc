@@ -196,7 +196,7 @@ absl::Status CheckDeleteRange(const DeleteRangeRequest& request) {
 }
 
 absl::Status CheckTxn(const TxnRequest& request, size_t ops_max) {
-  RETURN_IF_ERROR(CheckOps(request, ops_max, 1));
+  RETURN_IF_ERROR(CheckOps(request, ops_max, /*depth=*/1));
   if (!CheckOverlaps(request.success()) || !CheckOverlaps(request.failure())) {
     return ToStatus(Error::kDuplicateKey);
   }

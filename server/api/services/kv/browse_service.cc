@@ -68,13 +68,13 @@ class Browser {
     }
     // Check the permissions again, because Measure has read data that is newer than the view.
     const Permissions permissions(store_.users(), principal_);
-    const std::string least(1, '\0');
+    const std::string smallest_key(1, '\0');
     for (const KeyRange& range : readable) {
       RETURN_IF_ERROR(permissions.CheckRead(range));
       if (response.readable_size() == kChildrenMax) continue;
       ChildrenResponse::Range& wire = *response.add_readable();
-      wire.set_key(std::max(range.first, least));
-      wire.set_range_end(std::max(range.end, least));
+      wire.set_key(std::max(range.first, smallest_key));
+      wire.set_range_end(std::max(range.end, smallest_key));
     }
     return response;
   }
@@ -379,13 +379,13 @@ Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
     if (timeout <= absl::ZeroDuration()) break;
     std::vector<int64_t> ids;
     for (size_t i = filled; i < leases.size(); ++i) ids.push_back(leases[i]->id());
-    const LeaseResult left = co_await Await<LeaseResult>(
+    const LeaseResult remaining = co_await Await<LeaseResult>(
         [&](auto done) { parts_.leases.TimeLeft(std::move(ids), timeout, std::move(done)); });
-    for (const auto& seconds : left.seconds) {
+    for (const auto& seconds : remaining.seconds) {
       LeaseInfo* lease = leases[filled++];
       if (seconds) lease->set_seconds_left(*seconds);
     }
-    if (left.error != ReplicaError::kNone) break;
+    if (remaining.error != ReplicaError::kNone) break;
   }
   co_return response;
 }

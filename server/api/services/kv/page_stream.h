@@ -52,8 +52,8 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   while (true) {
     CO_ASSIGN_OR_RETURN(Response page, co_await RunRead(parts_.reads, read_request, read));
     read_request.known_bytes = parts_.options.request_bytes_max;
-    const bool taken =
-        co_await Await<bool>([&](auto ready) { writer->Write(std::move(page), std::move(ready)); });
+    const bool taken = co_await Await<bool>(
+        [&](auto on_written) { writer->Write(std::move(page), std::move(on_written)); });
     if (!taken || pages == nullptr) co_return absl::OkStatus();
   }
 }

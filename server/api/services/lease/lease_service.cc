@@ -254,12 +254,12 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   // Get the permissions after the view, so that keys written after a revocation stay hidden.
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   size_t counted = 0;
-  etcdserverpb::LeaseTimeToLiveResponse one;
-  one.add_keys();
+  etcdserverpb::LeaseTimeToLiveResponse key_field;
+  key_field.add_keys();
   return view.VisitAttached(lease, [&](std::string_view key) -> absl::Status {
     RETURN_IF_ERROR(permissions.CheckKeys(Permissions::Access::kRead, key, {}));
-    one.mutable_keys(0)->assign(key);
-    KV_CHECK(one.AppendToString(&response));
+    key_field.mutable_keys(0)->assign(key);
+    KV_CHECK(key_field.AppendToString(&response));
     if (response.size() > bytes_max) return TooLargeError(bytes_max);
     if (response.size() < counted + kStepBytes) return absl::OkStatus();
     counted = response.size();
@@ -369,11 +369,12 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
     if (!exists) co_return ToStatus(Error::kLeaseNotFound);
   }
-  const bool is_final = parts_.store.cluster_version() >= kEndedLeaseVersion;
+  const bool supports_continuation = parts_.store.cluster_version() >= kEndedLeaseVersion;
   for (bool first = true;; first = false) {
     // The leader also deletes the remaining keys, so the ID might be reused between iterations.
     // Mark later commands as continuations, so that they can't revoke a new lease.
-    const std::string command = RevokeCommand(request, /*continues=*/!first && is_final);
+    const std::string command =
+        RevokeCommand(request, /*continues=*/!first && supports_continuation);
     auto response =
         co_await parts_.context.Propose<etcdserverpb::LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;
@@ -405,12 +406,12 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   if (call.phases != nullptr) call.phases->Add(read.phases);
   CO_RETURN_IF_ERROR(ToStatus(read.error));
   CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckAuthenticated());
-  const LeaseResult left = co_await Await<LeaseResult>(
+  const LeaseResult remaining = co_await Await<LeaseResult>(
       [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
-  CO_RETURN_IF_ERROR(ToStatus(left.error));
-  const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.
-  ReadScheduler::Request from = ReadScheduler::Long(call);
-  if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
+  CO_RETURN_IF_ERROR(ToStatus(remaining.error));
+  const std::optional<int64_t> seconds = remaining.seconds.front();  // Empty for an unknown lease.
+  ReadScheduler::Request read_request = ReadScheduler::Long(call);
+  if (!request.keys() || !seconds) read_request.kind = ReadScheduler::Kind::kPoint;
   const auto describe = [&](const ShouldContinue& should_continue)
       -> absl::StatusOr<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> {
     etcdserverpb::LeaseTimeToLiveResponse response;
@@ -425,7 +426,7 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
     RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, should_continue, encoded->bytes));
     return encoded;
   };
-  co_return co_await RunRead(parts_.reads, from, describe);
+  co_return co_await RunRead(parts_.reads, read_request, describe);
 }
 
 Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(

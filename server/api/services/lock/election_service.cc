@@ -210,15 +210,15 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
        .lease = request.lease(),
        .value = std::move(*request.mutable_value())},
       [writer](auto gone) { writer->OnCancel(std::move(gone)); },
-      [writer, name](absl::StatusOr<QueueEntry> place) {
-        if (!place.ok()) return writer->Finish(place.status());
+      [writer, name](absl::StatusOr<QueueEntry> entry) {
+        if (!entry.ok()) return writer->Finish(entry.status());
         CampaignResponse response;
-        *response.mutable_header() = std::move(place->header);
+        *response.mutable_header() = std::move(entry->header);
         LeaderKey& leader = *response.mutable_leader();
         leader.set_name(name);
-        leader.set_key(std::move(place->key));
-        leader.set_rev(place->revision);
-        leader.set_lease(place->lease);
+        leader.set_key(std::move(entry->key));
+        leader.set_rev(entry->revision);
+        leader.set_lease(entry->lease);
         WriteLast(writer, std::move(response));
       });
 }

@@ -46,9 +46,9 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
         done_(std::move(done)) {}
 
   Task<QueueEntry> Run() {
-    CO_ASSIGN_OR_RETURN(place_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
+    CO_ASSIGN_OR_RETURN(entry_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
     CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
-    if (first) co_return place_;
+    if (first) co_return entry_;
     if (!BeginWaiting()) {
       DeleteKey();
       co_return absl::CancelledError();
@@ -57,7 +57,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     // As in etcd, an error deletes the key for a lock, but not for an election.
     if (!own.ok() && is_lock()) End(own.status());
     CO_RETURN_IF_ERROR(own.status());
-    if (own->kvs().empty() || own->kvs(0).create_revision() != place_.revision) co_return Lost();
+    if (own->kvs().empty() || own->kvs(0).create_revision() != entry_.revision) co_return Lost();
     // Reclaim the key if another attempt has claimed it since, because the client might have
     // abandoned that attempt, which would then delete the key. Don't update claimed_at_, because
     // the other attempt might also have succeeded.
@@ -66,15 +66,15 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
                           co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
       if (!claim.succeeded()) co_return Lost();
     }
-    if (is_lock()) place_.header = own->header();
-    co_return place_;
+    if (is_lock()) entry_.header = own->header();
+    co_return entry_;
   }
 
-  void Respond(absl::StatusOr<QueueEntry> place) {
+  void Respond(absl::StatusOr<QueueEntry> entry) {
     // Check the lease too, because a lease with very many keys ends a moment before all its keys
     // are deleted.
-    if (place.ok() && parts_.context.LeaseHasEnded(place->lease)) return End(Lost());
-    Finish(std::move(place), OwnKey::kKeep);
+    if (entry.ok() && parts_.context.LeaseHasEnded(entry->lease)) return End(Lost());
+    Finish(std::move(entry), OwnKey::kKeep);
   }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
 
@@ -83,24 +83,25 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
 
   // Creates the key NAME/LEASE, or claims it if it exists. Yields whether it is first in the queue.
   Task<bool> Enqueue() {
-    place_.key = fmt::format("{}{:x}", prefix_, place_.lease);
+    entry_.key = fmt::format("{}{:x}", prefix_, entry_.lease);
     while (!ended()) {
       TxnRequest txn = PutIfCreatedAt(0);
-      txn.add_failure()->mutable_request_range()->set_key(place_.key);
+      txn.add_failure()->mutable_request_range()->set_key(entry_.key);
       *txn.add_failure()->mutable_request_range() = OldestUnder(prefix_);
       CO_ASSIGN_OR_RETURN(const TxnResponse created,
                           co_await parts_.inner.Txn(call_, std::move(txn)));
-      place_.header = created.header();
-      place_.revision = claimed_at_ = created.header().revision();
+      entry_.header = created.header();
+      claimed_at_ = created.header().revision();
+      entry_.revision = claimed_at_;
       if (created.succeeded()) co_return IsFirst(created);
       const mvccpb::KeyValue& own = created.responses(0).response_range().kvs(0);
-      place_.revision = own.create_revision();
+      entry_.revision = own.create_revision();
       const bool keeps_value = is_lock() || own.value() == request_.value;
       if (keeps_value && IsFirst(created)) {
         // If the key was first in the queue when it was created, no attempt will ever delete it. It
         // then needs no claim, so leave it unchanged, as etcd does.
-        RangeRequest at_creation = NewestBefore(prefix_, place_.revision);
-        at_creation.set_revision(place_.revision);
+        RangeRequest at_creation = NewestBefore(prefix_, entry_.revision);
+        at_creation.set_revision(entry_.revision);
         const auto older = co_await parts_.inner.Range(call_, std::move(at_creation));
         if (older.ok() && older->kvs().empty()) co_return true;
       }
@@ -111,7 +112,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
                           co_await parts_.inner.Txn(detached, Claim(keeps_value)));
       claimed_at_ = claim.header().revision();
       if (!claim.succeeded()) continue;  // The earlier attempt has deleted the key.
-      if (is_lock()) place_.header = claim.header();
+      if (is_lock()) entry_.header = claim.header();
       co_return IsFirst(claim);
     }
     co_return absl::CancelledError();
@@ -127,7 +128,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
           [&](auto done) { Watch(*std::move(deletion), std::move(done)); }));
     }
     RangeRequest own;
-    own.set_key(place_.key);
+    own.set_key(entry_.key);
     co_return co_await parts_.inner.Range(call_, std::move(own));
   }
 
@@ -135,7 +136,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   // coroutine of its own, so that the key's value is freed before the wait.
   Task<std::optional<WatchSpec>> FindPredecessor() {
     CO_ASSIGN_OR_RETURN(const RangeResponse older,
-                        co_await parts_.inner.Range(call_, NewestBefore(prefix_, place_.revision)));
+                        co_await parts_.inner.Range(call_, NewestBefore(prefix_, entry_.revision)));
     if (older.kvs().empty()) co_return std::nullopt;
     WatchSpec spec;
     spec.range = KeyRange::FromRequest(older.kvs(0).key(), {});
@@ -155,23 +156,23 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
 
   // The transaction also reads the oldest key, for IsFirst.
   TxnRequest PutIfCreatedAt(Revision revision) const {
-    TxnRequest txn = IfCreatedAt(place_.key, revision);
+    TxnRequest txn = IfCreatedAt(entry_.key, revision);
     auto& put = *txn.add_success()->mutable_request_put();
-    put.set_key(place_.key);
+    put.set_key(entry_.key);
     put.set_value(request_.value);
-    put.set_lease(place_.lease);
+    put.set_lease(entry_.lease);
     *txn.add_success()->mutable_request_range() = OldestUnder(prefix_);
     return txn;
   }
   TxnRequest Claim(bool keeps_value) const {
-    TxnRequest txn = PutIfCreatedAt(place_.revision);
+    TxnRequest txn = PutIfCreatedAt(entry_.revision);
     auto& put = *txn.mutable_success(0)->mutable_request_put();
     put.set_ignore_value(keeps_value);
     if (keeps_value) put.clear_value();
     return txn;
   }
   bool IsFirst(const TxnResponse& response) const {
-    return response.responses(1).response_range().kvs(0).create_revision() == place_.revision;
+    return response.responses(1).response_range().kvs(0).create_revision() == entry_.revision;
   }
 
   bool is_lock() const { return request_.kind == QueueRequest::Kind::kLock; }
@@ -190,7 +191,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     return done_ != nullptr;
   }
 
-  void Finish(absl::StatusOr<QueueEntry> place, OwnKey own_key) {
+  void Finish(absl::StatusOr<QueueEntry> entry, OwnKey own_key) {
     Done<QueueEntry> done;
     WatchHub::StreamId watch = 0;
     bool waiting = false;
@@ -204,7 +205,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     if (watch != 0) parts_.hub.Close(watch);
     if (waiting && own_key == OwnKey::kDelete) DeleteKey();
     parts_.waiting.Remove(shared_from_this());
-    std::move(done)(std::move(place));
+    std::move(done)(std::move(entry));
   }
 
   // Returns a Call for the same client that has no deadline and cannot be canceled.
@@ -217,8 +218,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
 
   void DeleteKey() {
     if (parts_.context.stopping()) return;
-    TxnRequest txn = IfPutAt(place_.key, claimed_at_);
-    txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
+    TxnRequest txn = IfPutAt(entry_.key, claimed_at_);
+    txn.add_success()->mutable_request_delete_range()->set_key(entry_.key);
     const auto call = std::make_shared<Call>(Detached());
     parts_.inner.Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }
@@ -228,7 +229,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   const QueueRequest request_;
   const std::string prefix_ = PrefixOf(request_.name);
   const HeldMemory held_{call_.memory, kWaiterBytes + 4 * prefix_.size()};
-  QueueEntry place_;         // Its key and revision are constant after BeginWaiting.
+  QueueEntry entry_;         // Its key and revision are constant after BeginWaiting.
   Revision claimed_at_ = 0;  // The revision of the put in Enqueue.
 
   Mutex mutex_;

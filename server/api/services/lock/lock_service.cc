@@ -20,11 +20,11 @@ void LockService::Lock(const Call& call, LockRequest request, Writer<LockRespons
        .lease = request.lease(),
        .value = {}},
       [writer](auto gone) { writer->OnCancel(std::move(gone)); },
-      [writer](absl::StatusOr<QueueEntry> place) {
-        if (!place.ok()) return writer->Finish(place.status());
+      [writer](absl::StatusOr<QueueEntry> entry) {
+        if (!entry.ok()) return writer->Finish(entry.status());
         LockResponse response;
-        *response.mutable_header() = std::move(place->header);
-        response.set_key(std::move(place->key));
+        *response.mutable_header() = std::move(entry->header);
+        response.set_key(std::move(entry->key));
         WriteLast(writer, std::move(response));
       });
 }

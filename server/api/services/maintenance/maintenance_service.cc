@@ -173,9 +173,9 @@ Task<Encoded<etcdserverpb::AlarmResponse>> MaintenanceService::Alarm(
 Task<etcdserverpb::HashKVResponse> MaintenanceService::HashKv(const Call& call,
                                                               etcdserverpb::HashKVRequest request) {
   const auto hash =
-      [&](const ShouldContinue& wanted) -> absl::StatusOr<etcdserverpb::HashKVResponse> {
-    auto response = parts_.backend.HashKv(request.revision(),
-                                          [&] { return !parts_.context.stopping() && wanted(); });
+      [&](const ShouldContinue& should_continue) -> absl::StatusOr<etcdserverpb::HashKVResponse> {
+    auto response = parts_.backend.HashKv(
+        request.revision(), [&] { return !parts_.context.stopping() && should_continue(); });
     if (!response.ok() && parts_.context.stopping()) return ToStatus(Error::kStopped);
     RETURN_IF_ERROR(response.status());
     parts_.context.FillHeader(response->mutable_header());

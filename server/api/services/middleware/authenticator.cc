@@ -164,7 +164,8 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
                            need == Need::kPermissionsForEachMessage;
     if (uses_keys && !parts_.store.IsTrusted()) status.Update(CorruptMemberError());
-    if (need == Need::kNothing) std::exchange(call->call().token, {});  // Saves copies of it.
+    // Free an unneeded token, so that copies of the Call don't duplicate it.
+    if (need == Need::kNothing) std::exchange(call->call().token, {});
     if (status.ok()) return start(std::move(call), std::move(message));
     parts_.audit.Rejected(call->call(), rule, status);
     RejectCall(*call, metrics, std::move(status));

@@ -29,7 +29,8 @@ class RequestTracer::Trace final : public CallTrace {
 
   void OnResponse(const absl::Status& status, std::string_view message,
                   absl::Duration took) override {
-    const bool first = !std::exchange(responded_, true);
+    const bool first = !responded_;
+    responded_ = true;
     if (ActivityRecorder* activity = tracer_.parts_.activity) {
       using Kind = ActivityRecorder::Kind;
       activity->Count(writes_ ? Kind::kWrite : Kind::kRead, call_.client(), key_, first ? 1 : 0,

@@ -293,7 +293,8 @@ class WatchService::Stream final : public WaitingCall,
     if (buffer == nullptr) {
       std::string encoded;
       append(encoded);
-      batch.encoded = buffer = SharedTail::Share(*memory, std::move(encoded));
+      buffer = SharedTail::Share(*memory, std::move(encoded));
+      batch.encoded = buffer;
       last = std::move(batch);
     }
     response.tail = std::make_unique<SharedTail>(*memory, std::move(buffer));
@@ -373,8 +374,8 @@ void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Respo
 
 absl::Duration WatchService::ProgressInterval() const {
   const absl::Duration interval = parts_.options.watch_progress_interval;
-  const double part = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
-  return interval + interval * kReportJitter * part;
+  const double random_fraction = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
+  return interval + interval * kReportJitter * random_fraction;
 }
 
 }  // namespace kv::api

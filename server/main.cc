@@ -104,7 +104,8 @@ class SettingsFiles {
     existed_.try_emplace(path, exists);
     return exists;
   }
-  // An error if Exists may have been wrong, which could make kvd choose an empty directory.
+  // Returns an error if a transient disk error may have made Exists return false wrongly. kvd must
+  // not start then, because it could choose an empty directory.
   const absl::Status& error() const { return error_; }
   // Whether Exists would still return its first result for every path.
   bool ExistenceUnchanged() const {
@@ -205,7 +206,7 @@ int OpenSignals() {
 uint32_t TakeSignal(int signals, int exit_status) {
   sigset_t pending;
   sigpending(&pending);
-  // The kernel delivers SIGHUP first, because it has the lowest number.
+  // A pending SIGHUP is read first, because it has the lowest number. Any other is a stop signal.
   if (sigismember(&pending, SIGHUP) == 0) kv::ExitInsteadOfRestarting(exit_status);
   signalfd_siginfo info{};
   (void)!read(signals, &info, sizeof info);
@@ -255,7 +256,7 @@ int ReportConfigError(const absl::Status& status) {
 // status with which it would fail.
 int DryRun(kv::Config config) {
   for (const std::string& warning : config.warnings) fmt::print(stderr, "warning: {}\n", warning);
-  // A running member's files change while they are read, so they would look corrupt.
+  // Don't inspect a running member: its files change while they are read, and would look corrupt.
   const kv::Descriptor lock(open(config.node.storage.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
   if (lock.get() >= 0 && lockf(lock.get(), F_TEST, 0) != 0 && errno == EACCES) {
     fmt::print("wait: another process uses {}\n", config.data_dir);
@@ -289,7 +290,8 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   }
   const bool exists = has_identity || stat(data_dir.c_str(), &info) == 0;
   if (geteuid() != 0 || !exists || info.st_uid == 0) return absl::OkStatus();
-  // etcd's image runs as root on volumes of any owner, and so does Kubespray's service.
+  // Allow it when kvd runs as etcd, because etcd's image and Kubespray's service both run as root
+  // on volumes of any owner.
   if (config.as_etcd) return absl::OkStatus();
   return kv::PermanentStartupError(fmt::format(
       "the data in {0} belongs to user {1}, who could not open the files that kvd "
@@ -402,7 +404,8 @@ int main(int argc, char** argv) {
   }
   if (!line->dry_run) {
     kv::PinDataDirectory(line->config);
-    // The configuration depends on the files in the directory, so it must describe the pinned one.
+    // Start over if files appeared or vanished since Configure, which may have seen another
+    // directory.
     if (!files.ExistenceUnchanged())
       kv::RestartProcess("the data directory changed during startup; kvd restarts", false);
   }

@@ -49,8 +49,8 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
   if (config.node.member.discovery) {
     settings.set_join(cluster::ListText(config.node.member.discovery->join_list));
   } else if (!config.node.bootstrap.cluster_exists && !config.as_etcd) {
-    // When kvd runs as etcd, a deployment tool owns the flags. For example, kubeadm's first node
-    // always lists only itself.
+    // Don't report the list when kvd runs as etcd, because a deployment tool then owns the flags.
+    // For example, kubeadm's first node always lists only itself.
     settings.set_initial_cluster(cluster::ListText(config.node.member.initial_cluster));
   }
   const api::AutoCompaction& compaction = config.services.auto_compaction;

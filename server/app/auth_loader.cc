@@ -116,7 +116,7 @@ absl::Status AuthLoader::SaveKeys() {
   if (keys_path_.empty() || fetched_keys_ == saved_keys_) return absl::OkStatus();
   if (auth::ReadSecretFile(keys_path_).value_or("") != fetched_keys_) {
     if (absl::Status written = tls::WriteKeyFile({keys_path_, fetched_keys_}); !written.ok()) {
-      // The old file may hold a withdrawn key, and a full disk still allows deleting it.
+      // Delete the old file, because it may hold a revoked key. This works even on a full disk.
       saved_keys_.clear();
       RemoveFile(WatchedDisk(), keys_path_).IgnoreError();
       return written;

@@ -36,12 +36,14 @@ namespace {
 // IdentifyFolder.
 constexpr char kVerifierName[] = "kvd-verify";
 constexpr int kVerifierArguments = 6;
-// Nice 10 gives about a tenth of the normal CPU share. With less, the verifier could starve.
+// Nice 10 gives about 10% of the normal CPU share. With less, the verifier could starve.
 constexpr int kVerifierNice = 10;
 constexpr int kExitCorrupt = 3;
-constexpr int kVerifierDirectory = STDERR_FILENO + 1;  // Its descriptor of the pinned directory.
+// The file descriptor through which the verifier inherits the pinned data directory.
+constexpr int kVerifierDirectory = STDERR_FILENO + 1;
 
-// Returns (free - used) / 2: the bytes that can be written while SpaceGuard's free >= used holds.
+// Returns how many bytes can be written before kvd uses more space than is left free, which is
+// SpaceGuard's limit.
 uint64_t SpareBytesOf(const std::string& data_dir) {
   const DiskSpace disk = MeasureDiskSpace(data_dir, std::nullopt).value_or(DiskSpace());
   return (disk.free - std::min(disk.free, disk.used)) / 2;
@@ -69,7 +71,8 @@ absl::Status VerifyNewest(char** argv) {
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
   // Ignore the problems that Inspect lists: the member reports them, and they may be forgeries.
   RETURN_IF_ERROR(planner.Inspect().status());
-  // Now that the store has read objects, it detects a replaced directory on its own.
+  // Check that this is the directory that the member saw. One check is enough, because a store that
+  // has read objects detects any later replacement.
   if (IdentifyFolder(argv[1]) != argv[5])
     return Unavailable("{} now names another directory", argv[1]);
   const backup::ReplayOptions options{
@@ -78,7 +81,8 @@ absl::Status VerifyNewest(char** argv) {
   return replay->RecordVerification(absl::Now());
 }
 
-// After corruption, the first line is the URL of the corrupt object, or empty if unknown.
+// Prints the result to stderr for the parent process, and returns the exit status. If the backup is
+// corrupt, the first line is the URL of the corrupt object, or empty if that is unknown.
 int ReportVerification(const absl::Status& status) {
   if (absl::IsDataLoss(status)) {
     fmt::print(stderr, "{}\n", backup::kCorruptObjectTag.SubjectOf(status).value_or(""));
@@ -117,7 +121,8 @@ absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor error
 absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint64_t cluster_id,
                            const std::string& directory, const std::function<bool()>& wanted) {
   constexpr int kPollMilliseconds = 200;
-  // The child must only write to a directory that the member's own store accepts.
+  // Run an empty listing first, which fails if the backup directory has been replaced. The child
+  // must not write to a directory that the member's own store would reject.
   const std::string folder = IdentifyFolder(config.url);
   if (!folder.empty())
     RETURN_IF_ERROR(store->List("", "", [](std::string_view, uint64_t) { return false; }));

@@ -26,7 +26,8 @@ class CpuMeter {
     MutexLock lock(mutex_);
     load_ = {.use = static_cast<double>(next.used_us - last->used_us) / us};
     if (!last->group.throttled_us || next.group.throttled_us < last->group.throttled_us) return;
-    // The kernel doesn't report the exact throttled time, but both counters are upper bounds.
+    // The kernel doesn't report the exact throttled time. Both of its counters are upper bounds, so
+    // use the smaller one.
     const uint64_t stopped =
         std::min(*next.group.throttled_us - *last->group.throttled_us,
                  next.group.throttled_periods_us - last->group.throttled_periods_us);

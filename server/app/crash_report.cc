@@ -118,7 +118,7 @@ void OnCrash(int number, siginfo_t* info, void*) {
   sigaction(SIGALRM, &timeout, nullptr);
   alarm(kReportSecondsMax);
 
-  // Write the summary before the backtrace, because unwinding a damaged stack can crash again.
+  // Write the summary before the backtrace, because unwinding a corrupt stack can crash again.
   std::array<char, 16> thread{};
   prctl(PR_GET_NAME, thread.data());
   CrashLine first;

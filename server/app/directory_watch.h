@@ -35,7 +35,8 @@ class DirectoryWatch {
 
  private:
   const std::string root_;
-  const bool was_left_;  // The member has run here before, and on another directory since.
+  // True if the member once used this directory, but has since run on another one.
+  const bool was_left_;
   std::optional<uint64_t> awaited_bytes_;  // The size of the awaited data at the last Check.
 };
 

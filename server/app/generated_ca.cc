@@ -41,7 +41,8 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
     if (marker == nullptr) return OnMarker(cluster::BootstrapMarker());
     return marker->Read(OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnMarker, this)));
   }
-  secret->data = ca_;  // If the Secret was emptied, a new CA would lock the clients out.
+  // If the Secret was emptied, write the old CA back, because a new one would lock clients out.
+  secret->data = ca_;
   if (ca_.empty()) {
     // Use a unique name, because OpenSSL tries only one of several trusted CAs with the same name.
     const absl::StatusOr<tls::PemPair> made =

@@ -30,7 +30,8 @@ std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const st
       .port = port, .settings = std::move(settings), .protocol = config.tls_protocol};
   if (port == "client" && options.settings.auto_tls) {
     options.hosts = config.auto_tls_hosts;
-    options.settings.auto_tls = config.discovery.ca_secret_name.empty();  // Or GeneratedCa signs.
+    // Don't self-sign if GeneratedCa issues the certificate.
+    options.settings.auto_tls = config.discovery.ca_secret_name.empty();
   }
   for (const Url& url : advertised) {
     if (url.has_tls()) options.hosts.push_back(url.TlsName());
@@ -198,7 +199,8 @@ std::string PortSecurity::DescribeOpenPeerPort() const {
   return {};
 }
 
-// Returns a warning if a client's certificate may let a process join.
+// Returns a warning if the two ports may trust the same CA, because anyone with a client
+// certificate could then join the cluster.
 std::string PortSecurity::DescribeSharedCa() const {
   const tls::Settings& settings = config_.peer_tls;
   if (!config_.discovery.on() || client_ == nullptr || peer_ == nullptr ||

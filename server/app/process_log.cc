@@ -137,7 +137,8 @@ struct RotatingOutput {
     }
   }
 
-  // Keeps the plain name if the directory is missing, so that spdlog creates it.
+  // Opens the directory of `file` and sets `pinned` to a path through that descriptor. If the
+  // directory is missing, `pinned` is the ordinary path, so that spdlog creates the directory.
   void PinDirectoryOf(const std::filesystem::path& file) {
     const std::filesystem::path parent = file.parent_path() / ".";
     directory = std::make_shared<Descriptor>(open(parent.c_str(), O_PATH | O_CLOEXEC));

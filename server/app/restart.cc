@@ -40,7 +40,8 @@ std::vector<std::string> UsedDirectories() {
   return ids == nullptr ? std::vector<std::string>() : Split(ids, ',');
 }
 
-// Adds `directory_in_use` to the record. The caller holds `restart_mutex`.
+// Moves `directory_in_use` to the end of kUsedDirectoriesVariable in the next process's
+// environment. The caller holds `restart_mutex`.
 void PassOnDirectoryInUse(std::vector<std::string>& variables) {
   if (directory_in_use.empty()) return;
   std::vector<std::string> ids = UsedDirectories();
@@ -103,7 +104,7 @@ void ExitInsteadOfRestarting(int exit_status) {
 }
 
 void RestartProcess(std::string_view reason, bool disk_full) {
-  // This may block on the disk, so do it before the mutex can hold up a stop signal.
+  // Do this before taking the mutex: it may block on the disk, and stop signals need the mutex too.
   std::vector<std::string> environment = NextEnvironment(disk_full);
   const std::scoped_lock lock(restart_mutex);
   PassOnDirectoryInUse(environment);

@@ -136,7 +136,8 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
 
 // Prepares the process before any part of the server exists, and logs the settings.
 Config PrepareProcess(Config config) {
-  SilenceProtobuf();  // kvd rejects, counts and logs malformed messages.
+  // Protobuf's own logging is redundant, because kvd counts and logs malformed messages.
+  SilenceProtobuf();
   RaiseFileLimit();
   for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
   WarnAboutPermissions(config);
@@ -199,7 +200,8 @@ api::AdminHandlers Server::MakeHandlers() {
     describe(status);
     for (const std::string& warning : auth_loader_.warnings()) status.add_warnings(warning);
   };
-  // The route has its own thread and a bounded queue. A scrape must not block the client port.
+  // Get the metrics through the /metrics route, which has its own thread and a bounded queue, so
+  // that collecting them cannot block the client port.
   handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
                             api::Done<kvd::v1::DebugInfoResponse> done) {
     scrape({}, [this, done = std::move(done)](api::HttpResponse page) mutable {
@@ -292,8 +294,8 @@ void Server::OnSuperseded() {
   loop_->Post([this] { StopServing(); });
 }
 
-// After a failed write, only a restart can tell what reached the disk. The new process waits for
-// free space. Returns without restarting if a shutdown is in progress.
+// Restarts the process, because only reopening the files shows how much of a failed write reached
+// the disk. The new process waits for free space. Does nothing during a shutdown.
 void Server::RestartForFullDisk(std::string_view error) const {
   if (phase_ != Phase::kRunning) return;
   RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
@@ -305,7 +307,8 @@ void Server::WatchDisk() {
   ReserveDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
-  cpu_.Measure(now);  // It shares this timer, which saves an idle member a wake-up.
+  // Measure the CPU on this timer too, so that an idle member wakes up less often.
+  cpu_.Measure(now);
   if (hang && now - disk_reported_ >= kDiskReportInterval) {
     disk_reported_ = now;
     spdlog::warn("slow disk: {}{}", hang->text,

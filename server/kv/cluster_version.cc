@@ -19,8 +19,8 @@ const uint32_t kMaxClusterVersion = kNewestOfRelease + 1;
 const uint32_t kMaxClusterVersion = kNewestOfRelease;
 #endif
 const uint32_t kMinClusterVersion = kOldestOfRelease;
-// A 0.3.0 leader keeps its cluster at the initial version while an initial member is missing, and
-// that member's replacement may already run this release.
+// This release must be able to join a cluster at the initial version. A 0.3.0 leader stays at that
+// version while an initial member is missing, and the replacement may already run this release.
 const uint32_t kOldestVersionToJoin = kInitialClusterVersion;
 #endif
 

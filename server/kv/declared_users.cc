@@ -69,7 +69,8 @@ bool IsDeclared(const Users& state, std::string_view user) {
 }
 
 UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
-  // Root can grant a declared role to another user through a member that has no valid users file.
+  // Find declared roles that were granted to the wrong user, so that the command revokes them. Root
+  // can make such a grant through a member that has no valid users file.
   std::set<std::string_view> shared_roles;
   for (const auto& [name, user] : state.users) {
     for (const std::string& role : user.roles) {

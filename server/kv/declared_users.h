@@ -14,7 +14,8 @@
 
 namespace kv {
 
-inline constexpr uint32_t kDeclaredUsersVersion = 3;  // The cluster version that added it.
+// The cluster version that added DECLARE_USERS.
+inline constexpr uint32_t kDeclaredUsersVersion = 3;
 inline constexpr std::string_view kDeclaredRolePrefix = "kvd:declared:";
 
 using kvd::internal::UserDeclaration;

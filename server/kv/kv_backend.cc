@@ -218,7 +218,8 @@ void KvBackend::Reclaim(Mvcc::Space space) {
 }
 
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
-  // Skip the verification during a restore, which a single corrupt value must not prevent.
+  // Verify new values, except during a restore (no options_.corruption), which must not fail
+  // because of a single corrupt value.
   if (options_.corruption && store_.health() == raft::Health::kHealthy)
     RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
   if (store_.health() == raft::Health::kHealthy) return mvcc()->Checkpoint(path);

@@ -312,7 +312,8 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   replies.reserve(run.size());
   std::vector<AppliedEntry> recorded;
 
-  // Attribute the time of the commit to the last entry, since an expensive entry ends its batch.
+  // Keep reporting the last entry as being applied until the batch is committed. If the commit is
+  // slow, that entry is the likely cause, because an expensive entry ends its batch.
   const absl::Cleanup clear_applying = [this] {
     store_.applying_.store(0, std::memory_order_relaxed);
   };
@@ -470,7 +471,8 @@ Reply KvStateMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
   batch.SetMetadata(kTokensRow, std::move(row));
   store_.PublishTokenExpiries(ends);
   pending_.token_expiries =
-      std::move(ends);  // This frees the old map outside of the store's mutex.
+      // Assign after publishing, so that the old map is freed outside the store's mutex.
+      std::move(ends);
   return {};
 }
 

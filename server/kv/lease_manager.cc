@@ -207,7 +207,8 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
       case LeaseChange::Kind::kRevoked:
         lessor_.Ended(change.lease.id);
         break;
-      case LeaseChange::Kind::kPartlyRevoked:  // The revoking member may crash midway.
+      // The leader finishes the revoke, in case the member that began it crashes.
+      case LeaseChange::Kind::kPartlyRevoked:
         lessor_.ExpireNow(change.lease, Now());
         break;
       case LeaseChange::Kind::kCheckpointed:
@@ -260,7 +261,8 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   --expiries_in_flight_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-    for (const Lease& lease : leases) {  // A predicted grant may have been rejected.
+    // Forget leases that don't exist, such as one whose predicted grant was rejected.
+    for (const Lease& lease : leases) {
       if (!store_.mvcc()->FindLease(lease.id)) lessor_.Ended(lease.id);
     }
     lessor_.Retry(leases, Now());  // Requeue leases with too many keys for one command.
@@ -387,9 +389,9 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
   request.completion.Answer(std::move(answer));
 }
 
-// Truncates the request at the first lease that the client may no longer renew. This is needed
-// because the receiving member may have stale users, or may have held the request during a
-// partition. Reads lease keys from disk, but only if the users have changed since that check.
+// Truncates the request at the first lease that the client may no longer renew. The member that
+// received the request has already checked it, but its users may have been stale, or a partition
+// may have delayed the request. Reads the disk only if the users have changed since that check.
 void LeaseManager::DropUnauthorized(Request& request) const {
   const std::optional<LeaseClient>& client = request.client;
   if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) return;

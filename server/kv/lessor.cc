@@ -22,7 +22,7 @@ int64_t CeilSeconds(absl::Duration time) {
   return absl::ToInt64Seconds(absl::Ceil(time, absl::Seconds(1)));
 }
 
-// The inverse of Stretched: removes the margin for clock drift from `wait`.
+// The inverse of WithDriftMargin: removes the margin for clock drift from `wait`.
 absl::Duration WithoutDriftMargin(absl::Duration wait) {
   return wait * kClockAccuracy / (kClockAccuracy + 1);
 }
@@ -146,8 +146,8 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   while (due.size() < max && !checkpoints_.empty() && checkpoints_.begin()->first <= now) {
     Entry& entry = leases_.at(checkpoints_.begin()->second);
     Lease lease = entry.lease;
-    lease.remaining = CeilSeconds(
-        WithoutDriftMargin(entry.deadline - now));  // Rounding down would expire it early.
+    // Round up, so that a new leader never expires the lease early.
+    lease.remaining = CeilSeconds(WithoutDriftMargin(entry.deadline - now));
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     COVER("lease.checkpoint");

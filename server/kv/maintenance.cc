@@ -57,8 +57,8 @@ void InsertAlarm(MaintenanceState& state, int32_t type, MemberId member) {
             });
 }
 
-// Takes or releases the permit. Taking fails if another member holds it. Releasing a permit that is
-// not held does nothing.
+// Acquires or releases the restart lock. Acquiring fails if another member holds the lock, and
+// releasing a lock that the member doesn't hold does nothing.
 Reply DoRestartLock(MaintenanceState& state, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<RestartLock>(command));
   const RestartLock& held = state.permit();

@@ -36,7 +36,7 @@ Index AcknowledgedIndex(const MaintenanceState& state, MemberId member);
 std::string RaiseAlarmCommand(int32_t type, MemberId member);
 std::string ClearAlarmCommand(int32_t type, MemberId member);
 
-// Makes a command that takes the permit, or gives it back.
+// Makes a command that acquires the restart lock, or releases it if `given_back` is set.
 std::string RestartLockCommand(RestartLock permit, bool given_back);
 
 // Makes a command that replaces MaintenanceState.acknowledged. Members not listed are dropped.

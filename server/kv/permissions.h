@@ -47,7 +47,8 @@ class Permissions {
   bool unlimited() const { return unlimited_; }
   // Fails unless the principal's credentials are valid.
   const absl::Status& CheckAuthenticated() const { return auth_status_; }
-  // Also fails if a certificate names an unknown user, which is still enough for health checks.
+  // Like CheckAuthenticated, but also fails if a certificate names an unknown user. Such a
+  // certificate is good only for health checks.
   absl::Status CheckUser() const;
   absl::Status CheckRoot() const;
   // Whether the user may see load statistics, which name keys and users (root or kObserverRole).

@@ -17,7 +17,7 @@ namespace {
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 
-// Whether to apply the limit before sorting. etcd 3.7.3 does if no sort order is set (tested).
+// Whether to apply the limit before sorting, as etcd 3.7.3 does when no sort order is set.
 bool LimitsBeforeSort(const RangeRequest& request) {
   return request.limit() > 0 && request.sort_order() == RangeRequest::NONE && !IsFiltered(request);
 }

@@ -33,7 +33,8 @@ class ReadSource {
 
   // Get may omit a large value that is stored outside its record. WithValue loads that value.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
-  absl::StatusOr<KeyRecordPtr> GetWithoutValue(std::string_view key) const;  // Never reads one.
+  // Like Get, but never reads such a value from disk.
+  absl::StatusOr<KeyRecordPtr> GetWithoutValue(std::string_view key) const;
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;

@@ -62,7 +62,8 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
 }
 
 absl::Status StateDirectory::WriteStateFile(State& state, uint32_t cluster_version) {
-  // Replaying an old log passes through versions that the member would reject at its next start.
+  // Never write a version below the minimum, or the member would refuse to start again. Such
+  // versions occur while an old log is replayed.
   cluster_version = std::max(cluster_version, kMinClusterVersion);
   const std::string version = VersionSuffix(cluster_version);
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));

@@ -617,7 +617,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
   const ReadSource now(view);
-  // Nesting allows thousands of comparisons, so such a transaction has the limits of a write.
+  // Apply the limits of a write to a nested transaction, which can have thousands of comparisons.
   const bool nested = std::ranges::any_of(request.success(), &RequestOp::has_request_txn) ||
                       std::ranges::any_of(request.failure(), &RequestOp::has_request_txn);
   CommandWork work(nested ? std::optional(WorkLimits()) : std::nullopt);

@@ -73,7 +73,8 @@ Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, const WorkLim
 struct WritePrecheck {
   Writes writes;         // The writes in the branches that would be taken.
   absl::Status refusal;  // The command's own error, such as a compacted revision.
-  int64_t keys = 0;      // This and the next field are what counts against the WorkLimits.
+  // `keys` and `deletion_bytes` are the amounts that count against the WorkLimits.
+  int64_t keys = 0;
   uint64_t deletion_bytes = 0;
 };
 // Evaluates a PutRequest, DeleteRangeRequest or TxnRequest before it is proposed, and fails with

@@ -4,8 +4,8 @@
 // The state machine can still reject a committed command, so no prediction is made while an alarm
 // change is pending, or for a revoke that no member has authorized. A prediction can then be wrong
 // only if a user's credentials, permissions or lease share change at the same moment. In that case
-// a live lease is reported as expired, or a lease without keys is renewed; neither gives a lock two
-// holders.
+// a live lease is reported as expired, or a lease without keys is renewed; neither lets two
+// clients hold the same lock.
 //
 // The size is bounded by the in-memory log. Not thread-safe; owned by LeaseManager.
 #pragma once

@@ -60,7 +60,8 @@ NormalizedLine Normalize(const Flags& flags, const std::vector<std::string>& arg
   return line;
 }
 
-// Every value is optional for CLI11, because it would fill a required one with the next flag.
+// Declares `flag` to CLI11. Its value is always declared optional, because CLI11 would take the
+// next flag as a missing required value.
 const CLI::Option* Declare(CLI::App& app, const Flag& flag) {
   const std::string name = fmt::format("--{}", flag.name);
   if (flag.type == cli::Type::kBool) return app.add_flag(name);
@@ -130,7 +131,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
         return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help",
                                origin);
       }
-      // A flag that needs no value must not hide a misspelled flag after it.
+      // Report a misspelled flag that CLI11 has taken as the optional value of the previous flag.
       if (is_optional && value && LooksLikeFlag(*value) &&
           std::ranges::count(arguments, *value) > 0) {
         return UnknownArgument(flags, *value);

@@ -38,7 +38,8 @@ constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
 constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
 // The log's maximum share of the write buffers. A longer log would only take longer to replay.
 constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
-// The Raft log must hold 4 requests of --max-request-bytes in 1/5 of the memory: 4 * 5 = 20.
+// The Raft log gets at most 20% of the memory and must hold 4 requests of --max-request-bytes, so
+// the memory must be 20 times that size.
 constexpr uint64_t kRequestsInMemory = 20;
 
 Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
@@ -54,7 +55,7 @@ bool IsEtcdDefault(const Flag& flag, std::string_view value) {
 }
 
 absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
-  // The URL of a hosted collector often contains a token.
+  // Errors must not quote secrets. That includes the tracing address, which often contains a token.
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password" ||
                       flag.name == "distributed-tracing-address";
   const bool is_long = flag.name == "quotas";  // Its errors name the invalid quota instead.
@@ -99,7 +100,8 @@ std::string ShownValue(const Flag& flag, const std::string& value) {
   return hidden || Utf8Bytes(value) < value.size() ? "(hidden)" : value;
 }
 
-// The default of `flag`: the URLs in `listen`, with the host name in place of a wildcard.
+// Returns the default for an advertise flag: the listen URLs, with wildcard addresses replaced by
+// the host name. `flag` names the flag in warnings.
 std::vector<Url> DeriveUrls(const ConfigSources& sources, std::string_view flag,
                             std::vector<Url> listen, Config& config) {
   for (Url& url : listen) {
@@ -198,13 +200,14 @@ void FillLimits(const ConfigSources& sources, Config& config) {
 
 absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   std::string dir(WithoutTrailingSlashes(config.data_dir));
-  // Otherwise kvd would create "d" as the parent of "d/." and mistake that for an external change.
+  // Strip a trailing "/.". Otherwise kvd would create "d" as the parent of "d/." and mistake that
+  // for an external change.
   while (dir.ends_with("/."))
     dir = std::string(WithoutTrailingSlashes(dir.substr(0, dir.size() - 1)));
   if (dir.empty()) {
     dir = config.name + (config.as_etcd ? ".etcd" : ".kvd");
-    // Don't silently start empty if data exists in the default directory of the binary's other
-    // name.
+    // The default directory depends on whether the binary is named kvd or etcd. Don't silently
+    // start empty if the other default directory exists.
     const std::string other = config.name + (config.as_etcd ? ".kvd" : ".etcd");
     if (sources.exists(other)) {
       return InvalidArgument(
@@ -407,9 +410,9 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
   return absl::OkStatus();
 }
 
-// With --config-file, etcd ignores flags and variables, so kvd removes such leftovers from
-// `settings` too. Fails if they name a member's data directory, because starting in a different,
-// empty directory could bootstrap a second cluster.
+// Removes etcd's flags from `settings`, because etcd ignores flags and variables when it has a
+// --config-file. `valid` holds the settings that stay in effect. Fails if an ignored flag points to
+// a member's data, because starting in another, empty directory could bootstrap a second cluster.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
                               const Settings& valid, Settings& settings, Config& config) {
   const bool by_name = !settings.contains("data-dir") && !valid.contains("data-dir");
@@ -499,8 +502,8 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
   return absl::OkStatus();
 }
 
-// The start script of Bitnami's image enables authentication if one of these variables is set.
-// Ignoring them would open the store to everybody.
+// Rejects the root password variables of Bitnami's etcd image. They enable authentication there, so
+// ignoring them would open the store to everybody.
 absl::Status RefuseBitnamiPassword(const Variables& environment, const Config& config) {
   if (!config.services.auth.root_password_file.empty()) return absl::OkStatus();
   for (const char* name : {"ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"}) {

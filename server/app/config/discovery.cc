@@ -115,7 +115,7 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
 }
 
 FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
-  // Pods of the 0.3.0 chart have this value. Ignoring it is safe, so it must not crash them.
+  // The 0.3.0 Helm chart sets this removed value. Ignoring it is safe, so only warn.
   if (text == "reinitialize") {
     return Adjusted(
         "this value was removed and is ignored; to start empty after losing all data, use a new "
@@ -195,8 +195,9 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
   return found;
 }
 
-// Returns the host to advertise for a machine that isn't in --join. A list of IP addresses suggests
-// that peers cannot resolve host names, but a certificate may be valid only for the name.
+// Returns the host to advertise for a machine that isn't in --join. If --join lists IP addresses,
+// peers probably cannot resolve host names, so this returns an IP address too. The exception is a
+// member with a certificate, which may be valid only for the host name.
 std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
   const std::string ip = sources.source_address(config.discovery.join[0].peer_urls[0].host);
   const bool certified = !config.client_tls.cert_file.empty() || !config.peer_tls.cert_file.empty();

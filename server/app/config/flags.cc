@@ -519,7 +519,7 @@ const Flag* FindFlag(const Flags& flags, std::string_view name) {
 }
 
 std::string FlagsHelp(const Flags& flags) {
-  // The text before the five places must fit a screen of 24 lines and 80 columns.
+  // The introduction, up to the list of setting sources, must fit on an 80x24 screen.
   std::string text = R"(kvd: a replicated key-value store that speaks the etcd v3 API.
 
 Usage: kvd [--flag=value]...

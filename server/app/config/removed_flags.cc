@@ -41,14 +41,16 @@ Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) 
 }  // namespace
 
 Flags RemovedFlags(Config& config) {
-  // With more memory than the user allowed, the container could be killed.
+  // A fraction below today's default of 50% can't be ignored: kvd would use more memory than the
+  // user allowed, and the container could be killed.
   const auto uses_no_more_memory = [&config](std::string_view value) {
     if (config.memory_bytes != 0 || config.memory_limit_bytes == 0)
       return true;  // It had no effect.
     double fraction = 0;
     return absl::SimpleAtod(std::string(value), &fraction) && fraction >= 0.5;
   };
-  // Only the old ConfigMap shows that a cluster exists, which prevents bootstrapping a second one.
+  // A custom ConfigMap name can't be ignored: kvd would miss the existing bootstrap marker and
+  // could bootstrap a second cluster.
   const auto is_same_config_map = [&config](std::string_view value) {
     const DiscoveryConfig& discovery = config.discovery;
     return discovery.statefulset.empty() || !discovery.marker || value == discovery.MarkerName();

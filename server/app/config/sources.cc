@@ -121,7 +121,7 @@ class FileReader {
                          const std::string& section) {
     const std::string name = absl::AsciiStrToLower(key.Scalar());
     if (value.IsNull()) {
-      // Refuse a line such as "client-cert-auth:true", which yaml-cpp reads as a bare key.
+      // Reject a line such as "client-cert-auth:true", which yaml-cpp reads as a bare key.
       if (name.find_first_of(":= ") == std::string::npos) return absl::OkStatus();
       return InvalidArgument(Where(key) +
                              ": must have the form \"flag: value\", with a space after the colon");
@@ -138,7 +138,7 @@ class FileReader {
         name == "discovery-config") {
       return ReadSection(key, value, name);
     }
-    // Refuse these Go field names: etcd accepts them, and ignoring them would widen access.
+    // Reject these Go field names: etcd accepts them, and ignoring them would widen access.
     if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
       return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help",
                              Where(key), key.Scalar());
@@ -213,7 +213,7 @@ class FileReader {
         return InvalidArgument("{}: the key \"{}\" must be a list of plain values", Where(item),
                                key.Scalar());
       }
-      // Refuse a comma in an allowlist item, because the item would later be split into two names.
+      // Reject a comma in an allowlist item, because the item would later be split into two names.
       const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
       if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
         return InvalidArgument("{}: a name in the list \"{}\" must not be empty or have a comma",
@@ -266,7 +266,8 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     Setting given{.value = value, .origin = variable};
     if (const Flag* flag = FindFlag(flags, name)) {
       const auto [at, added] = result.try_emplace(std::string(flag->name), given);
-      if (name == flag->name) std::swap(at->second, given);  // Beats a deprecated alias.
+      // The flag's current name takes precedence over a deprecated alias.
+      if (name == flag->name) std::swap(at->second, given);
       if (!added && given.value != at->second.value) {
         warnings.push_back(Overridden(given, at->second));
       }

@@ -90,7 +90,7 @@ std::vector<std::string> SplitList(std::string_view text) {
   return items;
 }
 
-// Refuses a list such as ",": kvd would allow everything, but some etcd releases allow nothing.
+// Rejects a list such as ",": kvd would allow everything, but some etcd releases allow nothing.
 FlagResult ReadAllowlist(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();

@@ -63,8 +63,8 @@ absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duratio
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Like ReadDuration, but also accepts days such as 7d, and has no upper limit.
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// Like ReadDuration, but clamps to [low, one year] with a warning. If duration <= 0 and duration <
-// low, it leaves `target` unchanged.
+// Like ReadDuration, but clamps to [low, one year] with a warning. A zero or negative duration that
+// is out of range leaves `target` unchanged.
 FlagResult ReadClampedDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 
 // Splits at commas, trims the items, and drops empty ones and duplicates.

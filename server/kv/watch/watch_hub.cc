@@ -16,7 +16,8 @@ namespace {
 constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
 constexpr absl::Duration kMemoryPollInterval = absl::Milliseconds(5);
-// The most bytes for which one poll unblocks streams. Any more would just block again.
+// One poll stops unblocking streams once they need this much memory, because further streams would
+// only block again.
 constexpr size_t kBytesPerPoll = size_t{16} << 20;
 
 size_t CostOf(const KeyRange& range) {
@@ -78,7 +79,8 @@ struct WatchStream {
   std::optional<Principal> principal;
   bool progress_notify = false;  // Whether the timer for progress notifications runs.
   int64_t next_id = 0;
-  // The newest revision in a response header. Only a response with events may have an older one.
+  // The highest revision sent in a response header so far. Responses with events may carry a lower
+  // one, but other responses never do.
   Revision header_revision = 0;
   // Watchers by id. Not a hash table, because clients choose the ids and could force collisions.
   std::map<int64_t, std::unique_ptr<Watcher>> watchers;
@@ -277,7 +279,8 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   SetWantsEvents(true);
   const AppliedState state = store_->applied_state();
   if (watchers_open_ == 0 && state.revision > revision_) {
-    // This is the first watcher, so no other needs the skipped events. Jump to the newest revision.
+    // This is the first watcher, so nobody needs the events in between. Jump to the newest
+    // revision.
     SkipTo(state.revision);
     applied_ = std::max(applied_, revision_);
   }

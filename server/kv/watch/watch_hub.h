@@ -111,7 +111,8 @@ struct WatchHubOptions {
   size_t page_events = 1000;                     // Events per page of the history.
   size_t page_bytes = size_t{1} << 20;           // Bytes per page of the history, and per response.
   size_t watcher_bytes_max = size_t{512} << 20;  // Memory for all watchers together.
-  // Limits the total length of the per-watcher event lists, though each may always hold one page.
+  // Limits the total length of the per-watcher event lists that Advance builds. A list of up to
+  // `page_events` is always allowed.
   size_t gathered_events_max = size_t{8} << 20;
 };
 
@@ -235,8 +236,8 @@ class WatchHub {
   // The events that Advance is about to send, by watcher. Kept between calls to save allocations.
   std::vector<Gathered> gathered_ ABSL_GUARDED_BY(*loop_);
   size_t gathered_count_ ABSL_GUARDED_BY(*loop_) = 0;
-  bool reading_for_hub_ ABSL_GUARDED_BY(*loop_) =
-      false;  // A page is being read for the hub itself.
+  // A page is being read for the hub itself.
+  bool reading_for_hub_ ABSL_GUARDED_BY(*loop_) = false;
   // A page is being read for the unsynced watchers.
   bool reading_for_watchers_ ABSL_GUARDED_BY(*loop_) = false;
   bool sync_posted_ ABSL_GUARDED_BY(*loop_) = false;

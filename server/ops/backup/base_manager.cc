@@ -94,7 +94,8 @@ bool BaseManager::NeedsCheck() const {
   return !findings_.complete || findings_.chain_end->index < head_->gap_through;
 }
 
-// The limit is 1/8 of the current spare space. Checkpoints and verifications both use up space.
+// Disk space counts as low once the spare space has dropped to 1/8 of its value at this call. Both
+// checkpoints and verifications use up space.
 std::function<bool()> BaseManager::CancelIfDiskIsLow() const {
   return [this, least = parts_.options.spare_bytes() / 8] {
     return IsOurTurn() && parts_.options.spare_bytes() > least;
@@ -135,8 +136,9 @@ void BaseManager::Finish(const absl::Status& status) {
 
 absl::Status BaseManager::TryWork() {
   const Options& options = parts_.options;
-  // Don't upload a corrupt state, because it would eventually replace the good bases. The member
-  // that an alarm names may be the only one with correct data.
+  // Make no base during a CORRUPT alarm, because a corrupt base would eventually replace the good
+  // ones. This applies to all members, since the one that the alarm names may be the only correct
+  // one.
   if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
     return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
@@ -255,6 +257,7 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
   // Renew an old base, unless the cluster is idle and no older state is left to expire.
   const bool is_old = age >= BaseInterval(parts_.options.retention);
   const bool is_only_state = std::ranges::all_of(bases, [&](const Base& base) {
+    // Retention keeps the last verified base, or the oldest one until a verification has run.
     const bool stays =
         verifications.empty()
             ? &base == &bases.front() && parts_.options.verify_interval != absl::ZeroDuration()
@@ -341,7 +344,8 @@ absl::Status BaseManager::Verify(const Repository& repository) {
   absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
-  if (!status.ok() && NeedsCheck()) {  // Retry: a gap or an uploader change may be the cause.
+  // Retry at once, because a gap or a change of uploader may have caused the failure.
+  if (!status.ok() && NeedsCheck()) {
     next_verification_ = begun;
     return absl::OkStatus();
   }

@@ -19,8 +19,8 @@ constexpr int kReadHeadsIntervals = 6;
 void OtherClusters::Refresh(const Keyring& keys) {
   const absl::Duration now = parts_.runtime.Uptime();
   const bool is_due = now >= next_read_;
-  // The leader lists the store every round. Until it has recorded a cluster from a restore drill,
-  // that cluster would look like the successor if this one were lost.
+  // The leader lists the store in every round, so that it quickly records a cluster from a restore
+  // drill. Until then, that cluster would be mistaken for the successor if this one were lost.
   if (!is_due && !parts_.replica.leading()) return;
   const absl::StatusOr<std::vector<uint64_t>> found = ListClusters(*parts_.options.store);
   if (!found.ok() && !absl::IsNotFound(found.status())) return;
@@ -44,7 +44,8 @@ void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
   const absl::StatusOr<Repository::HeadResult> found = repository.ReadHead();
   if (!found.ok() || !found->head) return;
   const ClusterBackup other{id, *found->head};
-  // 0.3.0 does not record what it has seen, so watch its uploads instead.
+  // A 0.3.0 cluster doesn't record which clusters it has seen, so it counts as concurrent if its
+  // backup is new or has advanced.
   const bool uploads = is_new || (heads_.contains(id) && heads_.at(id).last != other.head.last);
   heads_[id] = other.head;
   const bool is_concurrent =
@@ -61,13 +62,15 @@ Relations OtherClusters::Update(Relations relations) const {
   const uint64_t own = parts_.replica.cluster_id();
   const auto restore = RestoreRecord::Read(parts_.kv_store.Latest(), own);
   if (restore) relations.sources = restore->sources;
-  // In a cluster that was never restored, the flag can only be meant for a future restore. A
-  // cluster restored by 0.3.0 has no restore record, but is recognizable by its revision bump.
+  // Record --restore-from as used only if this cluster was restored; otherwise the flag is meant
+  // for a future restore. A cluster restored by 0.3.0 has no restore record, but is recognizable by
+  // its revision bump.
   const bool was_restored =
       restore || parts_.kv_store.Latest().revision() > static_cast<Revision>(kRevisionBump);
   if (was_restored && parts_.options.restore_setting != 0)
     relations.restore_setting = parts_.options.restore_setting;
-  // If there are too many, keep the highest revisions, because a restore begins above all others.
+  // The list is limited to kSeenMax clusters. Prefer those with the highest revisions, because a
+  // restored cluster starts above all others.
   std::vector<uint64_t> seen = listed_.value_or(std::vector<uint64_t>());
   std::ranges::sort(seen, std::greater(), [this](uint64_t id) {
     return std::pair(

@@ -11,7 +11,7 @@ namespace kv::backup {
 namespace {
 
 // Raises `highest` to the last revision in the backup. Also reads the object names, because the
-// `head` object may be missing or old. Nothing is authenticated: too high a revision is safe.
+// `head` object may be missing or old. Nothing is authenticated, because overestimating is safe.
 absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
   ASSIGN_OR_RETURN(const Repository::HeadResult found, repository.ReadHead());
   const Point last = found.head ? found.head->last : Point();

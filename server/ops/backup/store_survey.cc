@@ -103,7 +103,8 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
     cluster::BackupEnd end = ToBackupEnd(options_, 0, ids.status());
     end.absent = keys.ok() && absl::IsNotFound(ids.status());
     const std::string url = options_.store->UrlOf("");
-    // Kubernetes starts no pod without its mounts.
+    // A missing directory may be an unmounted volume, so report an error instead of an absent
+    // backup. Pods are exempt, because Kubernetes mounts all volumes before it starts them.
     const bool in_pod = context_.config.discovery && context_.config.discovery->in_stateful_set();
     if (end.absent && !in_pod && url.starts_with("file://") &&
         !FileExists(context_.env, url.substr(url.find('/') + 2)).value_or(false)) {
@@ -123,7 +124,8 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
       row.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
                     IsForeign(repository, *end, request->own);
       const auto found = repository.ReadHead();
-      row.used_restore_setting = !found.ok() || (end.ok() && !found->head);  // It is unknown.
+      // If `head` is unreadable or missing, assume that this cluster has used the setting.
+      row.used_restore_setting = !found.ok() || (end.ok() && !found->head);
       add(std::move(row));
       if (found.ok() && found->head) add_head(ClusterBackup{id, *found->head});
       // Also report an error if no key verifies the `head` object: a forgery, or a missing key.

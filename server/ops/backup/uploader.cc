@@ -72,7 +72,8 @@ void Uploader::Round() {
   const absl::Duration began = parts_.runtime.Uptime();
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
-  // A slow round doesn't count, because it may have unknowingly overwritten another member's head.
+  // Restart the period in which this member counts as the only uploader. A slow round restarts it
+  // too, because the round may have overwritten another member's head without noticing.
   if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2)
     alone_since_ = now;
   if (!status.ok()) {
@@ -94,7 +95,8 @@ void Uploader::Round() {
                 other_timelines_,
                 other_clusters_.Concurrent(),
                 competing};
-  // If the next round hangs, this claim expires before a member that takes over can make its own.
+  // Let the claim to be the only uploader expire. If the next round hangs, it then ends before a
+  // member that takes over can make the same claim.
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
     published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
   }
@@ -139,13 +141,15 @@ absl::Status Uploader::TryRound() {
         "use a new --backup-url",
         repository.UrlOf(""));
   }
-  // Trust an end that equals head_. The lineage may lack it, since the journal gets entries first.
+  // A timeline that ends at head_ is this member's own. The lineage may not confirm that yet,
+  // because entries reach the journal before they reach the lineage.
   const bool matches_head = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
   const bool is_emptied = end.last.index == 0 && head_.last.index != 0 && !end.locked;
   if (matches_head || is_emptied) end.match = Lineage::Match::kSame;
-  // If the log may have forked, join this timeline only if the lineage proves a match. Objects with
-  // an unknown key may hide a fork. Otherwise no proof is needed: a head may predate every
-  // landmark, and a cluster that has just enabled encryption cannot authenticate its older objects.
+  // If the log may have forked, join this timeline only if the lineage proves a match. A fork is
+  // possible if there are other timelines, or objects that need an unknown key. Without such signs,
+  // don't require proof, because a valid backup may have none: its head may predate every landmark,
+  // or the cluster may have just enabled encryption and be unable to authenticate older objects.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
   if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
@@ -384,7 +388,8 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   head_.uploader = parts_.replica.id();
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   head_.landmark = lineage.LandmarkAt(head_.last.index);
-  // Only a leader proves that the cluster is alive. A lone member may have outlived its cluster.
+  // Only the leader updates the relations, because they imply that this cluster is alive. A member
+  // without a quorum may have outlived its cluster.
   if (parts_.replica.leading())
     head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
   if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();

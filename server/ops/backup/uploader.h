@@ -77,8 +77,9 @@ class Uploader {
   absl::Status authentic_;  // An error if the stored `head` object could not be authenticated.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
-  absl::Duration alone_since_;    // Since when this member has been the only uploader.
-  Index filled_through_ = 0;      // This member has tried to fill the gaps up to this index.
+  // This member has been the only uploader since this time.
+  absl::Duration alone_since_;
+  Index filled_through_ = 0;  // This member has tried to fill the gaps up to this index.
   LogLimit error_limit_{.interval = absl::Minutes(1)};
 
   struct Published {

@@ -15,7 +15,8 @@ void AddToList(std::vector<std::string>& list, const std::string& name,
   for (const std::string& url : urls) list.push_back(fmt::format("{}={}", name, url));
 }
 
-// etcd members' files differ, so only this member restores, and the others join it.
+// Returns the remaining steps for a cluster that uses --initial-cluster. Only this member restores
+// its data and the others join it, because the files of etcd members differ from each other.
 std::string StepsWithList(const StartOptions& config, const std::string& new_dir) {
   std::vector<std::string> list;
   AddToList(list, config.member.name, config.member.peer_urls);
@@ -46,7 +47,8 @@ std::string EtcdMigrationInstructions(const StartOptions& config, const absl::St
   const std::string refusal = fmt::format(
       "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,
       Message(reason));
-  // A restore of this database could lose writes. etcd 3.4 records its index only with a write.
+  // Don't suggest restoring this database, which could lose writes. The steps include a put because
+  // etcd 3.4 records its index only with a write.
   if (absl::IsDataLoss(reason)) {
     return refusal +
            " Start etcd there again, and stop its clients. Then put any key, stop etcd with "

@@ -28,7 +28,8 @@ using kvd::v1::Problem;
 // Warn above this lag in entries. Some lag is normal, because members report at different times.
 constexpr uint64_t kLagWarning = 10'000;
 constexpr uint64_t kFullPercent = 80;
-// Writes stop just short of the limit, because the one that would exceed it is rejected.
+// Treat this usage as full. It rarely reaches 100%, because the write that would exceed the limit
+// is rejected.
 constexpr uint64_t kAtLimitPercent = 99;
 constexpr int64_t kBackupLagIntervals = 6;
 constexpr int64_t kHourSeconds = 3600;
@@ -66,7 +67,8 @@ void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summar
 uint64_t PercentOfOwnLimit(const MemberStatus& member) {
   return member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
 }
-// A standby's limit doesn't block other members, so it is no reason to delete data.
+// Returns 0 for a standby, because its limit doesn't block writes and so is no reason to delete
+// data.
 uint64_t PercentOfLimit(const MemberStatus& member) {
   return member.standby() ? 0 : PercentOfOwnLimit(member);
 }
@@ -416,7 +418,8 @@ void CheckBackup(Cluster& cluster) {
   }
 }
 
-// URLs can't be compared: equal paths may be separate disks, and different paths the same one.
+// Warns if several members each believe that they are the only uploader. Comparing their URLs would
+// not work: equal paths may be separate disks, and different paths the same one.
 void CheckBackupIsShared(Cluster& cluster) {
   std::map<uint64_t, std::vector<std::string>> timelines;  // Each one has its own uploader.
   for (const MemberStatus& member : cluster.members()) {
@@ -440,8 +443,9 @@ size_t CountListed(std::string_view list) {
   return names.size();
 }
 
-// New members ask only the listed hosts before bootstrapping a cluster. Counting the hosts is
-// enough, because one that is gone doesn't answer, which prevents the bootstrap.
+// Warns if --join or --initial-cluster lists too few members. A member with an empty data directory
+// asks only the listed hosts before it bootstraps a cluster. Comparing counts is enough, because a
+// listed host that no longer exists doesn't answer, which prevents the bootstrap.
 void CheckLists(Cluster& cluster) {
   std::set<std::string> all;  // A member and its replacement have the same name.
   std::map<std::string, std::vector<std::string>> lists, initial_members;
@@ -476,7 +480,8 @@ void CheckLists(Cluster& cluster) {
              "the same `--join`, and restart the changed ones, one at a time.");
 }
 
-// Compares the published flags, so it also covers members that are down.
+// Warns if members disagree on the voter limit. The flags come from the cluster configuration, so
+// this also covers members that are down.
 void CheckVoterLimits(const raft::Members& members, Cluster& cluster) {
   std::map<std::string, std::vector<std::string>> names_by_flags;
   for (const MemberStatus& member : cluster.members()) {

@@ -34,7 +34,7 @@ bool EventLog::Observe(Facts facts) {
   }
   const Facts before = std::exchange(*facts_, std::move(facts));
   ObserveLeader(before);
-  // A newly joined member first replays configurations from before it was added.
+  // Skip configurations from before this member was added, which it replays after joining.
   if (facts_->members != before.members && before.members.IsMember(self_))
     ObserveMembers(before.members);
   for (const RaisedAlarm& alarm : facts_->maintenance.alarms()) {
@@ -119,7 +119,8 @@ void EventLog::ObserveMembers(const raft::Members& before) {
   }
 }
 
-// Only the leader records alarms, because two occurrences of an alarm are indistinguishable.
+// Only the leader records alarms. An alarm has no ID, so duplicates from several members could not
+// be told apart from an alarm that was raised twice.
 void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
   const bool space = alarm.type() == etcdserverpb::NOSPACE;
   if (facts_->leader != self_ || (!space && alarm.type() != etcdserverpb::CORRUPT)) return;
@@ -225,7 +226,8 @@ void EventLog::Merge(const Events& events) {
   }
 }
 
-// Fill in the reason for a start here, because a process learns about earlier runs only later.
+// The reason for a START event is filled in here rather than when it is recorded, because a process
+// learns about its earlier runs only later, from other members.
 EventLog::Events EventLog::List() const {
   Events list(events_.begin(), events_.end());
   std::map<MemberId, Event::Kind> previous;

@@ -29,7 +29,8 @@ constexpr char kEventsCall[] = "events";
 constexpr absl::Duration kEventsInterval = absl::Milliseconds(200);
 constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
 constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
-// At most this many clients wait for a survey. Further ones get the last result, if it is recent.
+// At most this many clients wait for a survey, which collects a report from every member. Further
+// clients get the last result, if it is recent.
 constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
 // How long a status request waits for MeasureHistoryShare. After that, it uses the previous result.

@@ -26,7 +26,7 @@ void ForEachPhase(const api::SampledRequest& request, const auto& visit) {
                                  {"apply", request.phases.apply_ms},
                                  {"followers", request.phases.followers_ms},
                                  {"log", request.phases.log_ms}}) {
-    // The phases can exceed the total, because the leader's clock may have measured them.
+    // Clamp the phase to the request, because phases that the leader measured can exceed the total.
     const absl::Time from = std::clamp(end - absl::Milliseconds(ms), start, end);
     if (from < end) {
       visit(name, from, end);

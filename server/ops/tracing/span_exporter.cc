@@ -36,8 +36,9 @@ SpanExporter::~SpanExporter() {
 bool SpanExporter::Sample(const api::TraceParent& parent) {
   if (parent.valid()) return parent.sampled;
   if (settings_.sampling_rate == 0) return false;
-  // Runtime::Random would cost a system call. Multiples of the golden ratio spread evenly, and
-  // unlike a counter, they do not always pick the same step of a client's cycle of requests.
+  // Draw from multiples of the golden ratio, because Runtime::Random would cost a system call. They
+  // spread evenly, whereas taking every Nth request could always hit the same step of a client's
+  // loop.
   const uint64_t draw = draw_.fetch_add(0x9e3779b97f4a7c15, std::memory_order_relaxed);
   return draw / (UINT64_MAX / kSampleAll + 1) < settings_.sampling_rate;
 }
@@ -105,7 +106,8 @@ void SpanExporter::OnEnd(const absl::Status& why) {
   } else if (parts_.runtime->Uptime() >= deadline_) {
     Finish(all, "no response within " + absl::FormatDuration(kTimeout));
   } else if (why.ok() || kNotHttp2Tag.IsOn(why)) {
-    Finish(all, "the response is not OTLP over gRPC");  // GrpcStream's advice is about peer ports.
+    // Don't pass on GrpcStream's error text, which assumes that the other end is a peer port.
+    Finish(all, "the response is not OTLP over gRPC");
   } else {
     Finish(all, why.ToString());
   }

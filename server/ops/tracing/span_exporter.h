@@ -38,7 +38,8 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
 
  private:
   void Tick();
-  void Export(size_t requests_min);  // Does nothing during an export, or with fewer requests.
+  // Starts an export, unless one is running or fewer than `requests_min` requests are queued.
+  void Export(size_t requests_min);
   void OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe);
   void OnMessage(std::string message) override { response_ = std::move(message); }
   void OnEnd(const absl::Status& why) override;

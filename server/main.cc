@@ -407,7 +407,8 @@ int main(int argc, char** argv) {
     // Start over if files appeared or vanished since Configure, which may have seen another
     // directory.
     if (!files.ExistenceUnchanged())
-      kv::RestartProcess("the data directory changed during startup; kvd restarts", false);
+      kv::RestartProcess("the data directory changed during startup; kvd restarts",
+                         /*disk_full=*/false);
   }
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
     return ReportConfigError(owned);

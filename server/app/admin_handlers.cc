@@ -16,7 +16,8 @@ namespace kv {
 namespace {
 
 // The status of this process, with details that other processes do not receive.
-kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& node_status) {
+kvd::v1::NodeStatusResponse OwnNodeStatus(const Node& node,
+                                          const cluster::NodeStatus& node_status) {
   kvd::v1::NodeStatusResponse response = cluster::ToApi(node_status);
   response.clear_recovery();
   const MembershipStatus now = node.membership_status();
@@ -112,7 +113,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
     node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](
                              const cluster::NodeStatus& node_status) mutable {
-      kvd::v1::NodeStatusResponse response = Own(*node, node_status);
+      kvd::v1::NodeStatusResponse response = OwnNodeStatus(*node, node_status);
       for (const std::string& warning : security->warnings()) response.add_warnings(warning);
       response.set_has_peer_secret(security->peer() != nullptr && security->peer()->has_secret());
       caller.Answer(std::move(response));
@@ -124,7 +125,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
     auto answer = [node, deployment, caller = Answered(std::move(done))](
                       const cluster::RecoveryFacts& facts) mutable {
       kvd::v1::RecoveryFactsResponse response = cluster::ToApi(facts);
-      *response.mutable_self() = Own(*node, *facts.processes.front().node_status);
+      *response.mutable_self() = OwnNodeStatus(*node, *facts.processes.front().node_status);
       *response.mutable_deployment() = deployment;
       caller.Answer(std::move(response));
     };

@@ -89,17 +89,17 @@ absl::Status AuthLoader::LoadKeys(const std::string& path) {
 }
 
 void AuthLoader::FetchKeys() {
-  const auto later = [this] {
+  const auto save_and_poll_again = [this] {
     SaveKeysAndWarn();
     platform_->worker.loop().PostAfter(kKeysPoll, [this] { FetchKeys(); });
   };
   const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
-  if (fresh && !service_accounts_->key_missed()) return later();
+  if (fresh && !service_accounts_->key_missed()) return save_and_poll_again();
   keys_fetched_ = runtime_->Uptime();
   service_accounts_->BeginFetch();
-  platform_->client->Get(kKeySetPath, [this, later](const auto& answer) {
+  platform_->client->Get(kKeySetPath, [this, save_and_poll_again](const auto& answer) {
     keys_result_ = UseKeys(answer);
-    later();
+    save_and_poll_again();
   });
 }
 

@@ -150,16 +150,17 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
     if (!ended && text.size() < part.size()) text.append(part.data(), static_cast<size_t>(bytes));
   }
   if (!ended) kill(child, SIGKILL);
-  int how = 0;
-  if (waitpid(child, &how, 0) != child) return absl::ErrnoToStatus(errno, "its process is lost");
+  int wait_status = 0;
+  if (waitpid(child, &wait_status, 0) != child)
+    return absl::ErrnoToStatus(errno, "its process is lost");
   if (!ended) return absl::CancelledError("it took too long, or too much disk space");
-  if (how == 0) return absl::OkStatus();
+  if (wait_status == 0) return absl::OkStatus();
   absl::StrReplaceAll({{inherited, directory}}, &text);
-  if (WIFSIGNALED(how)) {
-    return InternalError("its process was ended by signal {}; {}", WTERMSIG(how),
+  if (WIFSIGNALED(wait_status)) {
+    return InternalError("its process was ended by signal {}; {}", WTERMSIG(wait_status),
                          text.empty() ? "check the memory limit" : Trim(text));
   }
-  if (WEXITSTATUS(how) != kExitCorrupt) return absl::UnknownError(text);
+  if (WEXITSTATUS(wait_status) != kExitCorrupt) return absl::UnknownError(text);
   const size_t url_end = text.find('\n');
   return backup::kCorruptObjectTag.AddTo(absl::DataLossError(text.substr(url_end + 1)),
                                          text.substr(0, url_end));

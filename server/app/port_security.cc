@@ -139,7 +139,7 @@ absl::Status PortSecurity::WriteTlsRequired(bool required) {
 
 void PortSecurity::RequireTls() {
   if (peer_->tls_required()) return;
-  const absl::Status written = WriteTlsRequired(true);
+  const absl::Status written = WriteTlsRequired(/*required=*/true);
   if (!written.ok()) return spdlog::warn("cannot require TLS of peers: {}", Message(written));
   spdlog::info(
       "TLS required: all members have the peer secret; peers without TLS are refused from now on");

@@ -170,14 +170,14 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     const std::shared_ptr<Mvcc> store = this->store();
     if (store == nullptr) return;
     const Revision finished = store->compaction_finished();
-    std::vector<Waiter> ready;
+    std::vector<Waiter> satisfied;
     {
       const MutexLock lock(mutex_);
       while (!waiters_.empty() && waiters_.begin()->first <= finished) {
-        ready.push_back(std::move(waiters_.extract(waiters_.begin()).mapped()));
+        satisfied.push_back(std::move(waiters_.extract(waiters_.begin()).mapped()));
       }
     }
-    for (Waiter& waiter : ready) waiter.Answer(absl::OkStatus());
+    for (Waiter& waiter : satisfied) waiter.Answer(absl::OkStatus());
   }
 
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;

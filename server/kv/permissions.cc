@@ -63,8 +63,9 @@ std::optional<std::string_view> Permissions::FirstDenied(Access access,
   if (user_ == nullptr) return from;
   // Ranges from different roles may be adjacent, so cycle through the roles until none advances
   // `from`.
-  size_t asked = 0;
-  for (auto name = user_->roles.begin(); asked++ < user_->roles.size(); ++name) {
+  size_t roles_tried = 0;
+  for (auto name = user_->roles.begin(); roles_tried < user_->roles.size(); ++name) {
+    ++roles_tried;
     if (name == user_->roles.end()) name = user_->roles.begin();
     const auto role = state_->roles.find(*name);
     if (role == state_->roles.end()) continue;
@@ -75,7 +76,7 @@ std::optional<std::string_view> Permissions::FirstDenied(Access access,
     if (range->unbounded()) return std::nullopt;
     if (range->end <= from) continue;
     from = range->end;
-    asked = 1;
+    roles_tried = 1;
   }
   return from;
 }

@@ -17,7 +17,7 @@ absl::Status CheckMayChange(const Quotas::Entry& entry, const CommandView& comma
                             QuoteForLog(entry.prefix));
 }
 
-absl::Status SetQuota(Batch& batch, const CommandView& command, Index stamp) {
+absl::Status SetQuota(Batch& batch, const CommandView& command, Index log_index) {
   ASSIGN_OR_RETURN(const auto request, BodyOf<kvd::v1::Quota>(command));
   RETURN_IF_ERROR(CheckQuota(QuotaOf(request)));
   Quotas& quotas = batch.ChangeQuotas();
@@ -25,7 +25,7 @@ absl::Status SetQuota(Batch& batch, const CommandView& command, Index stamp) {
   std::optional<size_t> index = quotas.FindPrefix(request.prefix());
   if (!index) {
     index = quotas.Insert(request.prefix());
-    quotas.MutableEntry(*index).correction_index = stamp;
+    quotas.MutableEntry(*index).correction_index = log_index;
     quotas.use(*index).keys = batch.Count(RangeOfPrefix(request.prefix()), batch.revision());
   }
   Quotas::Entry& entry = quotas.MutableEntry(*index);
@@ -51,7 +51,7 @@ absl::Status RemoveQuota(Batch& batch, const CommandView& command) {
   return absl::OkStatus();
 }
 
-absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index stamp) {
+absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index log_index) {
   ASSIGN_OR_RETURN(const auto correction, BodyOf<kvd::internal::QuotaCorrection>(command));
   Quotas& quotas = batch.ChangeQuotas();
   for (const auto& difference : correction.differences()) {
@@ -59,8 +59,8 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index stamp
     if (!index) continue;
     Quotas::Entry& entry = quotas.MutableEntry(*index);
     if (entry.correction_index != difference.stamp()) continue;
-    entry.correction_index =
-        std::max(stamp, entry.correction_index + 1);  // Log indexes restart after a restore.
+    // Always increase the value, even though log indexes start over after a restore.
+    entry.correction_index = std::max(log_index, entry.correction_index + 1);
     entry.measured = correction.compacted();
     quotas.use(*index).live_bytes += difference.live_bytes();
     quotas.use(*index).history_bytes += difference.history_bytes();

@@ -53,8 +53,8 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
   const std::string name = text->substr(0, space);
   const std::optional<uint32_t> version =
       space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
-  const bool sound = version.value_or(0) != 0 && *text == name + VersionSuffix(*version);
-  if (!NumberOf(name) || !sound) {
+  const bool well_formed = version.value_or(0) != 0 && *text == name + VersionSuffix(*version);
+  if (!NumberOf(name) || !well_formed) {
     return DataLoss(
         "{} is damaged: it does not contain the name of a state directory and its version", path);
   }

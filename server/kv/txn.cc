@@ -523,28 +523,28 @@ absl::StatusOr<WritePrecheck> PrecheckWrite(const View& view, const Request& req
   const ReadSource source(view);
   ReplyEstimate reply(view, reply_bytes_max.value_or(0));
   CommandWork work(limits);
-  WritePrecheck trial;
+  WritePrecheck precheck;
   if constexpr (std::is_same_v<Request, TxnRequest>) {
     Path path;
     RETURN_IF_ERROR(EvaluateCompares(source, request, work, path));
     PathReader estimated = path.begin();
     if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request, estimated));
     PathReader checked = path.begin();
-    trial.refusal = Check(source, view.applied_state(), request, checked, work);
+    precheck.refusal = Check(source, view.applied_state(), request, checked, work);
     const bool is_command_error =
-        absl::IsInvalidArgument(trial.refusal) || absl::IsOutOfRange(trial.refusal);
-    if (!is_command_error) RETURN_IF_ERROR(trial.refusal);
-    trial.writes = WritesOnPath(request, path);
+        absl::IsInvalidArgument(precheck.refusal) || absl::IsOutOfRange(precheck.refusal);
+    if (!is_command_error) RETURN_IF_ERROR(precheck.refusal);
+    precheck.writes = WritesOnPath(request, path);
   } else {
-    trial.writes = WritesOf(request);
+    precheck.writes = WritesOf(request);
   }
   if constexpr (std::is_same_v<Request, DeleteRangeRequest>) {
     if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request));
     RETURN_IF_ERROR(CheckDeletion(source, request, work));
   }
-  trial.keys = work.keys();
-  trial.deletion_bytes = work.deletion_bytes();
-  return trial;
+  precheck.keys = work.keys();
+  precheck.deletion_bytes = work.deletion_bytes();
+  return precheck;
 }
 template absl::StatusOr<WritePrecheck> PrecheckWrite(const View&, const etcdserverpb::PutRequest&,
                                                      const WorkLimits&, std::optional<uint64_t>);

@@ -93,9 +93,9 @@ absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
 }
 
 absl::Status CheckSchemes(Config& config) {
-  const auto needs = [](const std::vector<Url>& urls, bool has, std::string_view flags) {
-    const Url* https = FindWithTls(urls, true);
-    if (https == nullptr || has) return absl::OkStatus();
+  const auto needs = [](const std::vector<Url>& urls, bool has_keys, std::string_view flags) {
+    const Url* https = FindWithTls(urls, /*tls=*/true);
+    if (https == nullptr || has_keys) return absl::OkStatus();
     return InvalidArgument("cannot listen on {} without keys; set {}", https->Text(), flags);
   };
   const bool for_clients = config.client_tls.has_certificate();
@@ -107,7 +107,7 @@ absl::Status CheckSchemes(Config& config) {
   RETURN_IF_ERROR(needs(config.listen_peer_urls, for_peers || config.HasPeerSecret(),
                         "--peer-secret-file, or --peer-cert-file and --peer-key-file"));
   const auto warn = [&config](const std::vector<Url>& urls, std::string_view flag) {
-    const Url* http = FindWithTls(urls, false);
+    const Url* http = FindWithTls(urls, /*tls=*/false);
     if (http == nullptr) return;
     config.warnings.push_back(
         fmt::format("{} does not use TLS, although there is a certificate; write {}:// in {}",

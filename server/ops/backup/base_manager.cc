@@ -148,8 +148,8 @@ absl::Status BaseManager::TryWork() {
     checked_key_ = repository.keys().id();
     next_check_ =
         now + std::min(kCheckIntervals * options.interval, BaseInterval(options.retention) / 2);
-    ASSIGN_OR_RETURN(const Inventory inventory,
-                     Check(repository, !NeedsCheck() && backoff_ == absl::ZeroDuration()));
+    const bool scrubs = !NeedsCheck() && backoff_ == absl::ZeroDuration();
+    ASSIGN_OR_RETURN(const Inventory inventory, Check(repository, scrubs));
     const std::string reason = WhyNewBase(repository, inventory);
     expired_ = Failed("cannot delete expired objects",
                       DeleteExpired(repository, inventory, options.retention, parts_.Now(),

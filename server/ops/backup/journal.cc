@@ -49,8 +49,10 @@ void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> e
                          .bytes = std::make_shared<std::string>()});
     }
     Chunk& chunk = chunks_.back();
-    chunk.range.segment.to = at = {entry.index, applied.revision, at.time};
-    chunk.range.digest = digest = applied.digest;
+    at = {entry.index, applied.revision, at.time};
+    digest = applied.digest;
+    chunk.range.segment.to = at;
+    chunk.range.digest = digest;
     AppendEntry({at, digest, entry.term, entry.kind, entry.data}, *chunk.bytes);
     if (chunk.bytes->size() >= parts_.options.segment_bytes) Close();
   }

@@ -33,7 +33,8 @@ void OtherClusters::Refresh(const Keyring& keys) {
   std::erase_if(concurrent_, is_gone);
   std::erase_if(heads_, [&is_gone](const auto& known) { return is_gone(known.first); });
   for (const uint64_t id : ids) {
-    ReadHead(id, keys, listed_ && !std::ranges::binary_search(*listed_, id));
+    const bool is_new = listed_ && !std::ranges::binary_search(*listed_, id);
+    ReadHead(id, keys, is_new);
   }
   listed_ = std::move(ids);
 }

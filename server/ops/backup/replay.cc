@@ -108,7 +108,8 @@ absl::Status Replay::Download(const std::string& path) {
     const auto append = [&](std::string_view piece) {
       crc32c = Crc32c(piece, crc32c);
       RETURN_IF_ERROR(file.Append(piece));
-      return options_.progress("downloading the base", done += piece.size(), total);
+      done += piece.size();
+      return options_.progress("downloading the base", done, total);
     };
     RETURN_IF_ERROR(planner_.repository().Get(object, append));
     if (crc32c != expected.crc32c) {
@@ -174,7 +175,10 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
     }
     if (machine_->store().applied_state().digest != entry.digest) return mismatch(at.index);
     if (has_hash) RETURN_IF_ERROR(CompareHash(plan_.hash.value, segment.Name()));
-    for (; !work_.empty(); work_.pop_front()) std::move(work_.front())();
+    while (!work_.empty()) {
+      std::move(work_.front())();
+      work_.pop_front();
+    }
     RETURN_IF_ERROR(
         options_.progress("replaying the changes", at.index - first, plan_.end.index - first));
   }

@@ -78,10 +78,12 @@ absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current) {
     ASSIGN_OR_RETURN(const TimelineEnd end, ReadTimelineEnd(parts, repository));
     if (end.last.index == 0 && end.locked) timelines.locked.push_back(number);
     if (end.last.index == 0) continue;
-    current = std::max(current, timelines.all.emplace_back(number));
+    timelines.all.push_back(number);
+    current = std::max(current, number);
     if (end.match == Lineage::Match::kSame) timelines.own.push_back(number);
   }
-  for (timelines.unused = current + 1; numbers.contains(timelines.unused);) ++timelines.unused;
+  timelines.unused = current + 1;
+  while (numbers.contains(timelines.unused)) ++timelines.unused;
   return timelines;
 }
 

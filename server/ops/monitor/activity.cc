@@ -40,7 +40,8 @@ void Activity::Count(Kind kind, const ClientName& client, std::string_view key, 
   std::ranges::push_heap(sample.items, std::greater(), &Item::priority);
   if (sample.items.size() < kSampleItemsMax) return;
   std::ranges::pop_heap(sample.items, std::greater(), &Item::priority);
-  thresholds_[index] = sample.threshold = std::max(sample.threshold, sample.items.back().priority);
+  sample.threshold = std::max(sample.threshold, sample.items.back().priority);
+  thresholds_[index] = sample.threshold;
   sample.items.pop_back();
 }
 

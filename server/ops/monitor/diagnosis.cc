@@ -373,7 +373,8 @@ void CheckBackup(Cluster& cluster) {
                           member.backup().uploads(), member.applied_index());
       });
   if (!best.has_backup()) return;
-  const kvd::v1::ContinuousBackup& backup = *cluster.mutable_backup() = best.backup();
+  *cluster.mutable_backup() = best.backup();
+  const kvd::v1::ContinuousBackup& backup = cluster.backup();
   if (backup.lag_seconds() >
       kBackupLagIntervals * std::max(backup.interval_seconds(), int64_t{5})) {
     AddProblem(cluster, Problem::WARNING,

@@ -38,10 +38,12 @@ bool EventLog::Observe(Facts facts) {
   if (facts_->members != before.members && before.members.IsMember(self_))
     ObserveMembers(before.members);
   for (const RaisedAlarm& alarm : facts_->maintenance.alarms()) {
-    if (!HasAlarm(before.maintenance, alarm.type(), alarm.member_id())) ObserveAlarm(alarm, true);
+    if (!HasAlarm(before.maintenance, alarm.type(), alarm.member_id()))
+      ObserveAlarm(alarm, /*raised=*/true);
   }
   for (const RaisedAlarm& alarm : before.maintenance.alarms()) {
-    if (!HasAlarm(facts_->maintenance, alarm.type(), alarm.member_id())) ObserveAlarm(alarm, false);
+    if (!HasAlarm(facts_->maintenance, alarm.type(), alarm.member_id()))
+      ObserveAlarm(alarm, /*raised=*/false);
   }
   ObserveDisk(before.disk);
   return std::exchange(has_new_event_, false);

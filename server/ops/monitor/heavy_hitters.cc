@@ -140,7 +140,11 @@ void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
 // Adds the rows of a member to `all`, sorts them by descending `order`, and keeps `most` rows.
 template <typename Rows>
 void MergeRows(const std::string& member, const Rows& rows, auto order, int most, Rows& all) {
-  for (const auto& row : rows) (*all.Add() = row).set_member(member);
+  for (const auto& row : rows) {
+    auto& added = *all.Add();
+    added = row;
+    added.set_member(member);
+  }
   std::sort(all.pointer_begin(), all.pointer_end(),
             [order](const auto* a, const auto* b) { return (a->*order)() > (b->*order)(); });
   if (all.size() > most) all.DeleteSubrange(most, all.size() - most);

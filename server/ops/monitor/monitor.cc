@@ -226,7 +226,8 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
   Diagnose(members, cluster, history_share_);
   const QuotaReport report = services_.quotas();
   DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
-  if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), false).in_progress()) {
+  if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), /*confirmed=*/false)
+           .in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }
   // Do a linearizable read first. Otherwise a lagging member could promise a rollback after the

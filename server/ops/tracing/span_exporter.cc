@@ -59,14 +59,14 @@ void SpanExporter::Drain() {
   const std::future<void> done = drained.get_future();
   loop_->Post([this, drained = std::move(drained)]() mutable {
     drained_ = std::move(drained);
-    Export(1);
+    Export(/*requests_min=*/1);
   });
   done.wait_for(std::chrono::seconds(1));
 }
 
 void SpanExporter::Tick() {
   if (connection_ != nullptr && parts_.runtime->Uptime() >= deadline_) connection_->Abort();
-  Export(1);
+  Export(/*requests_min=*/1);
   loop_->PostAfter(kInterval, [this] { Tick(); });
 }
 

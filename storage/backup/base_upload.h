@@ -24,8 +24,8 @@ class BaseUpload {
     std::string ancestors = {};
     uint64_t landmark = 0;
   };
-  // Starts an upload. It reuses only files that were first uploaded for one of the `recent` bases
-  // and, if the newest base is among those, files left by unfinished uploads since then.
+  // Starts an upload. A stored file is reused only if it was first uploaded for a base in `recent`.
+  // If the newest base is in `recent`, files left by later unfinished uploads are reused too.
   static absl::StatusOr<BaseUpload> Begin(const Repository& repository,
                                           const Checkpoint& checkpoint,
                                           const std::vector<Base>& recent);

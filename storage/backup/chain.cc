@@ -6,7 +6,7 @@
 namespace kv::backup {
 namespace {
 
-// Appends the segments that continue `chain` without a gap. Of overlapping ones, the first wins.
+// Appends the segments that continue `chain` without a gap, skipping any that it already covers.
 void Extend(Chain& chain, const std::vector<Segment>& segments) {
   for (const Segment& segment : segments) {
     if (segment.to.index <= chain.end.index) continue;

@@ -27,7 +27,8 @@ inline constexpr char kVerifiedFolder[] = "verified/";
 struct Point {
   Index index = 0;
   Revision revision = 0;
-  // When the leader appended the last command up to this entry. Stored in milliseconds.
+  // The leader's timestamp on this entry or, if the entry is not a command, on the last command
+  // before it. Stored in milliseconds.
   absl::Time time = absl::UnixEpoch();
   friend bool operator==(const Point&, const Point&) = default;
 };
@@ -41,7 +42,7 @@ std::optional<uint64_t> LeadingNumber(std::string_view name);
 
 // A base backup: a full copy of the state. The stored object contains a BaseManifest.
 struct Base {
-  uint64_t serial = 0;  // Sequence number: the highest serial that the uploader listed, plus 1.
+  uint64_t serial = 0;  // One more than the highest serial that the uploader saw in the store.
   Point at;
   absl::Time created = at.time;  // Used for retention. May be much later than at.time.
 
@@ -50,7 +51,7 @@ struct Base {
 };
 
 // The log entries in (from, to]. Segments may overlap. Timestamps never decrease within a segment,
-// so `from` may carry the first entry's timestamp.
+// so if the clock went back just before it, from.time is the first entry's timestamp.
 struct Segment {
   Point from;
   Point to;
@@ -100,13 +101,15 @@ struct BackupHead {
   // The newest gap: the uploader did not have the entries in (gap_after, gap_through].
   Index gap_after = 0;
   Index gap_through = 0;
-  Point restorable;  // The newest restorable state, or index 0. Lags `last` while a base is needed.
+  // The newest restorable state, or index 0 if there is none. It lags behind `last` until a needed
+  // base has been uploaded.
+  Point restorable;
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();
   uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `last`.
   Point first = {};       // All states from here through `restorable` can be restored.
   Index promised = 0;     // The first log index that the retention period requires.
-  // Names of objects that look fine in a listing but were found damaged. May be incomplete.
+  // Names of objects that look fine in a listing but were found corrupt. May be incomplete.
   std::vector<std::string> corrupt = {};
   std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.
 

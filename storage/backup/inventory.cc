@@ -14,7 +14,8 @@ constexpr uint64_t kScrubBytes = uint64_t{32} << 20;
 constexpr uint64_t kScrubSegments = 128;
 
 struct Inspector {
-  // Maps the status of an object read to usable or unusable. Retryable errors are passed on.
+  // Given the status of reading an object, returns whether the object is usable. A transient error
+  // proves nothing about the object, so it is returned as an error.
   absl::StatusOr<bool> IsUsable(const absl::Status& read) {
     if (read.ok() || (options.without_key && NeedsOtherKey(read))) return true;
     if (!IsUnreadable(read)) return read;
@@ -89,7 +90,8 @@ struct Inspector {
     return absl::OkStatus();
   }
 
-  // Lists verifications, bases and files in reverse upload order, so that no reference dangles.
+  // Lists verifications, then bases, then files. That is the reverse of the upload order, so
+  // everything that a listed object refers to is listed too.
   absl::StatusOr<Inventory> Run() && {
     ASSIGN_OR_RETURN(const auto verifications, repository.ListVerifications());
     ASSIGN_OR_RETURN(result.listed_bases, repository.ListBases());

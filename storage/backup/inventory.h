@@ -29,7 +29,8 @@ struct Inventory {
 
 struct InventoryOptions {
   BackupHead head;
-  // Where to resume scrubbing: up to 128 segments or 32 MiB are read, backwards from this index.
+  // The log index at which scrubbing resumes. Each inventory reads up to 128 segments or 32 MiB,
+  // going backwards from this index.
   Index scrub_from = 0;
   bool without_key = false;  // If true, objects with an unknown key count as usable.
   // Called for each base and each log entry that was read.

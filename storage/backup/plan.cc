@@ -98,9 +98,8 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   return planner;
 }
 
-// Drops possibly forged objects that fail authentication. It checks the objects beyond
-// `authenticated_through`, the last authenticated log index, and each segment that the next segment
-// makes redundant.
+// Drops objects that may be forged and fail authentication. Only two kinds are checked: objects
+// past the log index `authenticated_through`, and segments that the next segment makes redundant.
 void Planner::IgnoreForged(Index authenticated_through) {
   const auto fails_authentication = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());

@@ -52,15 +52,13 @@ class Planner {
   // Plans a restore of exactly `target`. If that is impossible, the error lists restorable states.
   absl::StatusOr<Plan> Choose(const Target& target);
 
-  // Tells the planner that reading this base or segment has failed. If the object is damaged, later
+  // Tells the planner that reading this base or segment has failed. If the object is corrupt, later
   // plans avoid it. Returns `error`.
   absl::Status Avoid(const std::string& name, absl::Status error);
-  const std::vector<std::string>& corruption() const {
-    return corruption_;
-  }  // One message per object.
-  const absl::Status& first_corruption() const {
-    return first_corruption_;
-  }  // It has kCorruptObjectTag.
+  // One message for each corrupt object.
+  const std::vector<std::string>& corruption() const { return corruption_; }
+  // The error for the first corrupt object, tagged with kCorruptObjectTag.
+  const absl::Status& first_corruption() const { return first_corruption_; }
   // Messages about the first few unreadable objects that were ignored because they may be forged.
   const std::vector<std::string>& ignored() const { return ignored_; }
 
@@ -71,7 +69,8 @@ class Planner {
   absl::StatusOr<Plan> TryToChoose(const Target& target);
   absl::StatusOr<Point> FindTime(const std::vector<Chain>& chains, absl::Time time);
   absl::StatusOr<Point> FindRevision(const std::vector<Chain>& chains, Revision revision);
-  // Returns the segment's last point after `start` for which `is_before` holds, or else `start`.
+  // Returns the segment's last point after `start` that satisfies `is_before`, or `start` if there
+  // is none.
   absl::StatusOr<Point> Search(const Segment& segment, Point start,
                                const std::function<bool(const Point&)>& is_before);
   absl::Status OutOfRange(const std::string& why) const;

@@ -37,6 +37,7 @@ bool AgreeWithName(std::string_view entries, const Segment& segment) {
   return entries.empty() && at == segment.to;
 }
 
+// Whether the backup has no readable `head`, and its newest bases and segments are all corrupt.
 bool IsForged(const Repository& repository) {
   const auto are_corrupt = [&repository](const auto& listed) {
     constexpr int kObjectsRead = 64;
@@ -239,7 +240,8 @@ absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder
 
 absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
-  // Authenticate any base whose serial jumps further, so that a forgery can't exhaust the serials.
+  // If a serial exceeds the previous one by more than this, the base is authenticated, so that a
+  // forged name can't use up the serial numbers.
   constexpr uint64_t kSerialStepMax = 10'000'000;
   std::vector<Base> bases;
   for (const Base& base : listed) {

@@ -39,7 +39,7 @@ class Repository {
 
   // The result of ReadHead. The `head` object is not encrypted, so it is readable without the key.
   struct HeadResult {
-    std::optional<BackupHead> head;  // Not set if the head is missing or damaged.
+    std::optional<BackupHead> head;  // Not set if the head is missing or corrupt.
     absl::Status authentic;          // OK if the keyring authenticates the head.
   };
   absl::StatusOr<HeadResult> ReadHead() const;
@@ -86,9 +86,9 @@ class Repository {
   Warn warn_;
 };
 
-// Removes from `ids` each cluster other than `wanted` whose `head` and newest objects are all
-// corrupt or forged, and warns about it. Does nothing without a key, or if `ids` would become
-// empty.
+// Removes a cluster from `ids`, with a warning, if its `head` and its newest objects are all
+// corrupt or forged. The cluster `wanted` is always kept. Does nothing without a key, or if `ids`
+// would become empty.
 void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted = 0);
 

@@ -12,8 +12,9 @@ namespace {
 
 // Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases.
 //
-// Each gap between bases adds at most 2 * BaseInterval to the age, plus `watched` for the gap up to
-// `now`. Without this cap, a clock jump or a long outage would expire the whole backup.
+// A base's age is the sum of the intervals between it and `now`. Each interval counts as at most 2
+// * BaseInterval, and the newest one may count `watched` more. Without this cap, a clock jump or a
+// long outage would expire the whole backup.
 uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
                           absl::Duration watched) {
   absl::Duration age;
@@ -45,7 +46,8 @@ absl::Status DeleteSegments(const Repository& repository, Index through,
 
 absl::Status DeleteFiles(const Repository& repository, Repository::Files files,
                          const std::vector<Base>& kept, uint64_t oldest_serial) {
-  // Keep all files from `oldest_serial` on: they may belong to an upload that has no manifest yet.
+  // Keep the files whose serial is `oldest_serial` or higher, because they may belong to an upload
+  // that has no manifest yet.
   files.erase(files.lower_bound(NumberName(oldest_serial)), files.end());
   for (const Base& base : kept) {
     if (files.empty()) break;

@@ -9,10 +9,10 @@ namespace kv::backup {
 // The maximum interval between bases while the data is changing. Data expires one base at a time.
 absl::Duration BaseInterval(absl::Duration retention);
 
-// Deletes everything except the newest usable base older than `retention`, all later objects, and
-// the newest verified base with its verified entries. If the cluster `verifies` its backups, all
-// entries after that base are kept too, because later bases may be corrupt; until the first
-// verification succeeds, the oldest usable base stands in for the verified one.
+// Deletes expired objects. It keeps the newest usable base older than `retention` and all later
+// objects, as well as the newest verified base and its verified entries. Set `verifies` if the
+// cluster verifies its backups: all entries after the verified base are then kept, because later
+// bases may be corrupt. Until a verification succeeds, the oldest usable base counts as verified.
 //
 // The deletion may be interrupted, and several members may run it at once (README.md, "Retention").
 // `watched` is how long the caller has known of the newest base, on a monotonic clock. Blocks.

@@ -122,7 +122,7 @@ absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
   }
   const auto key = std::ranges::find(keys_, record->body, &SecretKey::id);
   if (key != keys_.end()) return &*key;
-  // With a key, unencrypted objects are refused, because anybody can forge them.
+  // Reject an unencrypted object if the keyring has a key, because anybody can forge one.
   if (record->body == kNoKey) {
     return OtherKeyError(url,
                          "is not encrypted, so the key cannot authenticate it; if the cluster had "

@@ -39,7 +39,7 @@ class Keyring {
   static uint64_t SealedBytes(uint64_t content_bytes);
 
   // Decrypts the object from `read`, and passes each authenticated block to `content`. The content
-  // is complete only on OK. Errors name `url`. DataLoss means damage. See also NeedsOtherKey.
+  // is complete only on OK. Errors name `url`. DataLoss means corruption. See also NeedsOtherKey.
   using Reader = std::function<absl::Status(const ObjectStore::Sink&)>;
   absl::Status Open(std::string_view name, std::string_view url, const Reader& read,
                     const ObjectStore::Sink& content) const;
@@ -52,7 +52,7 @@ class Keyring {
 
 // Whether Open failed because the object was sealed with a key that is not in the keyring.
 bool NeedsOtherKey(const absl::Status& status);
-// Whether the object is damaged or needs another key, so that a retry would fail too.
+// Whether the object is corrupt or needs another key, so that a retry would fail too.
 inline bool IsUnreadable(const absl::Status& status) {
   return absl::IsDataLoss(status) || NeedsOtherKey(status);
 }

@@ -15,8 +15,10 @@ bool EndsBefore(const ClusterBackup& old, const ClusterBackup& next) {
   return old.head.last.time <= next.head.first.time;
 }
 
-// 0.3.0 recorded no source, but a restore adds a multiple of kBump to the revision. If `old` has
-// written since the restored state, the distance to `next` falls just short of such a multiple.
+// Guesses from the revisions whether `next` was restored from the last state of `old`, because
+// 0.3.0 did not record a restore's source. A restore adds a multiple of kBump to the revision, so
+// the difference should be at or slightly above such a multiple. If it is slightly below, `old`
+// accepted more writes after the restored state.
 bool SeemsRestoredFromEnd(const ClusterBackup& old, const ClusterBackup& next) {
   const Revision first = next.head.first.revision;
   const Revision last = old.head.last.revision;
@@ -26,7 +28,8 @@ bool SeemsRestoredFromEnd(const ClusterBackup& old, const ClusterBackup& next) {
 bool Continues(const ClusterBackup& next, const ClusterBackup& old) {
   if (IsSameCluster(next.id, old.id) || HasSeen(old, next.id)) return false;
   if (!old.head.relations && !EndsBefore(old, next)) return false;
-  // A cluster that never had a key is often a fresh installation that a restore has replaced.
+  // If `old` never stored a key, it has nothing to lose, so treat `next` as its successor. This is
+  // typically a fresh installation that a restore has replaced.
   if (old.head.last.revision == 1 && HasSeen(next, old.id)) return true;
   const std::vector<SourceCluster> sources = next.head.relations.value_or(Relations()).sources;
   if (sources.empty()) return SeemsRestoredFromEnd(old, next) && EndsBefore(old, next);

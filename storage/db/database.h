@@ -28,7 +28,8 @@ struct ReadOptions;
 
 namespace kv {
 
-// Keys of at least this size are "long". Requests for other keys must avoid reading them.
+// Keys of at least this size are "long". They are expensive to read, so a request for other keys
+// must not have to read them.
 inline constexpr size_t kLongKeyBytes = 4096;
 
 // A batch of changes that are applied atomically, like rocksdb::WriteBatch. The last change to a
@@ -48,8 +49,9 @@ class WriteSet {
     bytes_.append(rest);
   }
   void Delete(std::string_view key) { Add(Kind::kDelete, key, {}); }
-  // Use this only for ranges that no cursor crosses later, such as a dropped prefix of the log, and
-  // never in the state. The write is cheap, but cursors are slow in the range until a compaction.
+  // Deletes [lower, upper). The write is cheap, but cursors are slow in the range until the next
+  // compaction. So use it only for ranges that no cursor will cross, such as a dropped prefix of
+  // the log, and never in the state database.
   void DeleteRange(std::string_view lower, std::string_view upper) {
     Add(Kind::kDeleteRange, lower, upper);
   }
@@ -133,7 +135,8 @@ class DatabaseView {
   virtual absl::Status WithRocks(const ReadRocks&) const {
     return absl::UnimplementedError("this view has no files");
   }
-  // Passes an invalid row, which file checksums can't detect, to DatabaseOptions::on_corruption.
+  // Reports an invalid row to DatabaseOptions::on_corruption. File checksums can't detect such
+  // rows.
   virtual void ReportCorruption(const absl::Status& /*error*/) const {}
 };
 
@@ -214,19 +217,21 @@ class Database {
   // Call it when reading a checkpoint fails. If the error is DataLoss, it verifies this database's
   // own files and calls on_corruption if one is corrupt too. Blocks on the disk. Thread-safe.
   virtual void CheckSourceFiles(const absl::Status& /*error*/) const {}
-  // Frees the disk space of deleted rows: flushes, then compacts in the background, one level
-  // further down at each call. May wait for the compaction of one file per family. Does nothing and
-  // returns false if a compaction is running. The database must have no write-ahead log.
+  // Frees the disk space of deleted rows by flushing and then starting a background compaction.
+  // Each call pushes the data one level further down, and may block while one file per column
+  // family is compacted. Does nothing and returns false if a compaction is already running. The
+  // database must have no write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
-  // The pass waits until all views older than the last write are released. Run one at a time.
+  // Returns a PurgePass, which waits until all views older than the last write are released. Run
+  // only one pass at a time.
   virtual std::unique_ptr<PurgePass> Purge() { return std::make_unique<PurgePass>(); }
   virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Thread-safe.
   // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
   // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
-  // Verifies from disk the files that the error message `finding` may refer to: the data files that
-  // it names and all other kinds of files, or every file if there is a write-ahead log. If they are
-  // intact, resumes any compactions that corruption had stopped. Thread-safe.
+  // Rereads from disk the files that may have caused the error message `finding`. SST and blob
+  // files are skipped unless the message names them or the database has a write-ahead log. If the
+  // files are intact, resumes any compactions that corruption had stopped. Thread-safe.
   virtual absl::Status Recheck(std::string_view /*finding*/) const { return CheckFilesExist(); }
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // RocksDB's estimate of the pending compaction bytes.
@@ -239,15 +244,15 @@ class Database {
 };
 
 struct DatabaseOptions {
-  // If false, only a prefix of the writes survives a power loss: at least those before the last
-  // flush.
+  // Without a write-ahead log, a power loss may undo the writes since the last flush. The writes
+  // that survive are always a prefix of those that were made.
   bool write_ahead_log = true;
   size_t memtable_bytes = size_t{32} << 20;    // The size of each of the two memtables.
   size_t block_cache_bytes = size_t{8} << 20;  // The cache holds blocks, indexes and filters.
   int background_jobs = 2;                     // One job flushes, and the remaining jobs compact.
 
   bool create_if_missing = true;
-  bool read_only = false;  // No file changes. Write succeeds, but discards its changes.
+  bool read_only = false;  // If true, no file is modified, and Write silently discards its changes.
   // Called once, from any thread, if a background write fails. The owner must then terminate.
   std::function<void(const absl::Status&)> on_background_error;
   // Called from any thread, whenever an operation or a compaction of the open database finds a

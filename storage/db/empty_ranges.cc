@@ -10,8 +10,8 @@ namespace kv {
 namespace {
 
 constexpr size_t kRecentPutsMax = 8192;
-// Add merges ranges even if that hides them from snapshots more than this many puts old, because
-// every separate range slows down searches.
+// Snapshots can't use a merged range if they are older than either half. Add waits at most this
+// many puts for such snapshots before merging, because separate ranges slow down searches.
 constexpr size_t kMergeDelayPuts = 512;
 constexpr size_t kRangesBytesMax = size_t{4} << 20;
 constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
@@ -72,7 +72,8 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   ClearIfFull();
 }
 
-// The part also ends after a range that is too new for `at`, so that one call never walks them all.
+// If a range is too new for the snapshot `at`, the returned part ends with that range. This keeps a
+// single call from walking all ranges.
 EmptyRanges::Range EmptyRanges::FirstPart(Range range, Sequence at) const {
   const MutexLock lock(mutex_);
   auto entry = ranges_.upper_bound(range.lower);

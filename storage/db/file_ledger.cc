@@ -73,7 +73,8 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
   }
 
  private:
-  // Runs `sync`, then records the size and checksum from before it: later appends may be unsynced.
+  // Runs `sync` and records the size and checksum that the file had beforehand, because the sync
+  // may not cover concurrent appends.
   IOStatus RecordAfter(absl::FunctionRef<IOStatus()> sync) {
     LiveFile covered = [this] {
       const MutexLock lock(ledger_.mutex_);
@@ -190,7 +191,8 @@ IOStatus FileLedger::RenameFile(const std::string& from, const std::string& to,
 IOStatus FileLedger::LinkFile(const std::string& from, const std::string& to,
                               const IOOptions& options, IODebugContext* debug) {
   IOStatus status = target()->LinkFile(from, to, options, debug);
-  // RocksDB falls back to copying only for EXDEV and ENOTSUP. Match the text, as errno is lost.
+  // Make RocksDB fall back to copying after these errors too; on its own it does so only for EXDEV
+  // and ENOTSUP. The status has no errno, so match the text.
   for (const int error : {EPERM, EACCES, ENOSYS, EINVAL, EMLINK}) {
     if (status.ToString().ends_with(std::strerror(error))) return IOStatus::NotSupported();
   }

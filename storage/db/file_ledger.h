@@ -21,8 +21,8 @@ namespace kv {
 struct LiveFile : ExpectedFile {
   uint64_t serial = 0;    // Distinguishes files that have had the same name.
   std::string tail = {};  // The file's last bytes, used to detect that it was replaced.
-  bool was_truncated =
-      false;  // Whether the file was found truncated before a write extended it again.
+  // Whether the file was found truncated before a write extended it again.
+  bool was_truncated = false;
 };
 
 class FileLedger final : public rocksdb::FileSystemWrapper {

@@ -52,8 +52,8 @@ class BlockPolicy final : public rocksdb::FlushBlockPolicy {
  private:
   static constexpr size_t kRowBytesPerIndexByte = 32;
   const std::unique_ptr<FlushBlockPolicy> by_size_;
-  // The initial budget lets the first long key get its own block, since seeks for other keys can
-  // land on it.
+  // The remaining budget for index separators. It starts large enough for the first long key to get
+  // its own block, which keeps seeks for neighboring keys from reading it.
   size_t index_bytes_left_ = size_t{3} << 19;
   std::string last_;
 };

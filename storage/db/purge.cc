@@ -14,7 +14,7 @@ constexpr uint64_t kCollectedBytesMax = uint64_t{128} << 20;
 
 PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB's compactions"}; }
 
-// A new file adds to the used space and takes from the free space, so it counts twice.
+// A copy counts twice against DiskSpace::spare, which is the free space minus the used space.
 absl::Status CheckRoomToCopy(uint64_t bytes, uint64_t spare_bytes) {
   if (2 * bytes < spare_bytes) return absl::OkStatus();
   return ResourceExhausted(
@@ -48,7 +48,8 @@ class RocksPurge final : public PurgePass {
     return Enter(&RocksPurge::AwaitOldReaders);
   }
 
-  // A compaction keeps each row that a snapshot could see when the compaction began.
+  // Waits for older snapshots and running compactions to end, because a compaction keeps every row
+  // that a snapshot could see when the compaction began.
   Result AwaitOldReaders() {
     const uint64_t oldest = Property(rocksdb::DB::Properties::kOldestSnapshotSequence);
     if (oldest != 0 && oldest < sequence_) return PurgeStep{.awaited = "a long read or download"};
@@ -71,7 +72,8 @@ class RocksPurge final : public PurgePass {
       RETURN_IF_ERROR(config_.start_compaction(FamilyOf(table)));
       return AwaitsCompactions();
     }
-    // A table whose sequence numbers are all 0 has one version of each key, and no tombstone.
+    // Collect the tables to rewrite. Skip those whose sequence numbers are all 0, because they have
+    // only one version of each key and no tombstones.
     for (const Table& table : tables) {
       if (table.smallest_seqno <= sequence_ && table.largest_seqno != 0)
         files_.insert(table.relative_filename);
@@ -89,7 +91,8 @@ class RocksPurge final : public PurgePass {
     return Rewrite(tables.front(), bytes_left);
   }
 
-  // RocksDB's blob garbage collection rewrites the values in a given fraction of the oldest files.
+  // Rewrites the oldest blob files. RocksDB's garbage collection selects files only by an age
+  // cutoff, so this sets the cutoff to the fraction of files that one step should cover.
   Result CollectBlobs() {
     std::vector<rocksdb::BlobMetaData> blobs = Blobs();
     const auto all = static_cast<double>(blobs.size());
@@ -117,7 +120,8 @@ class RocksPurge final : public PurgePass {
     return step;
   }
 
-  // RocksDB deletes a replaced file in the background, and only after its last reader has ended.
+  // Lists the replaced files for AwaitDeletions to wait on. RocksDB deletes them in the background,
+  // once their last reader has finished.
   Result ListFiles() {
     if (config_.write_ahead_log) {
       // Re-enabling deletions makes RocksDB rescan its directory and find unused WAL files.

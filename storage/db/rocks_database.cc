@@ -65,9 +65,8 @@ constexpr int kOpenFilesMax = 512;
 constexpr size_t kReusedBatchBytesMax = size_t{8} << 20;
 // The number of level-0 files that triggers a compaction of the state.
 constexpr int kLevel0FilesTrigger = 24;
-// Reads can trigger a compaction with as few level-0 files as this. As with LevelDB's
-// `allowed_seeks`, each seek in a file earns kBytesPerSeek of compaction, which is cheaper than the
-// seek itself.
+// CompactForReads needs at least this many level-0 files. As with LevelDB's `allowed_seeks`, each
+// seek pays for compacting kBytesPerSeek bytes, which costs less than the seek itself.
 constexpr size_t kLevel0FilesForReads = 4;
 constexpr uint64_t kBytesPerSeek = 64;
 // A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
@@ -105,12 +104,12 @@ void SetStateOptions(const DatabaseOptions& options, rocksdb::Options& rocks) {
   rocks.comparator = StateComparator();
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
-  // Keep an insert hint for each table and first byte. A batch is sorted within each table, and the
-  // metadata rows that each batch writes begin with different bytes.
+  // Keep one insert hint per two-byte prefix: the table and the key's first byte. The hints work
+  // because a batch is sorted within each table, and its metadata rows begin with different bytes.
   rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewCappedPrefixTransform(2));
 
-  // Store large values in blob files, which compactions do not copy. A blob file is deleted once no
-  // SST file refers to it. Mvcc::Reclaim rewrites the last live values to get there.
+  // Store large values in blob files, which compactions do not copy. A blob file is deleted only
+  // when no SST file refers to it, so Mvcc::Reclaim rewrites its last live values.
   rocks.enable_blob_files = true;
   rocks.min_blob_size = kBlobBytesMin;
   rocks.blob_compression_type = rocksdb::kLZ4Compression;
@@ -263,8 +262,9 @@ struct OpenDatabase {
     return !configured.write_ahead_log && !key.starts_with(kHistoryTable);
   }
 
-  // Disables auto compactions, or RocksDB would retry a failed one every second and stall writes.
-  // Uses another thread, because SetOptions waits for a writer that may wait for the caller.
+  // Disables auto compactions, because RocksDB would otherwise retry a failed one every second and
+  // stall writes. This runs on another thread to avoid a deadlock: SetOptions waits for the writer,
+  // which may be waiting for the calling thread.
   void StopCompactions(size_t family) {
     const MutexLock lock(mutex);
     if (!running || stops.contains(family)) return;
@@ -404,8 +404,8 @@ class BackgroundErrors : public rocksdb::EventListener {
   std::atomic<bool> reported_ = false;
 };
 
-// Grows the Env's shared thread pools, so that no database waits for another one's jobs. There are
-// 2 to 4 databases: always the log and the state, at times a replacement state and a checkpoint.
+// Grows the Env's shared thread pools, so that no database waits for another one's jobs. A member
+// always has the log and the state open, and sometimes also a replacement state and a checkpoint.
 void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
   const int databases = std::clamp(OpenDatabase::count.load(), 2, 4);
   env->IncBackgroundThreadsIfNeeded(databases, rocksdb::Env::Priority::HIGH);
@@ -474,8 +474,9 @@ class BoundedIterator {
       : range_(std::move(range)), lower_(range_.lower), upper_(range_.upper) {
     if (!lower_.empty()) options.iterate_lower_bound = &lower_;
     if (!upper_.empty()) options.iterate_upper_bound = &upper_;
-    // Hazard: with range deletions, a RocksDB 7.8 iterator silently skips the rest of a level after
-    // a corrupt file. So disable them for the state, which has none. LogStore detects gaps itself.
+    // Ignore range deletions in the state database, which has none. When they are enabled, a
+    // RocksDB 7.8 iterator silently skips the rest of a level after a corrupt file. The log needs
+    // them, but LogStore detects missing entries itself.
     options.ignore_range_deletions = !database.configured.write_ahead_log;
     iterator_.reset(database.db->NewIterator(options, database.FamilyOf(range_.lower)));
   }
@@ -553,7 +554,8 @@ class RocksCursor final : public Cursor {
   }
 
   void Move(bool forwards, bool can_step) {
-    // Even a step makes RocksDB seek if the key has many old versions.
+    // Use RocksDB's own seek counter, because even Next and Prev seek if a key has many old
+    // versions.
     const uint64_t& seeks_of_thread = rocksdb::get_perf_context()->seek_child_seek_count;
     const uint64_t seeks_before = seeks_of_thread;
     row_ = main_->get();
@@ -626,8 +628,11 @@ class RocksCursor final : public Cursor {
   const std::shared_ptr<const PinnedSnapshot> pinned_;
   const OpenDatabase& database_;
   size_t steps_ = 0;
-  uint64_t seeks_ = 0;  // A seek counts once for each memtable, file of level 0, and other level.
-  std::string edge_;    // A forward move finds the first row >= this, a backward one the last < it.
+  // The number of seeks, counted once per memtable, level-0 file and deeper level.
+  uint64_t seeks_ = 0;
+  // Where the next move starts. Forwards, it finds the first row at or after this key; backwards,
+  // the last row before it.
+  std::string edge_;
   std::optional<BoundedIterator> main_;
   std::optional<BoundedIterator> search_;
   rocksdb::Iterator* row_ = nullptr;  // Whichever of the two iterators moved last.
@@ -753,7 +758,7 @@ class RocksDatabase : public Database {
     if (open_->configured.read_only) return absl::OkStatus();
     if (sync == Sync::kYes) open_->ledger->DeletePostponed();
     batch_.Clear();
-    // Reserve the memory of a large batch, because growing would double it.
+    // Allocate a large batch at its final size, because growing it would double its memory use.
     constexpr size_t kRowFrameBytes = 12;
     const size_t bytes = writes.bytes() + kRowFrameBytes * writes.size();
     if (bytes > kReusedBatchBytesMax) batch_ = rocksdb::WriteBatch(bytes);
@@ -808,7 +813,8 @@ class RocksDatabase : public Database {
     // The maximum log_size_for_flush keeps CreateCheckpoint from doing an expensive flush.
     constexpr uint64_t kNeverFlush = UINT64_MAX;
     const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
-    // After a failure, check the source files: the error does not say if source or copy failed.
+    // If the copy failed, check the source files, because the error doesn't say which side is at
+    // fault.
     if (!copied.ok()) RETURN_IF_ERROR(CheckFilesExist());
     RETURN_IF_ERROR(open_->CheckFiles([](const std::string&) { return false; }));
     RETURN_IF_ERROR(FromRocks(

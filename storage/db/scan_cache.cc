@@ -11,7 +11,8 @@
 namespace kv {
 namespace {
 
-// This many forward scans bypass the cache. Backward scans never do: their steps cost 10x as much.
+// A view's first forward scans bypass the cache, up to this number. Backward scans always use the
+// cache, because their steps cost 10x as much.
 constexpr int kUncachedScans = 4;
 constexpr size_t kNodeBytes = 128;  // The memory of a map's node with two strings.
 // The read-ahead size doubles with each read, and a seek resets it.

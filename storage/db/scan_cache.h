@@ -13,8 +13,9 @@
 
 namespace kv {
 
-// Returns a view with the same contents as `data` that is not thread-safe. The cache is cleared
-// when it exceeds `bytes_max`. The first few Scan calls bypass it, so typical requests don't pay.
+// Returns a caching view of `data`. The result is not thread-safe. Its cache is cleared when it
+// exceeds `bytes_max`. The first few Scan calls bypass the cache, so typical requests have no
+// overhead.
 std::shared_ptr<const DatabaseView> WithScanCache(std::shared_ptr<const DatabaseView> data,
                                                   size_t bytes_max);
 

@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::array kTransientErrors = {EIO, ESTALE, ENOTCONN, ETIMEDOUT, EHOSTDOWN};
 
-// RocksDB keeps no errno, so its text is the only trace of one.
+// Searches `text` for strerror messages, because a RocksDB status does not keep the errno.
 DiskErrorType TypeOfErrnoIn(std::string_view text) {
   for (const int error : kTransientErrors) {
     if (text.find(std::strerror(error)) != text.npos) return DiskErrorType::kTransient;

@@ -16,8 +16,9 @@ namespace kv {
 // guarded by ThePinnedDirectory(). It creates directories with mode 0700 and is never destroyed.
 rocksdb::Env* WatchedDisk();
 
-// Reserves DescriptorBudget::kept file descriptors. WatchedDisk() releases one when an open fails
-// with EMFILE. Call it before accepting connections, and then periodically to refill the reserve.
+// Reserves DescriptorBudget::reserved file descriptors. WatchedDisk() releases one when an open
+// fails with EMFILE. Call it before accepting connections, and then periodically to refill the
+// reserve.
 void ReserveDescriptors();
 
 struct DiskHang {

@@ -70,7 +70,7 @@ bool ShowsCorruption(const rocksdb::Status& status) {
   if (status.IsCorruption() || status.IsPathNotFound() || status.IsNotFound()) return true;
   constexpr std::array kReadErrors = {"While pread",     "While reading",        "Req failed",
                                       "for random read", "sequentially reading", "while stat"};
-  // Failed reads count as damage. EBADMSG and EUCLEAN are the file system's checksum errors.
+  // Failed reads count as corruption. EBADMSG and EUCLEAN are the file system's checksum errors.
   return std::ranges::any_of(kReadErrors, contains) &&
          (has_errno(EIO) || has_errno(EBADMSG) || has_errno(EUCLEAN));
 }

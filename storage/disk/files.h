@@ -27,7 +27,7 @@ namespace kv {
 
 class ByteReader;
 
-// The advice to the operator that ends an error message about a member's corrupt data.
+// The repair instructions at the end of an error message about a member's corrupt data.
 inline constexpr std::string_view kReplaceMemberStep =
     "check the disk, move the data directory away, then remove this member and add it again; if no "
     "other member has the data, restore a backup with \"kvctl snapshot restore\"";
@@ -102,7 +102,7 @@ absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::str
 // The part of a path before its last slash; "." if there is none.
 std::string ParentDirectory(const std::string& path);
 
-// The format version of all that this release writes to disk, snapshot files and backups.
+// The format version of everything this release writes, including snapshot files and backups.
 inline constexpr uint32_t kDiskFormat = 1;
 
 // The content of a small kvd file: a body, framed by a header (file type, format version and
@@ -122,7 +122,7 @@ std::string EncodeRecord(const Record& record);
 // RecordBytes computes the length of an encoded record from its first kRecordHeadBytes bytes.
 inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
-// Decodes a record of the given kind. Fails if the record is damaged, has another kind or needs a
+// Decodes a record of the given kind. Fails if the record is corrupt, has another kind or needs a
 // newer reader. The error names `origin` (a path) and the next step. `known_format` is the newest
 // format that the caller understands.
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,

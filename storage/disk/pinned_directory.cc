@@ -29,8 +29,9 @@ bool HoldsLiveData(std::string_view name) {
   return name.starts_with("state-") || std::ranges::count(kNames, name) > 0;
 }
 
-// A failed startup leaves a lock file, a blank identity and member/kvd behind, so those don't
-// count. Startup only moves data to later entries of this list, so a concurrent scan can't miss it.
+// Paths whose existence shows that the directory has data. The lock file, the identity file and
+// member/kvd are not listed, because a failed startup leaves them behind. The order matters:
+// startup only moves data to later entries, so a concurrent scan can't miss it.
 constexpr std::array kSignsOfData = {"/member/snap/db",     "/member/kvd.part",   "/restore",
                                      "/member/kvd/restore", "/member/kvd/member", "/member/log",
                                      "/member/STATE"};
@@ -68,7 +69,7 @@ bool PinnedDirectory::Pin(std::string root, std::string data_dir, OnChange on_ch
   return has_proc_;
 }
 
-// Walks down from the root, and pins each directory with live data when it first passes it.
+// Walks down `path` from the root, pinning any directory with live data that is not pinned yet.
 PinnedPath PinnedDirectory::Resolve(const std::string& path, Part part) {
   PinnedPath result{path};
   if (root_.empty() || (path != root_ && !path.starts_with(root_ + "/"))) return result;
@@ -105,7 +106,8 @@ std::optional<std::string> PinnedDirectory::FindChange() {
     } else if (held.descriptor == nullptr) {
       return path + " was created by another process or a mount";
     } else if (!IsSameFile(named, held.info)) {
-      // Ignore `rm -rf` plus `mkdir`: a restart would close the last copy and find no data.
+      // Don't report a directory that was deleted and recreated empty. Our open files may be the
+      // last copy of the data, and a restart would close them.
       if (S_ISDIR(held.info.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
       // Stat again, because overlayfs may renumber a directory when it is first written to.
       struct stat now{};
@@ -360,7 +362,8 @@ IOStatus PinnedDirectory::CreateDir(const std::string& path, const IOOptions& op
   });
 }
 
-// Calls mkdir first to get mode 0700, which is stricter than RocksDB's. RocksDB reports errors.
+// Calls mkdir first, because mode 0700 is stricter than the one RocksDB uses. If mkdir fails, the
+// RocksDB call that follows reports the error.
 IOStatus PinnedDirectory::CreateDirIfMissing(const std::string& path, const IOOptions& options,
                                              Debug* debug) {
   return Write(path, [&](const PinnedPath& directory) {

@@ -50,8 +50,9 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   // I/O errors. Also ignores a deletion that left nothing at the path, or only a new directory
   // without data, because the open files may then be the last copy of the data.
   std::optional<std::string> FindChange();
-  // Whether the lock and identity files were deleted (or, before the lock is taken, the data). File
-  // creation fails from then on, because `kubeadm reset` needs the directory to stay empty.
+  // Whether someone has emptied the directory by deleting the lock and identity files or, if the
+  // lock isn't taken yet, the data. Creating files fails from then on, because `kubeadm reset`
+  // needs the directory to stay empty.
   bool WasEmptied();
   // Whether the pinned directory has a member's data, etcd's data or a restored backup.
   bool HasData();
@@ -135,8 +136,8 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   static std::optional<Held> Hold(const std::string& path, int flags);
   PinnedPath Resolve(const std::string& path, Part part = Part::kEntry);
   IOStatus Write(const std::string& path, const std::function<IOStatus(const PinnedPath&)>& write);
-  // The caller holds the mutex across its own change of a pinned directory and these calls, so that
-  // FindChange does not report that change.
+  // Record that kvd itself created or removed a directory. Hold the mutex from before the change
+  // until these calls return, so that FindChange does not report it.
   void OnCreated(const PinnedPath& directory) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void OnRemoved(const std::string& pin) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
@@ -149,7 +150,8 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   std::atomic<bool> has_unlocked_data_ = false;  // Pin found data, and the lock isn't taken yet.
   Mutex mutex_;
   std::map<std::string, Held> pins_ ABSL_GUARDED_BY(mutex_);  // By path.
-  // RocksDB tells locks apart by their paths, so a descriptor number must outlive its lock.
+  // Keeps the directory descriptor of each lock open. RocksDB identifies a lock by its path, which
+  // contains the descriptor number, so that number must not be reused while the lock is held.
   std::map<rocksdb::FileLock*, PinnedPath> locks_ ABSL_GUARDED_BY(mutex_);
 };
 

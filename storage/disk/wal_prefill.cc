@@ -11,7 +11,8 @@ using rocksdb::IOOptions;
 using rocksdb::IOStatus;
 using rocksdb::Slice;
 
-// Zero-fill ahead only while the mean sync is at most this large, as it doubles the bytes written.
+// Prefill only while the average sync is at most this large, because prefilling doubles the bytes
+// written.
 constexpr uint64_t kSmallSync = 8 << 10;
 // The moving average mean_sync_ covers roughly this many recent syncs.
 constexpr uint64_t kSyncsInMean = 32;

@@ -24,7 +24,7 @@ class RandomAccessFile;
 namespace kv {
 
 // Safe for untrusted input. A traversal reads at most as many bytes as the file has, and holds one
-// page per tree level. DataLoss means a truncated or damaged file, and the error names the page.
+// page per tree level. DataLoss means a truncated or corrupt file, and the error names the page.
 class BoltReader {
  public:
   // The maximum size of a leaf page. etcd recommends requests of at most 10 MiB.
@@ -39,7 +39,7 @@ class BoltReader {
   absl::StatusOr<bool> Visit(std::string_view bucket, Visitor visit);
   absl::StatusOr<std::vector<std::string>> Buckets();  // The names, in ascending order.
 
-  // Returns the error with which a visitor reports damage in the current page.
+  // Returns the error with which a visitor reports corruption in the current page.
   absl::Status Corrupt(std::string_view how) const;
   uint64_t bytes() const { return pages_ * page_bytes_; }  // The size of all pages, used or free.
 
@@ -68,7 +68,7 @@ class BoltWriter {
 
   // Adds a row to the current bucket. The keys must ascend.
   void Add(std::string_view key, std::string_view value);
-  // Ends the current bucket, which consists of the rows added since the last call, and names it.
+  // Stores the rows added since the previous call as the bucket `name`.
   void EndBucket(std::string_view name);
   // Adds the list of buckets, and returns the meta pages.
   std::string Finish();

@@ -55,7 +55,8 @@ absl::StatusOr<Conversion> FindConversion(rocksdb::Env* env, const std::string& 
   return has_wal ? Conversion::kNotBegun : Conversion::kNotNeeded;
 }
 
-// Env has no flock. An error of open() is ignored, because the next access reports it.
+// Locks `path` with flock, which Env doesn't offer. `other` names the likely lock owner for the
+// error message. If open() fails, the next access to the file reports the error.
 absl::StatusOr<Descriptor> LockAgainst(std::string_view other, const std::string& path, int mode) {
   Descriptor lock(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   if (flock(lock.get(), mode | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
@@ -68,7 +69,7 @@ absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& 
   return *std::move(reader);
 }
 
-// Returns the --initial-cluster value, or fails unless the database has all of its cluster's data.
+// Checks that the database has all of its cluster's data, and returns the --initial-cluster to use.
 absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::string& dir,
                                              const std::string& wal_dir) {
   ASSIGN_OR_RETURN(const int kvd_files,
@@ -166,7 +167,7 @@ std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
   for (const char* name : {kKvdFiles, kKvdFilesPart, kEtcdSnap, kEtcdWal}) {
     if (exists(dir + name)) return dir + kKvdFiles;
   }
-  // kvd's messages name the inner directory, so operators may pass that one.
+  // Accept DIR/member/kvd itself too, because operators may copy that path from kvd's messages.
   const bool is_plain =
       exists(dir + "/identity") || exists(dir + "/member/log") || dir.ends_with(kKvdFiles);
   return as_etcd && !is_plain ? dir + kKvdFiles : dir;

@@ -257,7 +257,8 @@ void EtcdWriter::Add(std::string_view key, const RecordView& record) {
 }
 
 std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
-  // Add an empty row, because etcdutl (even with --bump-revision) uses the last row's revision.
+  // If the current revision has no row, add an empty one, because etcdutl takes the revision from
+  // the last row, even with --bump-revision.
   if (metadata.revision > last_row_) {
     bolt_.Add(EncodeChangeId(metadata.revision, 0), "");
   }
@@ -277,7 +278,8 @@ std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
     leasepb::Lease stored;
     stored.set_id(lease.id);
     stored.set_ttl(lease.ttl);
-    // Omit the checkpoint: by default etcd never clears it, and each renewal lasts only that long.
+    // Omit the remaining TTL. By default etcd never clears it, so every renewal would extend the
+    // lease by only that much.
     bolt_.Add(BigEndian(static_cast<uint64_t>(lease.id)), stored.SerializeAsString());
   }
   bolt_.EndBucket(kLeaseBucket);

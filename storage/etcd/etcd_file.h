@@ -48,7 +48,7 @@ class EtcdReader {
   Revision compacted() const { return compacted_; }
   // The index of the last entry of etcd's log that the file is known to contain.
   uint64_t applied() const { return applied_; }
-  // The first uncompacted revision for which VisitVersions found no row. etcd leaves no such gap.
+  // The first uncompacted revision for which VisitVersions found no row. An intact file has no gap.
   std::optional<Revision> gap() const { return gap_; }
   uint64_t bytes() const { return bolt_.bytes(); }
 

@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-// The newest machine version that can be exported. A newer state may have data that would be lost.
+// The newest cluster version that can be exported. A newer state may have data that would be lost.
 constexpr uint32_t kExportedClusterVersion = 4;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kSentBytesMax = size_t{1} << 20;  // gRPC clients accept 4 MiB by default.
@@ -63,7 +63,7 @@ class EtcdPages {
         old_(sorted.View()->Scan(HistoryLower(0), HistoryUpper(next_))),
         ended_(std::move(ended)) {}
 
-  // Returns the next bytes, or none at the end. meta_pages() is valid from then on.
+  // Returns the next bytes, or "" at the end. meta_pages() is valid only after the end.
   absl::StatusOr<std::string> Next() {
     while (taken_ == pages_.size() && meta_pages_.empty()) {
       RETURN_IF_ERROR(old_->status());
@@ -76,7 +76,7 @@ class EtcdPages {
     return bytes;
   }
   const std::string& meta_pages() const { return meta_pages_; }
-  // Of the last version written.
+  // The revision of the last key version written.
   uint64_t revision() const { return static_cast<uint64_t>(revision_); }
 
  private:
@@ -216,8 +216,8 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
   if (const Revision compacted = view.applied_state().compacted; compacted > 1)
     RETURN_IF_ERROR(SortOldVersions(view.AtRevision(compacted), *sorted, progress));
   ASSIGN_OR_RETURN(const std::deque<int64_t> ended, EndedLeases(view));
-  // The meta pages come first but depend on the rest, so generate the rest twice to avoid storing
-  // it.
+  // The meta pages come first in the file but depend on all other pages. To avoid storing those,
+  // generate them twice: once here to compute the meta pages, and again while streaming.
   EtcdPages trial(view, *sorted, ended);
   uint64_t bytes = 0;
   for (;;) {

@@ -18,10 +18,9 @@ class View;
 absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
                                            const std::string& target, const OnProgress& progress);
 
-// Streams the same format from a view of the latest revision. It creates the directory `scratch`
-// for a sorted copy of the keys and of values smaller than kOutOfLineBytesMin, which grows only
-// during kSortingStep. The result owns `scratch`; after an error, the caller must remove it.
-// Blocks.
+// Streams etcd's format from a view of the latest revision. It creates the directory `scratch` for
+// a sorted copy of the keys and their inline values; the directory grows only during kSortingStep.
+// The result owns `scratch`, but after an error the caller must remove it. Blocks.
 absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* env,
                                                                  const View& view,
                                                                  const std::string& scratch,

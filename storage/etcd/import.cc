@@ -95,7 +95,8 @@ class EtcdImport {
     ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env_, path_));
     if (!reader) return Changed();
     size_t longest_key = 0;
-    // Estimate the extracted size. Without history, skip updates, as they replace an older version.
+    // Estimate the extracted size. If the history is not imported, updates don't count, because
+    // each one replaces an older version.
     const auto measure = [&](std::string_view key, KeyRecord& record) {
       longest_key = std::max(longest_key, key.size());
       const bool stays =

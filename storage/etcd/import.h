@@ -27,7 +27,7 @@ struct ImportOptions {
 // known only after extraction.
 SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOptions options = {});
 
-// Whether the file is a bbolt file, which may be damaged.
+// Whether the file is a bbolt file, which may be corrupt.
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path);
 
 }  // namespace kv

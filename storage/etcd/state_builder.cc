@@ -13,7 +13,8 @@ constexpr uint64_t kBatchCost = uint64_t{2} << 20;  // Commit when Batch::cost r
 constexpr uint64_t kLeaseCost = 256;
 constexpr size_t kCompactionRows = 4096;
 constexpr size_t kRecordCacheBytes = size_t{1} << 20;
-constexpr size_t kKeyHashes = size_t{1} << 26;  // Bloom filter bits: 1/7 set at 10 million keys.
+// The size of the Bloom filter in bits. 10 million keys set about 14% of them.
+constexpr size_t kKeyHashes = size_t{1} << 26;
 
 }  // namespace
 

@@ -31,7 +31,8 @@ class WalReader {
       ASSIGN_OR_RETURN(const std::string head, file.Take(sizeof(uint64_t)));
       const uint64_t frame = ByteReader(head).U64();
       if (frame == 0) return absl::OkStatus();  // etcd preallocates the file.
-      const uint64_t size = frame << 8 >> 8;    // The low 56 bits. The next three are the padding.
+      // The low 56 bits of the frame are the record size, and the next 3 bits are the padding size.
+      const uint64_t size = frame << 8 >> 8;
       const uint64_t padded = size + (frame >> 56 & 7);
       ASSIGN_OR_RETURN(const std::string bytes, file.Take(std::min(padded, kWalRecordBytesMax)));
       etcdwal::Record record;
@@ -68,7 +69,8 @@ class WalReader {
 
  private:
   bool AddRecord(const etcdwal::Record& record) {
-    // etcd deletes old files, so the chain of checksums begins at any value.
+    // Accept the first checksum as given, because it continues from files that etcd may have
+    // deleted.
     if (record.type() == etcdwal::Record::CHECKSUM && crc_ == 0) crc_ = record.crc();
     crc_ = Crc32c(record.data(), crc_);
     if (!record.has_type() || crc_ != record.crc()) return false;

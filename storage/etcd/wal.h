@@ -21,12 +21,11 @@ struct EtcdLog {
   uint64_t last_write = 0;  // No entry after this index can change a key, lease, user or role.
   // The --initial-cluster of the `etcdutl snapshot restore` that created the log. Empty if the log
   // was created otherwise, or if there has been an election since.
-  // --initial-cluster of that restore. Otherwise it is empty.
   std::string restored_initial_cluster;
 };
 
 // Verifies all checksums, and holds one record in memory at a time. Returns DataLoss if the log is
-// missing, damaged or incomplete, including when a crash has torn its last record.
+// missing, corrupt or incomplete, including when a crash has torn its last record.
 absl::StatusOr<EtcdLog> ReadEtcdLog(rocksdb::Env* env, const std::string& wal_dir,
                                     const std::string& snap_dir);
 

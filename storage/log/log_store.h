@@ -1,7 +1,7 @@
 // The durable Raft log: the hard state, the entries, and the positions that startup needs.
 //
-// Not thread-safe: construct it and call Load before the loops start, then use it only on the log
-// loop. If Commit fails, the caller must terminate the process, because the file contents are
+// Not thread-safe: construct it and call Load before the event loops start, then use it only on the
+// log loop. If Commit fails, the caller must terminate the process, because the file contents are
 // unknown after a failed sync. An update that would leave a gap, lower the term or change a vote is
 // a bug, and aborts the process before anything is written. Format: storage/README.md.
 #pragma once

@@ -59,8 +59,9 @@ void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
 
 }  // namespace
 
-// Each row exists three times: in the WriteSet, in RocksDB's batch and in the memtable. The key and
-// value are also in the pending change and in its event. An out-of-line value is not copied.
+// The factors count copies: each row is in the WriteSet, in RocksDB's batch and in the memtable,
+// and the key and value are also in the pending change and in its event. An out-of-line value is
+// not copied.
 uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
   constexpr uint64_t kOverheadBytes = 1300;
   const uint64_t value = record.value_bytes() < kOutOfLineBytesMin ? record.value_bytes() : 0;
@@ -298,7 +299,8 @@ std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::str
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
       if (key->first < from || (stopped && key->first > KeyOfAttached(rows->key()))) continue;
-      // Permission checks call this with max == 1 on every put, so copy a key only if it's smaller.
+      // If only the smallest key is wanted, don't copy larger ones. Permission checks take this
+      // path on every put.
       if (max == 1 && !keys.empty() && key->first >= keys.back()) continue;
       if (has_lease(key->second)) keys.push_back(key->first);
     }
@@ -437,7 +439,8 @@ void Batch::EncodeChanges(Rows& rows) const {
     if (record.out_of_line) rows.Put(ValueKey(record.mod, record.sub), record.value);
   }
   for (const Change& change : changes_) {
-    // This change has no history row, so no compaction would delete the value that it replaced.
+    // If a change has no history row, delete the value that it replaced now, because no compaction
+    // will find it later.
     if (change.in_history || change.previous == nullptr || !change.previous->out_of_line) continue;
     row = ValueKey(change.previous->mod, change.previous->sub);
     rows.writes.Delete(row);

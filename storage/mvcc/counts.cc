@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// Two neighbouring buckets are merged when they have fewer keys than this together. It is far below
+// Two neighboring buckets are merged when they have fewer keys than this together. It is far below
 // the limit for a split, so that a few changes do not split and merge a bucket repeatedly.
 constexpr int64_t kMergedKeysMax = KeyCounts::kBucketKeysMax / 2;
 
@@ -101,7 +101,8 @@ absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const KeyCounts::Par
   };
   const std::unique_ptr<Cursor> inside = open(part.range);
   const std::unique_ptr<Cursor> outside = part.rest ? open(*part.rest) : nullptr;
-  // Step both cursors until one ends. Each row is a live key, so the shorter side gives the count.
+  // Step both cursors until one ends. If the part ends first, its rows are the count. If the rest
+  // of the bucket ends first, subtract those rows from the bucket's total.
   for (int64_t passed = 0;; ++passed) {
     if (!inside->Valid()) {
       RETURN_IF_ERROR(inside->status());

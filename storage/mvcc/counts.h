@@ -35,7 +35,8 @@ class KeyCounts {
   // Returns false if a bucket's count would become negative, which means that the counts are wrong.
   bool Add(std::string_view key, int64_t delta);
 
-  // Stops setting Part::rest, because scanning it could hit long keys or their tombstones.
+  // Records that the store has had a long key. SumOf then leaves Part::rest unset, because scanning
+  // outside the requested range could hit long keys or their tombstones.
   void NoteLongKey() { had_long_key_ = true; }
 
   // The part of a bucket that a range covers.
@@ -58,8 +59,8 @@ class KeyCounts {
   };
   std::vector<Stratum> Strata(const KeyRange& range, int64_t most) const;
 
-  // A bucket with more than kBucketKeysMax keys. Split divides the bucket that starts at `first` at
-  // the key `middle`; `right` is the number of keys from `middle` on.
+  // FindOversized returns a bucket with more than kBucketKeysMax keys. To split it, pass its first
+  // key, the key `middle` at which the new bucket begins, and the number of keys in the new bucket.
   struct Oversized {
     KeyRange range;
     int64_t keys = 0;

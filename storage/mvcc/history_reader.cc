@@ -6,7 +6,8 @@
 namespace kv {
 namespace {
 
-// A reader follows this many history rows before it seeks a milestone, which costs about as much.
+// After following this many history rows, a reader seeks to a milestone instead. The seek costs
+// about as much as those steps.
 constexpr int kStepsBeforeMilestone = 4;
 // Switch from Gets to a cursor after this many consecutive changes; its seek costs several Gets.
 constexpr int64_t kRunMin = 16;

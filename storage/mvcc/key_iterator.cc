@@ -201,7 +201,8 @@ bool KeyIterator::Resolve() {
   // The key was live at at_ only if it was deleted since. That deletion has a milestone.
   if (!in_milestones_) return false;
   if (milestone_.revision <= at_) {
-    // An ascending cursor is at the key's newest milestone, and a descending one at its oldest.
+    // An ascending cursor is at the key's newest milestone, so the key was not deleted after at_. A
+    // descending cursor is at the oldest one, so the newer milestones still have to be searched.
     return direction_ == Direction::kDescending && ResolvePast(std::nullopt);
   }
   const std::optional<uint32_t> sub = DecodeMilestone(milestones_->value());

@@ -61,7 +61,8 @@ KeyRecordPtr CopyKeyRecord(const RecordView& view) {
   return std::make_shared<const KeyRecord>(Convert<std::string>(view));
 }
 
-// An extra 0 before `version` marks a value that is stored apart. A live version is never 0.
+// An extra 0 before `version` marks an out-of-line value. This is unambiguous, because the version
+// of a live key is never 0.
 void AppendKeyRecord(std::string& out, const RecordView& record) {
   PutVarint(out, static_cast<uint64_t>(record.mod));
   PutVarint(out, record.sub);

@@ -17,8 +17,8 @@ namespace {
 constexpr char kStateKind[] = "kvd state";
 constexpr std::string_view kFormatRow = "format";
 
-// Persist the key counts after max(this, 8 * dirty buckets) changes. That bounds the history that
-// LoadCounts must replay after a crash.
+// The key counts are persisted once there have been this many changes, and at least 8 per dirty
+// bucket. This bounds the history that LoadCounts must replay after a crash.
 constexpr size_t kChangesUnpersistedMin = 16384;
 
 bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
@@ -442,7 +442,8 @@ absl::Status Mvcc::SplitOversized() {
     const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
     for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
     std::string middle(keys->Valid() ? KeyOfCurrent(keys->key()) : "");
-    // Prefer a short key, because each change of a bucket compares or copies its first key.
+    // If the middle key is long, split at the next short key instead, because every change to a
+    // bucket compares or copies its first key.
     for (int64_t at = left; middle.size() >= kLongKeyBytes && keys->Valid(); keys->Next(), ++at) {
       if (keys->key().size() > kLongKeyBytes) continue;
       middle = KeyOfCurrent(keys->key());

@@ -223,8 +223,7 @@ class View {
       Revision first, size_t events_max, size_t bytes_max = SIZE_MAX,
       const std::function<bool(std::string_view key)>& wanted = nullptr) const;
 
-  // Hashes all keys at the view's revision. Compacting up to that revision does not change the
-  // hash.
+  // Hashes all keys at the view's revision. Compacting up to that revision doesn't affect the hash.
   absl::StatusOr<uint32_t> HashKeys() const;
   // Like HashKeys, but includes all versions between the compacted revision and the view's. All
   // members get the same result, no matter how far their background compaction has progressed.
@@ -286,8 +285,7 @@ class Batch {
   const AppliedState& applied_state() const { return state_; }
   size_t changes() const { return changes_.size(); }  // The number of key changes so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
-  // Loads the cached records for these keys into the CPU cache, ahead of the commands that use
-  // them.
+  // Prefetches the cached records for these keys into the CPU cache, before commands use them.
   void Prefetch(std::span<const std::string_view> keys) const;
   // The revision at which the current command reads.
   Revision read_revision() const { return state_.revision + (changed() ? 1 : 0); }
@@ -388,7 +386,9 @@ class Batch {
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::shared_ptr<Quotas> quotas_;
-  bool changes_quotas_ = false;  // The history can't replay this, so Commit writes the row.
+  // Whether Commit must write kQuotasRow, because a change to the quotas themselves can't be
+  // replayed from the history.
+  bool changes_quotas_ = false;
   std::map<std::string, std::string, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
   size_t lease_count_ = 0;
@@ -435,7 +435,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // These functions may be called from any thread.
   AppliedState applied_state() const;
-  // Returns a view of the newest state, which can count the range `counted` without a full scan.
+  // Returns a view of the newest state. If `counted` is set, View::Count can count that range
+  // without a full scan.
   View Latest(const KeyRange* counted = nullptr) const;
   // A view at `revision`; 0 means the newest. Fails with CompactedError or FutureRevisionError.
   absl::StatusOr<View> At(Revision revision, const KeyRange* counted = nullptr) const;
@@ -482,8 +483,9 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::StatusOr<bool> CompactStep(size_t rows_max);
   Revision compaction_finished() const;  // All history below this revision is deleted.
   // Reclaims disk space if deleted data takes up much of it. Call it about once a second. It may
-  // block for a flush and for the compaction of one file per column family. With kShort, it starts
-  // earlier and spends more I/O per freed byte; with kEnough, it also calls CompactForReads.
+  // block for a flush and for the compaction of one file per column family. Pass kShort if disk
+  // space is low, to start earlier and spend more I/O per freed byte. With kEnough, it also calls
+  // CompactForReads.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
   // Returns a pass that removes the history below compaction_finished() from the files.
@@ -542,8 +544,9 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   bool round_finished_ ABSL_GUARDED_BY(cleanup_mutex_) = false;  // A round has just finished.
   // True while Reclaim rewrites out-of-line values, until enough space is free or all are done.
   bool moving_ ABSL_GUARDED_BY(cleanup_mutex_) = false;
-  bool may_move_ ABSL_GUARDED_BY(cleanup_mutex_) = true;  // Data was deleted since the last pass.
-  ChangeId next_moved_ ABSL_GUARDED_BY(cleanup_mutex_);   // The next value to rewrite.
+  // Whether data was deleted since MoveValues last went through all values.
+  bool may_move_ ABSL_GUARDED_BY(cleanup_mutex_) = true;
+  ChangeId next_moved_ ABSL_GUARDED_BY(cleanup_mutex_);  // The next value to rewrite.
   // The bytes of large values rewritten since the last round of RocksDB compactions.
   uint64_t moved_bytes_ ABSL_GUARDED_BY(cleanup_mutex_) = 0;
 
@@ -553,7 +556,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
   uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Reclaim resets this counter.
 
-  // Guards the state that readers copy. data_ and the next four fields are always at one log index.
+  // Guards the state that readers copy. data_ and the next four fields always reflect the same log
+  // index.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
   AppliedState state_ ABSL_GUARDED_BY(state_mutex_);

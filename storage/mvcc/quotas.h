@@ -60,7 +60,8 @@ class Quotas {
  public:
   struct Entry : Quota {
     bool declared = false;  // The quota comes from the member configuration, not from the API.
-    // The log index of the creation or last correction. Keeps a correction from applying twice.
+    // The log index at which the quota was created or last corrected. It keeps a correction from
+    // being applied twice.
     uint64_t correction_index = 0;
     // The compacted revision at the last measurement. Unset before the first one.
     std::optional<Revision> measured = {};

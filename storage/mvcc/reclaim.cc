@@ -17,8 +17,8 @@ namespace {
 // Reclaim starts when files > 1.5 * data + kReclaimMin (1.25 * data if space is short). Less
 // overhead is normal for RocksDB, and disappears with further writes.
 constexpr uint64_t kReclaimMin = uint64_t{32} << 20;
-// One call of Reclaim writes this much, in steps that block other writes for about a millisecond.
-// More would fill the write buffers of a small member, and other writes would wait for a flush.
+// One Reclaim call rewrites this many bytes, in steps that block other writes for about 1 ms. More
+// would fill the write buffers of a small member, making other writes wait for a flush.
 constexpr uint64_t kMovedPerCall = uint64_t{16} << 20;
 constexpr uint64_t kMovedStep = uint64_t{1} << 20;
 // After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
@@ -31,13 +31,14 @@ absl::Status Mvcc::Reclaim(Space space) {
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->CompactForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  // Stop if the overhead is acceptable. When space is short, the factor is 1.25 = 50% / 40%: a
-  // member rejects writes when its files take 50% of the disk, and its data may take 40%.
+  // Stop if the overhead is acceptable. When space is short, allow only 25%, because the data may
+  // take 40% of the disk and a member rejects writes once its files take 50%.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();
   }
-  // The deleted bytes that justify a compaction, which costs the same however little it frees.
+  // Compact only after this many bytes were deleted, because a compaction costs the same no matter
+  // how little it frees.
   const uint64_t deleted_min = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
   // MoveValues may rewrite all live data, so wait until files > 2 * data, unless space is short.
   const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);

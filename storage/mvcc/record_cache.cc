@@ -183,8 +183,8 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
 }
 
 void RecordCache::EvictOne(Shard& shard) {
-  // The clock hand visits 8 adjacent slots, then jumps. A linear sweep would crowd the slots ahead
-  // of it and lengthen probes there. kJump is odd, so the hand reaches every group of slots.
+  // The clock hand visits 8 adjacent slots, then jumps. A linear sweep would leave the slots ahead
+  // of it densely filled, which lengthens probes. kJump is odd, so the hand reaches every group.
   constexpr size_t kNeighbours = 8;
   constexpr size_t kJump = 0x9e3779b1;
   while (true) {

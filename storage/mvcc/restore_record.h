@@ -41,12 +41,14 @@ struct RestoreRecord {
   // The chain of restores, oldest first. It is never empty, and ends with the direct source.
   std::vector<SourceCluster> sources = {};
 
-  // Prepends the sources of the direct source, given that cluster's own encoded record.
+  // Extends `sources` with the earlier restores. `source_record` is the encoded RestoreRecord of
+  // the cluster that this one was restored from.
   void Inherit(std::string_view source_record);
 
   std::string Encode() const;
   // Returns the record of `cluster_id`, or nullopt if that cluster started empty, was restored by
-  // 0.3.0, or has an unreadable state. The ID is checked because 0.3.0 copies the row unchanged.
+  // 0.3.0, or has an unreadable state. A record with another ID is ignored, because a restore by
+  // 0.3.0 copies the source cluster's row unchanged.
   static std::optional<RestoreRecord> Read(const View& view, uint64_t cluster_id);
 };
 

@@ -422,7 +422,8 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
 
 absl::Status View::CheckValues(Values which) const {
   const Revision after = which == Values::kAll ? 0 : store_->values_checked_.load();
-  // Only flushed values stay verified, because no checksum protects a value in a memtable.
+  // Later checks may skip only values that have been flushed, because a value in a memtable has no
+  // file checksum and could still become corrupt.
   ASSIGN_OR_RETURN(const AppliedState flushed, store_->DurableState());
   const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
   absl::Status status = values->status();

@@ -330,7 +330,8 @@ absl::StatusOr<std::string> CredentialSource::SendWithoutProxy(const HttpClient:
   const auto response = CallAws(http, request, {.token = token}, cancelled_);
   if (response.ok()) return std::string(Trim(response->body));
   const std::string why(Message(response.status()));
-  return absl::UnauthenticatedError(why.substr(0, why.rfind("; ")));  // Drop the advice about S3.
+  // Drop the suggested next step at the end of the message, because it applies only to S3.
+  return absl::UnauthenticatedError(why.substr(0, why.rfind("; ")));
 }
 
 absl::StatusOr<Credentials> CredentialSource::FromContainer() const {

@@ -149,7 +149,8 @@ class FileStore final : public ObjectStore {
     }();
     if (create && newest.name.empty() && !CreateParents(root_)) return Failed(verb, name);
     const OwnedPath owned(root_, OwnedPath::Use::kOpen);
-    // Don't pin a path with another user's symlink, because OwnedPath must still see that link.
+    // Access the directory through its descriptor, unless the path contains another user's symlink.
+    // The descriptor would hide that link from OwnedPath's checks.
     const bool pins = !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
     const auto hold = [](const char* path) { return open(path, O_PATH | O_DIRECTORY | O_CLOEXEC); };
     Descriptor held(pins ? owned.Call(hold) : hold(root_.c_str()));

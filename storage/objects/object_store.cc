@@ -119,7 +119,8 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
   const auto sts = FirstVariable(settings, {"AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"});
   ASSIGN_OR_RETURN(location.bucket_url, ServiceEndpoint(s3, "s3", location.region));
   ASSIGN_OR_RETURN(location.sts_url, ServiceEndpoint(sts, "sts", location.region));
-  // Default to virtual-hosted style only for a single DNS label, as AWS's certificate requires.
+  // Default to the virtual-hosted style only if the bucket name is a single DNS label, because
+  // AWS's wildcard certificate doesn't match other names.
   const bool is_label =
       IsPlain(location.bucket, "-") && location.bucket == absl::AsciiStrToLower(location.bucket);
   const std::string& style = settings["style"];

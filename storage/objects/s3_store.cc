@@ -194,8 +194,9 @@ class S3Store final : public ObjectStore {
     return complete ? absl::OkStatus() : Malformed("write", name);
   }
 
-  // Aborts a multipart upload, even after cancellation, because orphaned parts use hidden space. A
-  // crash or outage can still leave parts, which the bucket's lifecycle rules must remove.
+  // Aborts a multipart upload, even after cancellation, because orphaned parts take up space
+  // without appearing in listings. A crash or outage can still leave parts, which the bucket's
+  // lifecycle rules must remove.
   void Abort(const std::string& name, const std::string& id) {
     Request request{.method = "DELETE", .url = HttpUrl(name) + "?uploadId=" + id};
     if (!Sign(request).ok()) return;

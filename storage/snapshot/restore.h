@@ -53,9 +53,10 @@ struct RestoreOptions {
   // because PrepareRestore and AddRestore replace `bump` with BumpFor(revision).
   Revision above = 0;
 
-  // Returns the smallest positive multiple of `bump` that raises `restored` past `above` + bump /
-  // 2, where the margin covers writes that were never uploaded. Rounding to a multiple lets members
-  // that restore at different times agree, even while another cluster is still raising `above`.
+  // Returns the smallest positive multiple of `bump` that raises `restored` past `above` plus a
+  // margin of half a bump, which covers writes that were never uploaded. Rounding to a multiple
+  // lets members that restore at different times agree, even while another cluster is still raising
+  // `above`.
   uint64_t BumpFor(Revision restored) const;
 
   // Describes the restored state. Members compare these strings, because two restores with equal

@@ -37,11 +37,12 @@ struct SnapshotManifest {
   uint64_t TotalBytes() const;
 };
 
-// A snapshot on the local disk. Its holder owns the directory and must remove it after use.
+// A snapshot on the local disk. Whoever has this struct must remove the directory after use.
 struct Snapshot {
   std::string path;
   SnapshotManifest manifest;
-  // SnapshotReader's error callback. The live database shares these files, so it needs a check too.
+  // Called when SnapshotReader fails. The live database shares the snapshot's files, so the
+  // callback should check whether it is corrupt too.
   std::function<void(const absl::Status&)> on_read_error = {};
   MemberId sender = 0;  // The member from which the snapshot was received, if any.
 };

@@ -188,7 +188,7 @@ SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, std::string directory,
       version_(version) {}
 
 SnapshotFileSource::~SnapshotFileSource() {
-  body_ = nullptr;  // It may keep a database in the directory open.
+  body_ = nullptr;  // Release body_ first, because it may keep a database in the directory open.
   // Errors are ignored, because the next startup removes leftover directories.
   RemoveDirectory(env_, path_).IgnoreError();
 }
@@ -232,7 +232,7 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
                                               const OnProgress& progress) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
   InputFile input(env, path);
-  // Check the header before the SHA-256, so that a file of another type is not reported as damaged.
+  // Check the header before the SHA-256, so that a file of another type is not reported as corrupt.
   std::string header_bytes;
   absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();

@@ -26,7 +26,7 @@ namespace kv {
 // Describes the state that a snapshot file contains.
 struct SnapshotFileHeader {
   uint64_t cluster_id = 0;       // The source cluster, or 0 for etcd files, which record none.
-  uint32_t cluster_version = 1;  // The lowest machine version that can read the state.
+  uint32_t cluster_version = 1;  // The lowest cluster version that can read the state.
   Revision revision = 1;
   Revision compacted = -1;
   int64_t keys = 0;  // Number of live keys at `revision`.

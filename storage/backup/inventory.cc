@@ -66,25 +66,26 @@ struct Inspector {
   // without being read only if it adjoins one that is already trusted.
   absl::Status AddSegments(Index after) {
     ASSIGN_OR_RETURN(const std::vector<Segment> listed, repository.ListSegments(after));
-    uint64_t scrubbed = 0;
-    Index next = options.head.last.index;
+    uint64_t scrubbed_bytes = 0;
+    Index trusted_from = options.head.last.index;
     for (size_t i = listed.size(); i-- > 0;) {
-      const Segment& one = listed[i];
-      const bool looks_intact = one.to.index == next && next != options.head.gap_through &&
-                                one.from.index == (i > 0 ? listed[i - 1].to.index : after) &&
-                                one.stored_bytes > Keyring::SealedBytes(0);
-      const bool scrubs = one.to.index <= options.scrub_from && scrubbed < kScrubBytes;
+      const Segment& segment = listed[i];
+      const bool looks_intact = segment.to.index == trusted_from &&
+                                trusted_from != options.head.gap_through &&
+                                segment.from.index == (i > 0 ? listed[i - 1].to.index : after) &&
+                                segment.stored_bytes > Keyring::SealedBytes(0);
+      const bool scrubs = segment.to.index <= options.scrub_from && scrubbed_bytes < kScrubBytes;
       if (scrubs) {
-        scrubbed += std::max(one.stored_bytes, kScrubBytes / kScrubSegments);
-        result.scrub_next = i > 0 ? one.to.index - 1 : UINT64_MAX;
+        scrubbed_bytes += std::max(segment.stored_bytes, kScrubBytes / kScrubSegments);
+        result.scrub_next = i > 0 ? segment.to.index - 1 : UINT64_MAX;
       }
-      if (!looks_intact || scrubs || IsKnownCorrupt(one.Name())) {
-        ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckSegment(one)));
-        if (!usable && looks_intact) result.corrupt.push_back(one.Name());
+      if (!looks_intact || scrubs || IsKnownCorrupt(segment.Name())) {
+        ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckSegment(segment)));
+        if (!usable && looks_intact) result.corrupt.push_back(segment.Name());
         if (!usable) continue;
       }
-      result.segments.push_back(one);
-      next = one.from.index;
+      result.segments.push_back(segment);
+      trusted_from = segment.from.index;
     }
     std::ranges::reverse(result.segments);
     return absl::OkStatus();

@@ -288,22 +288,22 @@ absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
 
 absl::StatusOr<Plan> Planner::Choose(const Target& target) {
   while (true) {
-    const size_t corrupt = corruption_.size();
+    const size_t corrupt_before = corruption_.size();
     absl::StatusOr<Plan> plan = TryToChoose(target);
-    if (corruption_.size() != corrupt) continue;
+    if (corruption_.size() != corrupt_before) continue;
     if (!absl::IsOutOfRange(plan.status()) || !has_key_) return plan;
     // Forged object names may have misled the planner. Retry with only the usable objects.
     Planner inspected = *this;
     if (!inspected.Inspect().ok()) return plan;
-    const auto is_avoided = [](const auto& usable) {
+    const auto missing_from = [](const auto& usable) {
       std::set<std::string> names;
       for (const auto& object : usable) names.insert(object.Name());
       return [names](const auto& object) { return !names.contains(object.Name()); };
     };
-    std::erase_if(inspected.bases_, is_avoided(bases_));
-    std::erase_if(inspected.segments_, is_avoided(segments_));
-    const absl::StatusOr<Plan> second = inspected.TryToChoose(target);
-    return second.ok() ? second : plan;
+    std::erase_if(inspected.bases_, missing_from(bases_));
+    std::erase_if(inspected.segments_, missing_from(segments_));
+    const absl::StatusOr<Plan> retried = inspected.TryToChoose(target);
+    return retried.ok() ? retried : plan;
   }
 }
 

@@ -159,10 +159,11 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
   };
   const auto take = [&](std::string_view piece) {
     while (true) {
-      const size_t lacking = (state ? kBlockBytes + kTagBytes : kSealHeaderBytes) - block.size();
-      block += piece.substr(0, lacking);
-      if (piece.size() < lacking) return absl::OkStatus();
-      piece.remove_prefix(lacking);
+      const size_t missing_bytes =
+          (state ? kBlockBytes + kTagBytes : kSealHeaderBytes) - block.size();
+      block += piece.substr(0, missing_bytes);
+      if (piece.size() < missing_bytes) return absl::OkStatus();
+      piece.remove_prefix(missing_bytes);
       RETURN_IF_ERROR(state ? open_block(0) : open_header());
       block.clear();
     }

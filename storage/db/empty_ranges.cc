@@ -21,7 +21,8 @@ constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
 void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
   const MutexLock lock(mutex_);
   if (puts_.size() < kRecentPutsMax) puts_.emplace_back();
-  Put& put = puts_[put_count_++ % kRecentPutsMax];
+  Put& put = puts_[put_count_ % kRecentPutsMax];
+  ++put_count_;
   newest_evicted_ = std::exchange(put.sequence, sequence);
   put.size = static_cast<uint8_t>(key.copy(put.key.data(), put.key.size()));
   const auto next = ranges_.upper_bound(key);
@@ -34,13 +35,13 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   const MutexLock lock(mutex_);
   if (at < newest_evicted_) return;
   // Fill only the gaps, because older snapshots can still use the existing ranges.
-  std::string_view hole = range.lower;
-  for (auto entry = FirstEndingAtOrAfter(hole);
+  std::string_view gap_begin = range.lower;
+  for (auto entry = FirstEndingAtOrAfter(gap_begin);
        entry != ranges_.end() && entry->first < range.upper; ++entry) {
-    Insert(hole, entry->first, at);
-    hole = entry->second.upper;
+    Insert(gap_begin, entry->first, at);
+    gap_begin = entry->second.upper;
   }
-  Insert(hole, range.upper, at);
+  Insert(gap_begin, range.upper, at);
 
   // Exclude the keys that were put after the snapshot.
   for (size_t age = 1; age <= puts_.size(); ++age) {
@@ -52,15 +53,16 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   }
 
   // Merge adjacent ranges once all snapshots can use both.
-  Sequence shared = oldest;
+  Sequence mergeable_through = oldest;
   if (put_count_ > kMergeDelayPuts)
-    shared = std::max(oldest, puts_[(put_count_ - kMergeDelayPuts) % kRecentPutsMax].sequence);
+    mergeable_through =
+        std::max(oldest, puts_[(put_count_ - kMergeDelayPuts) % kRecentPutsMax].sequence);
   for (auto left = FirstEndingAtOrAfter(range.lower);
        left != ranges_.end() && left->first < range.upper;) {
     const auto right = std::next(left);
     if (right == ranges_.end()) break;
     const Sequence since = std::max(left->second.since, right->second.since);
-    if (left->second.upper != right->first || since > shared) {
+    if (left->second.upper != right->first || since > mergeable_through) {
       left = right;
       continue;
     }

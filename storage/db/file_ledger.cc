@@ -49,13 +49,13 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
 
   IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
     uint64_t bytes = 0;
-    const bool cut = ledger_.env_->GetFileSize(path_, &bytes).ok() && bytes < synced_;
+    const bool is_truncated = ledger_.env_->GetFileSize(path_, &bytes).ok() && bytes < synced_;
     IOStatus status = target()->Append(data, options, debug);
     if (!status.ok()) return status;
     const std::string_view added = data.ToStringView();
     const uint32_t crc32c = Crc32c(added, *written_.crc32c);
     const MutexLock lock(ledger_.mutex_);
-    written_.was_truncated |= cut;
+    written_.was_truncated |= is_truncated;
     written_.bytes += added.size();
     written_.crc32c = crc32c;
     written_.tail = added.substr(added.size() - std::min(added.size(), kLedgerTailBytes));

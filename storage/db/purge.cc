@@ -95,26 +95,26 @@ class RocksPurge final : public PurgePass {
   // cutoff, so this sets the cutoff to the fraction of files that one step should cover.
   Result CollectBlobs() {
     std::vector<rocksdb::BlobMetaData> blobs = Blobs();
-    const auto all = static_cast<double>(blobs.size());
+    const auto total_files = static_cast<double>(blobs.size());
     while (!blobs.empty() &&
            (blobs.back().blob_file_number > last_old_blob_ || blobs.back().garbage_blob_count == 0))
       blobs.pop_back();
     if (blobs.empty()) return Enter(&RocksPurge::ListFiles);
     uint64_t bytes_left = 0;
-    uint64_t bytes = 0;
-    double count = 0;
+    uint64_t step_bytes = 0;
+    double step_files = 0;
     for (const rocksdb::BlobMetaData& blob : blobs) {
       bytes_left += blob.blob_file_size;
-      if (count > 0 && bytes_left > std::min(kCollectedBytesMax, spare_bytes_ / 4)) continue;
-      bytes = bytes_left;
-      ++count;
+      if (step_files > 0 && bytes_left > std::min(kCollectedBytesMax, spare_bytes_ / 4)) continue;
+      step_bytes = bytes_left;
+      ++step_files;
     }
     const std::vector<Table> tables = Tables();
     const auto table =
         std::ranges::find(tables, blobs.front().blob_file_number, &Table::oldest_blob_file_number);
     if (table == tables.end() || table->being_compacted) return AwaitsCompactions();
-    RETURN_IF_ERROR(CheckRoomToCopy(bytes + table->size, spare_bytes_));
-    RETURN_IF_ERROR(SetBlobGcCutoff(std::min((count + 0.5) / all, 1.0)));
+    RETURN_IF_ERROR(CheckRoomToCopy(step_bytes + table->size, spare_bytes_));
+    RETURN_IF_ERROR(SetBlobGcCutoff(std::min((step_files + 0.5) / total_files, 1.0)));
     Result step = Rewrite(*table, bytes_left);
     RETURN_IF_ERROR(SetBlobGcCutoff(0));
     return step;

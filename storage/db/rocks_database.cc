@@ -585,10 +585,10 @@ class RocksCursor final : public Cursor {
   void Jump(bool forwards) {
     EmptyRanges& empty = pinned_->database->empty_ranges;
     const EmptyRanges::Sequence at = pinned_->snapshot->GetSequenceNumber();
-    EmptyRanges::Range passed = main_->range();
-    std::string& start = forwards ? passed.lower : passed.upper;
-    start = std::clamp(edge_, passed.lower, passed.upper);
-    EmptyRanges::Range rest = passed;
+    EmptyRanges::Range skipped = main_->range();
+    std::string& start = forwards ? skipped.lower : skipped.upper;
+    start = std::clamp(edge_, skipped.lower, skipped.upper);
+    EmptyRanges::Range rest = skipped;
     const auto next_part = [&] {
       return forwards ? empty.FirstPart(rest, at) : empty.LastPart(rest, at);
     };
@@ -615,14 +615,14 @@ class RocksCursor final : public Cursor {
     if (row_->Valid()) {
       const std::string_view found = row_->key().ToStringView();
       if (forwards) {
-        passed.upper = found;
+        skipped.upper = found;
       } else {
-        passed.lower = KeyAfter(found);
+        skipped.lower = KeyAfter(found);
       }
     }
     uint64_t oldest = 0;
     database_.db->GetIntProperty(rocksdb::DB::Properties::kOldestSnapshotSequence, &oldest);
-    empty.Add(passed, at, oldest);
+    empty.Add(skipped, at, oldest);
   }
 
   const std::shared_ptr<const PinnedSnapshot> pinned_;

@@ -67,7 +67,8 @@ class CachedCursor final : public Cursor {
   void MoveToFirstFrom(std::string from) {
     const auto& ranges = cache_->ranges;
     const auto& rows = cache_->rows;
-    for (valid_ = false; !valid_ && status_.ok() && from < upper_;) {
+    valid_ = false;
+    while (!valid_ && status_.ok() && from < upper_) {
       const auto next = ranges.upper_bound(from);
       if (next == ranges.begin() || std::prev(next)->second <= from) {
         Read(from, next == ranges.end() ? upper_ : std::min(upper_, next->first),
@@ -88,7 +89,8 @@ class CachedCursor final : public Cursor {
   void MoveToLastBefore(std::string before) {
     const auto& ranges = cache_->ranges;
     const auto& rows = cache_->rows;
-    for (valid_ = false; !valid_ && status_.ok() && lower_ < before;) {
+    valid_ = false;
+    while (!valid_ && status_.ok() && lower_ < before) {
       const auto next = ranges.lower_bound(before);
       if (next == ranges.begin() || std::prev(next)->second < before) {
         Read(next == ranges.begin() ? lower_ : std::max(lower_, std::prev(next)->second), before,

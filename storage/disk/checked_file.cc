@@ -72,7 +72,8 @@ absl::StatusOr<std::string> CheckedFile::Next() {
   RETURN_IF_ERROR(piece.status());
   offset_ += bytes;
   crc32c_ = Crc32c(*piece, crc32c_);
-  if (offset_ < file_.bytes || crc32c_ == file_.crc32c.value_or(crc32c_)) return piece;
+  if (offset_ < file_.bytes) return piece;
+  if (!file_.crc32c || crc32c_ == *file_.crc32c) return piece;
   return CorruptFile(
       path_, fmt::format("it has the checksum {:08x} instead of {:08x}", crc32c_, *file_.crc32c));
 }
@@ -96,10 +97,12 @@ absl::StatusOr<std::string> CheckedFile::ReadUnchecked(uint64_t offset, size_t b
   // Direct I/O needs an address and a length that are multiples of the sector size.
   const size_t unit = direct_ ? handle_->GetRequiredBufferAlignment() : 1;
   std::string buffer(bytes + 2 * unit, '\0');
-  char* const start = buffer.data() + -reinterpret_cast<uintptr_t>(buffer.data()) % unit;
+  const size_t padding = -reinterpret_cast<uintptr_t>(buffer.data()) % unit;
+  char* const start = buffer.data() + padding;
+  const size_t aligned_bytes = (bytes + unit - 1) / unit * unit;
   rocksdb::Slice read;
-  RETURN_IF_ERROR(ReadFailed(
-      path_, handle_->Read(offset, (bytes + unit - 1) / unit * unit, {}, &read, start, nullptr)));
+  RETURN_IF_ERROR(
+      ReadFailed(path_, handle_->Read(offset, aligned_bytes, {}, &read, start, nullptr)));
   if (read.size() < bytes) {
     return CorruptFile(path_, fmt::format("it has fewer than {} bytes", offset + bytes));
   }

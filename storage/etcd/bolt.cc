@@ -282,9 +282,10 @@ void BoltWriter::Append(size_t level, Element element) {
   open.elements.push_back(std::move(element));
   const size_t count = open.elements.size();
   if (count < 4) return;
-  const uint64_t next = bytes_of(open.elements[count - 2]);
-  const uint64_t full = kPageHeaderBytes + open.bytes - next - bytes_of(open.elements[count - 1]);
-  if (full + next <= RoundUp(full, page_bytes_)) return;
+  const uint64_t next_bytes = bytes_of(open.elements[count - 2]);
+  const uint64_t filled_bytes =
+      kPageHeaderBytes + open.bytes - next_bytes - bytes_of(open.elements[count - 1]);
+  if (filled_bytes + next_bytes <= RoundUp(filled_bytes, page_bytes_)) return;
   Element written = WritePage(level, count - 2);
   Append(level + 1, std::move(written));
 }

@@ -145,8 +145,8 @@ absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
 // Fails if a start would ignore data that the operator expects to be served.
 absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
                                    const std::string& wal_dir, Conversion conversion) {
-  ASSIGN_OR_RETURN(const int rivals, CountFiles(env, dir, {kEtcdSnap, "/restore/ORDER"}));
-  if (rivals == 2) return absl::AlreadyExistsError(RestoreConflictMessage(dir));
+  ASSIGN_OR_RETURN(const int conflicting, CountFiles(env, dir, {kEtcdSnap, "/restore/ORDER"}));
+  if (conflicting == 2) return absl::AlreadyExistsError(RestoreConflictMessage(dir));
   ASSIGN_OR_RETURN(const int sources, CountFiles(env, dir, {kKvdFiles, "/restore"}));
   if (sources > 0 || conversion == Conversion::kInterrupted) return absl::OkStatus();
   RETURN_IF_ERROR(CheckGuardHasFiles(env, dir));

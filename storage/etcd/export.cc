@@ -159,7 +159,8 @@ absl::Status WriteEtcdFile(rocksdb::Env* env, const View& view, const std::strin
                            const OnProgress& progress) {
   ASSIGN_OR_RETURN(const auto source, ExportToEtcd(env, view, scratch + "/sorted", progress));
   ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, scratch + "/etcd"));
-  for (uint64_t done = 0;;) {
+  uint64_t done = 0;
+  while (true) {
     ASSIGN_OR_RETURN(const SnapshotFileSource::Piece piece, source->Next());
     if (piece.bytes.empty()) return file.Finish();
     RETURN_IF_ERROR(file.Append(piece.bytes));

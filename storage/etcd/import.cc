@@ -99,9 +99,9 @@ class EtcdImport {
     // each one replaces an older version.
     const auto measure = [&](std::string_view key, KeyRecord& record) {
       longest_key = std::max(longest_key, key.size());
-      const bool stays =
+      const bool is_kept =
           options_.history || record.version == 1 || record.mod <= reader->compacted();
-      if (stays) info_.extracted_bytes += BytesOf(key, record);
+      if (is_kept) info_.extracted_bytes += BytesOf(key, record);
       return absl::OkStatus();
     };
     ASSIGN_OR_RETURN(versions_bytes_,

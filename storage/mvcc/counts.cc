@@ -130,16 +130,16 @@ std::optional<KeyCounts::Oversized> KeyCounts::FindOversized() const {
   return std::nullopt;
 }
 
-void KeyCounts::Split(const std::string& first, std::string middle, int64_t right) {
+void KeyCounts::Split(const std::string& first, std::string middle, int64_t right_keys) {
   const auto bucket = buckets_.find(first);
-  KV_CHECK(bucket != buckets_.end() && right > 0 && right < bucket->second,
+  KV_CHECK(bucket != buckets_.end() && right_keys > 0 && right_keys < bucket->second,
            "no such bucket to split");
-  bucket->second -= right;
+  bucket->second -= right_keys;
   dirty_.insert(first);
   dirty_.insert(middle);
   if (bucket->second <= kBucketKeysMax) oversized_.erase(bucket->first);
-  if (right > kBucketKeysMax) oversized_.insert(middle);
-  buckets_.emplace(std::move(middle), right);
+  if (right_keys > kBucketKeysMax) oversized_.insert(middle);
+  buckets_.emplace(std::move(middle), right_keys);
 }
 
 void KeyCounts::Persist(WriteSet& writes) {

@@ -66,7 +66,7 @@ class KeyCounts {
     int64_t keys = 0;
   };
   std::optional<Oversized> FindOversized() const;
-  void Split(const std::string& first, std::string middle, int64_t right);
+  void Split(const std::string& first, std::string middle, int64_t right_keys);
 
   // Writes the buckets that changed since the last call, as rows of the bucket table.
   void Persist(WriteSet& writes);

@@ -105,8 +105,9 @@ bool KeyIterator::Next() {
     started_ = true;
     Start();
   }
-  for (; status_.ok() && FindKey() && ChargeRows(RowMeter::RowsOf(key_)); SkipKey()) {
+  while (status_.ok() && FindKey() && ChargeRows(RowMeter::RowsOf(key_))) {
     if (Resolve()) return true;
+    SkipKey();
   }
   return false;
 }

@@ -60,12 +60,12 @@ Lineage::Match Lineage::Compare(const EntryClaim& claim) const {
   const auto same_if = [](bool same) { return same ? Match::kSame : Match::kDiverged; };
   if (claim.index > applied_.index) return Match::kNotAppliedYet;
   if (claim.digest != 0 && claim.index == applied_.index) return same_if(claim.digest == digest_);
-  const Landmark* own = Find(claim.index);
-  if (own == nullptr) return Match::kUnknown;
-  if (claim.digest != 0 && claim.index == own->at.index)
-    return same_if(claim.digest == own->digest);
-  if (claim.term != 0 && claim.term != own->at.term) return Match::kDiverged;
-  return claim.landmark == 0 ? Match::kUnknown : same_if(claim.landmark == own->digest);
+  const Landmark* local = Find(claim.index);
+  if (local == nullptr) return Match::kUnknown;
+  if (claim.digest != 0 && claim.index == local->at.index)
+    return same_if(claim.digest == local->digest);
+  if (claim.term != 0 && claim.term != local->at.term) return Match::kDiverged;
+  return claim.landmark == 0 ? Match::kUnknown : same_if(claim.landmark == local->digest);
 }
 
 }  // namespace kv

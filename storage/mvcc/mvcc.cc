@@ -383,12 +383,12 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   // Invariant: the counts are persisted before a compaction deletes history that Open needs.
   if (compacts) return PersistCounts();
   if (changes_since_persisted_ < kChangesUnpersistedMin) return absl::OkStatus();
-  size_t rows = 0;
+  size_t dirty_buckets = 0;
   {
     const MutexLock state_lock(state_mutex_);
-    rows = counts_.dirty();
+    dirty_buckets = counts_.dirty();
   }
-  if (changes_since_persisted_ < 8 * rows) return absl::OkStatus();
+  if (changes_since_persisted_ < 8 * dirty_buckets) return absl::OkStatus();
   return PersistCounts();
 }
 
@@ -438,16 +438,17 @@ absl::Status Mvcc::SplitOversized() {
       data = data_;
     }
     if (!bucket) return absl::OkStatus();
-    int64_t left = bucket->keys / 2;
+    int64_t left_keys = bucket->keys / 2;
     const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
-    for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
+    for (int64_t passed = 0; passed < left_keys && keys->Valid(); ++passed) keys->Next();
     std::string middle(keys->Valid() ? KeyOfCurrent(keys->key()) : "");
     // If the middle key is long, split at the next short key instead, because every change to a
     // bucket compares or copies its first key.
-    for (int64_t at = left; middle.size() >= kLongKeyBytes && keys->Valid(); keys->Next(), ++at) {
+    for (int64_t position = left_keys; middle.size() >= kLongKeyBytes && keys->Valid();
+         keys->Next(), ++position) {
       if (keys->key().size() > kLongKeyBytes) continue;
       middle = KeyOfCurrent(keys->key());
-      left = at;
+      left_keys = position;
     }
     // On corruption, stop splitting rather than fail the write. Large buckets only slow counting.
     can_split_ = !absl::IsDataLoss(keys->status());
@@ -455,7 +456,7 @@ absl::Status Mvcc::SplitOversized() {
     RETURN_IF_ERROR(keys->status());
     KV_CHECK(!middle.empty(), "a bucket has fewer keys than its count");
     const MutexLock lock(state_mutex_);
-    counts_.Split(bucket->range.first, std::move(middle), bucket->keys - left);
+    counts_.Split(bucket->range.first, std::move(middle), bucket->keys - left_keys);
   }
   return absl::OkStatus();
 }

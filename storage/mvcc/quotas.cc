@@ -103,7 +103,7 @@ absl::StatusOr<std::shared_ptr<Quotas>> ReadQuotas(const DatabaseView& data, Rev
   ASSIGN_OR_RETURN(const std::optional<std::string> row, data.Get(MetadataKey(kQuotasRow)));
   if (!row) return nullptr;
   ByteReader reader(*row);
-  const auto counted = static_cast<Revision>(reader.U64());
+  const auto usage_revision = static_cast<Revision>(reader.U64());
   if (reader.AtEnd()) return nullptr;
   auto quotas = std::make_shared<Quotas>();
   while (reader.ok() && !reader.AtEnd()) {
@@ -120,8 +120,9 @@ absl::StatusOr<std::shared_ptr<Quotas>> ReadQuotas(const DatabaseView& data, Rev
     }
     if (!is_measured) entry.measured.reset();
   }
-  if (!reader.ok() || counted > revision) return CorruptStateError("has malformed quotas");
-  if (counted < revision) RETURN_IF_ERROR(CountHistory(data, counted, revision, *quotas));
+  if (!reader.ok() || usage_revision > revision) return CorruptStateError("has malformed quotas");
+  if (usage_revision < revision)
+    RETURN_IF_ERROR(CountHistory(data, usage_revision, revision, *quotas));
   return quotas;
 }
 

@@ -30,7 +30,8 @@ class RecordCache::Entry {
     entry->large_ = std::move(record);
     entry->key_bytes_ = static_cast<uint32_t>(key.size());
     entry->record_bytes_ = static_cast<uint32_t>(encoded.size());
-    std::ranges::copy(encoded, std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out);
+    char* const after_key = std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out;
+    std::ranges::copy(encoded, after_key);
     return std::unique_ptr<Entry>(entry);
   }
   // Forces an unsized delete, because the allocation is larger than sizeof(Entry).
@@ -86,10 +87,10 @@ size_t RecordCache::FindSlot(const Shard& shard, uint64_t hash, std::string_view
 }
 
 void RecordCache::Resize(Shard& shard, size_t slots) {
-  std::vector<Slot> before(slots);
-  before.swap(shard.slots);
+  std::vector<Slot> old_slots(slots);
+  old_slots.swap(shard.slots);
   const size_t mask = shard.slots.size() - 1;
-  for (Slot& slot : before) {
+  for (Slot& slot : old_slots) {
     if (slot.entry == nullptr) continue;
     size_t at = slot.hash & mask;
     while (shard.slots[at].entry != nullptr) at = (at + 1) & mask;
@@ -113,12 +114,12 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kEntryBytes = 6 * kLine;  // A guess: reading the real size would stall.
   std::vector<uint64_t> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
-  for (const bool entries : {false, true}) {
+  for (const bool is_entry_pass : {false, true}) {
     for (const uint64_t hash : hashes) {
       const Shard& shard = ShardOf(hash);
       const MutexLock lock(shard.mutex);
       const Slot& slot = shard.slots[hash & (shard.slots.size() - 1)];
-      if (!entries) {
+      if (!is_entry_pass) {
         __builtin_prefetch(&slot);
       } else if (slot.entry != nullptr && slot.hash == static_cast<uint32_t>(hash)) {
         const auto* const entry = reinterpret_cast<const char*>(slot.entry.get());
@@ -189,8 +190,8 @@ void RecordCache::EvictOne(Shard& shard) {
   constexpr size_t kJump = 0x9e3779b1;
   while (true) {
     const size_t step = shard.hand++;
-    const size_t at =
-        (step / kNeighbours * kJump * kNeighbours + step % kNeighbours) & (shard.slots.size() - 1);
+    const size_t group = step / kNeighbours * kJump;
+    const size_t at = (group * kNeighbours + step % kNeighbours) & (shard.slots.size() - 1);
     Slot& slot = shard.slots[at];
     if (slot.entry == nullptr) continue;
     if (!slot.used) return Erase(shard, at);

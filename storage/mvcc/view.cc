@@ -206,7 +206,7 @@ absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view na
 }
 
 KeyIterator View::NewIterator(const KeyRange& range, Direction direction) const {
-  return KeyIterator(data_, range, direction, revision_, state_.revision, nullptr);
+  return KeyIterator(data_, range, direction, revision_, state_.revision, /*pending=*/nullptr);
 }
 
 ValueReader View::NewValueReader(ValueReader::Visit visit) const {
@@ -381,7 +381,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(
 // Fills KeyEvent::record, which history rows do not store. Walks backwards: an event's record is
 // the `previous` of the key's next event. For a key's last event, it is read with Get.
 absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const {
-  const View end = AtRevision(revisions.back().revision);
+  const View final_view = AtRevision(revisions.back().revision);
   struct Later {
     KeyRecordPtr replaced;      // The version that the key's next change replaced.
     KeyEvent* event = nullptr;  // The last change of the key in the latest revision seen.
@@ -389,16 +389,16 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
   std::map<std::string_view, Later> keys;
   for (auto revision = revisions.rbegin(); revision != revisions.rend(); ++revision) {
     for (auto event = revision->events.rbegin(); event != revision->events.rend(); ++event) {
-      const auto [key, last] = keys.try_emplace(event->key);
+      const auto [key, is_last_event] = keys.try_emplace(event->key);
       Later& later = key->second;
-      const bool same_revision = !last && later.event->record->mod == revision->revision;
+      const bool same_revision = !is_last_event && later.event->record->mod == revision->revision;
       if (same_revision && revision->revision == state_.compacted) {
         event->record = nullptr;  // Earlier changes in the compacted revision are gone, as in etcd.
         continue;
       }
       if (event->record == nullptr) {
-        if (last) {
-          ASSIGN_OR_RETURN(event->record, end.Get(event->key));
+        if (is_last_event) {
+          ASSIGN_OR_RETURN(event->record, final_view.Get(event->key));
         } else {
           ASSIGN_OR_RETURN(event->record, WithValue(*data_, later.replaced));
         }

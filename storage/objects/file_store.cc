@@ -151,9 +151,12 @@ class FileStore final : public ObjectStore {
     const OwnedPath owned(root_, OwnedPath::Use::kOpen);
     // Access the directory through its descriptor, unless the path contains another user's symlink.
     // The descriptor would hide that link from OwnedPath's checks.
-    const bool pins = !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
-    const auto hold = [](const char* path) { return open(path, O_PATH | O_DIRECTORY | O_CLOEXEC); };
-    Descriptor held(pins ? owned.Call(hold) : hold(root_.c_str()));
+    const bool use_descriptor =
+        !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
+    const auto open_directory = [](const char* path) {
+      return open(path, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    };
+    Descriptor held(use_descriptor ? owned.Call(open_directory) : open_directory(root_.c_str()));
     struct stat directory{};
     if (held.get() < 0 || fstat(held.get(), &directory) != 0) {
       if (!newest.name.empty()) return Failed(verb, name);
@@ -171,7 +174,7 @@ class FileStore final : public ObjectStore {
     }
     const MutexLock lock(mutex_);
     directory_ = directory;
-    std::string path = pins ? DescriptorPath(held.get()) + "/" : root_;
+    std::string path = use_descriptor ? DescriptorPath(held.get()) + "/" : root_;
     return Root{std::move(held), std::move(path)};
   }
 

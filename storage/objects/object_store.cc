@@ -33,14 +33,14 @@ absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char
     return fmt::format("https://{}.{}.amazonaws.com{}", service, region,
                        region.starts_with("cn-") ? ".cn" : "");
   }
-  const std::vector<std::string> steps = Split(WithoutTrailingSlashes(given), '/');
-  if (steps.size() > 2 && steps[1].empty() && IsPlain(steps[2], ":.-_[]") &&
+  const std::vector<std::string> parts = Split(WithoutTrailingSlashes(given), '/');
+  if (parts.size() > 2 && parts[1].empty() && IsPlain(parts[2], ":.-_[]") &&
       given.find_first_of("?#@") == std::string::npos) {
-    std::string url = absl::AsciiStrToLower(steps[0] + "//" + steps[2]);
+    std::string url = absl::AsciiStrToLower(parts[0] + "//" + parts[2]);
     const bool tls = url.starts_with("https://");
     if (url.ends_with(tls ? ":443" : ":80")) url.erase(url.rfind(':'));
-    for (size_t i = 3; i < steps.size(); ++i)
-      url += "/" + objects::PercentEncode(PercentDecode(steps[i]));
+    for (size_t i = 3; i < parts.size(); ++i)
+      url += "/" + objects::PercentEncode(PercentDecode(parts[i]));
     if (tls || url.starts_with("http://")) return url;
   }
   return InvalidArgument(

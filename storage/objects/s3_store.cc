@@ -62,7 +62,8 @@ class S3Store final : public ObjectStore {
   // Reads in ranges, so that retries are cheap and a slow sink doesn't hold a request open.
   absl::Status Get(const std::string& name, const Sink& sink) override {
     std::string version;
-    for (uint64_t offset = 0;;) {
+    uint64_t offset = 0;
+    while (true) {
       const std::string wanted = fmt::format("Range: bytes={}-{}", offset, offset + kPartBytes - 1);
       ASSIGN_OR_RETURN(Response got,
                        Call("read", name, {.url = HttpUrl(name), .headers = {wanted}}));
@@ -93,7 +94,8 @@ class S3Store final : public ObjectStore {
   absl::Status List(const std::string& folder, const std::string& after,
                     const Visit& visit) override {
     const std::string prefix = location_.prefix + folder;
-    for (std::string token;;) {
+    std::string token;
+    while (true) {
       const std::string url = fmt::format(
           "{}/?{}delimiter=%2F&list-type=2&prefix={}{}", location_.bucket_url,
           token.empty() ? "" : "continuation-token=" + PercentEncode(token) + "&",

@@ -106,7 +106,8 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
 uint64_t RestoreOptions::BumpFor(Revision restored) const {
   const Revision highest = std::min(above, kRevisionMax);
   if (bump == 0 || highest <= restored) return bump;
-  return ((static_cast<uint64_t>(highest - restored) + bump / 2) / bump + 1) * bump;
+  const uint64_t distance = static_cast<uint64_t>(highest - restored) + bump / 2;
+  return (distance / bump + 1) * bump;
 }
 
 std::string RestoreOptions::Describe() const {
@@ -131,14 +132,15 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     // An interrupted restore may have left these files, and their temporary copies.
     if (name == kUnfinishedRestore || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
-    const bool waits = std::ranges::count(names, "identity") > 0;
+    const bool has_identity = std::ranges::count(names, "identity") > 0;
     return FailedPrecondition(
         "cannot restore the backup: the data directory {} is not empty (it has {}); use an empty "
         "data directory{}",
         data_dir, name,
-        waits ? ". With --restore-from=-, send the backup to the member whose log says \"waiting "
-                "for a backup\""
-              : "");
+        has_identity
+            ? ". With --restore-from=-, send the backup to the member whose log says \"waiting "
+              "for a backup\""
+            : "");
   }
   return absl::OkStatus();
 }

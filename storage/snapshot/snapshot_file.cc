@@ -112,12 +112,12 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
     ASSIGN_OR_RETURN(copy, OutputFile::Create(env, target + "/" + file.name));
   }
   uint32_t file_crc32c = 0;
-  for (uint64_t left = file.bytes; left > 0;) {
-    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
+  for (uint64_t bytes_left = file.bytes; bytes_left > 0;) {
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, bytes_left));
     file_crc32c = Crc32c(part, file_crc32c);
     crc32c = Crc32c(part, crc32c);
     if (copy) RETURN_IF_ERROR(copy->Append(part));
-    left -= part.size();
+    bytes_left -= part.size();
   }
   if (file_crc32c == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
   return CorruptSnapshotFile(
@@ -214,11 +214,11 @@ absl::StatusOr<std::string> ComputeFileSha256(rocksdb::Env* env, const std::stri
                                               const OnProgress& progress) {
   InputFile input(env, path);
   Sha256 sum;
-  for (uint64_t left = content_bytes; left > 0;) {
-    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
+  for (uint64_t bytes_left = content_bytes; bytes_left > 0;) {
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, bytes_left));
     sum.Append(part);
-    left -= part.size();
-    RETURN_IF_ERROR(progress("verifying the checksum", content_bytes - left, content_bytes));
+    bytes_left -= part.size();
+    RETURN_IF_ERROR(progress("verifying the checksum", content_bytes - bytes_left, content_bytes));
   }
   ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
   const std::string computed = sum.Finish();

@@ -35,8 +35,8 @@ struct Backend {
   std::unique_ptr<RpcClient> rpc;
   CallOptions call;
   std::function<void(const absl::Status&)> on_outage = nullptr;  // See Watcher::OnOutage.
-  // The cluster that responded last. A watch assumes that its start revision came from there, so it
-  // notices a restore that happens before it first connects.
+  // The ID of the cluster that responded last. A watch assumes that its start revision came from
+  // that cluster, so it detects a restore even if the restore happens before the watch connects.
   std::unique_ptr<std::atomic<uint64_t>> cluster_id = std::make_unique<std::atomic<uint64_t>>(0);
 };
 
@@ -49,7 +49,8 @@ Request RequestFor(const kvd::KeyRange& range) {
 }
 pb::TxnRequest ToProto(const kvd::Txn& txn);
 kvd::KeyValue FromProto(const mvccpb::KeyValue& kv);
-// Returns a request for a lock's oldest key, which is the holder's. The count includes waiters.
+// Returns a request for a lock's oldest key, which belongs to the client that holds the lock. The
+// count in the response includes the keys of waiting clients.
 pb::RangeRequest LockHolderRequest(const std::string& name);
 
 }  // namespace kv::client

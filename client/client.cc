@@ -81,7 +81,8 @@ kvd::Client Backend::ToClient() && {
 
 absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
                               const std::string& endpoint) {
-  // etcd can apply the write that fills its database, and still report this error.
+  // Treat "no space" as an unknown outcome, because etcd may apply the write that fills its
+  // database and still report this error.
   const bool unknown =
       outcome != WriteOutcome::kNotDone || Message(error) == api::Error::kNoSpace.text;
   if (!unknown && (endpoint.empty() || !absl::IsDeadlineExceeded(error))) return error;
@@ -98,7 +99,8 @@ absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_toke
   watcher.OnOutage(on_outage);
   const std::stop_callback cancel(stop, [&watcher] { watcher.Cancel(); });
   while (const auto response = watcher.Next()) {
-    // Keep the old ID after a cluster change, so that retrying without a new scan fails too.
+    // A watch is canceled if the cluster ID changes. Keep the old ID in that case, so that the next
+    // watch also fails unless the caller scans again first.
     const uint64_t id = response->header().cluster_id();
     if (id != 0 && !response->canceled()) *cluster_id = id;
     if (!response->events().empty() && !each(*response)) return absl::OkStatus();
@@ -155,7 +157,7 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.cert_file = options.cert_file;
   rpc.key_file = options.key_file;
   rpc.wait_for_ready = true;
-  rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The endpoints share it.
+  rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The total for all endpoints.
   rpc.send_bytes_max = INT_MAX;                                     // The server enforces a limit.
   for (const auto& [path, pem] :
        {std::tie(options.ca_file, rpc.ca_pem), std::tie(options.cert_file, rpc.cert_pem),

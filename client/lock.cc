@@ -93,7 +93,8 @@ struct Lease::State {
 absl::StatusOr<Lease> Lease::Grant(const Client& client, absl::Duration ttl) {
   pb::LeaseGrantRequest request;
   request.set_ttl(absl::ToInt64Seconds(absl::Ceil(ttl, absl::Seconds(1))));
-  // The TTL may start when the request is sent. If a failover used up half of it, get a new lease.
+  // The lease may have been granted as soon as the request was sent. If a failover has used up half
+  // of the TTL since then, get a new lease.
   for (int attempt = 0; attempt < 3; ++attempt) {
     const absl::Duration sent = SteadyTime();
     ASSIGN_OR_RETURN(const auto granted,

@@ -33,7 +33,8 @@ CallResult<pb::RangeResponse> RangeReader::RequestPage() {
     // If the page exceeds the response limit or times out, retry with an eighth of the keys. Its
     // values may be much larger than those of the previous page.
     CallOptions call = call_;
-    if (!first_ && request_.limit() > 1) call.diagnose = false;  // A timeout is retried.
+    // No diagnosis is needed, since a timeout is retried.
+    if (!first_ && request_.limit() > 1) call.diagnose = false;
     auto answer = client_->CallAndWait(kRange, request_, call);
     const bool too_much = absl::IsResourceExhausted(answer.status) ||
                           (absl::IsDeadlineExceeded(answer.status) && !first_);

@@ -35,7 +35,7 @@ class RangeReader {
   ClusterIdGuard cluster_;
   pb::RangeResponse page_;
   int at_ = 0;    // Index of the next pair in page_.
-  int64_t left_;  // Pairs until the limit is reached.
+  int64_t left_;  // How many more pairs the limit allows.
   int64_t page_keys_ = 100;
   int64_t total_ = 0;
   bool first_ = true;

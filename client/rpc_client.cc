@@ -85,7 +85,8 @@ absl::Status ToStatus(const grpc::Status& status) {
   return absl::Status(code, text);
 }
 
-// Whether the server responded to a Status call. etcd 3.6.5 rejects it for users other than root.
+// Whether the server responded to a Status call. "Permission denied" counts as a response, because
+// etcd 3.6.5 allows the call only for root.
 bool Answered(const absl::Status& status) {
   return status.ok() || absl::IsPermissionDenied(status);
 }
@@ -221,7 +222,8 @@ std::string TargetInHostsFile(const Url& url) {
       return absl::EqualsIgnoreCase(name, url.host);
     };
     if (words.empty() || std::none_of(words.begin() + 1, words.end(), is_host)) continue;
-    // Map IPv4 to IPv6, because a target has one address family. This needs no IPv6 support.
+    // Write IPv4 addresses in IPv4-mapped form, because a gRPC target has a single address family.
+    // This works even on hosts without IPv6.
     if (in6_addr parsed{}; inet_pton(AF_INET, words[0].c_str(), &parsed) == 1) {
       addresses.push_back(fmt::format("[::ffff:{}]:{}", words[0], url.port));
     } else if (inet_pton(AF_INET6, words[0].c_str(), &parsed) == 1) {
@@ -242,8 +244,8 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
                                    Credentials(options, target), arguments);
 }
 
-// Rereads a regular file. Returns `old` if it is empty, unreadable or a pipe, which reads only
-// once.
+// Rereads a file. Returns `old` if the file is empty or unreadable, or if it is a pipe, which can
+// be read only once.
 std::string Reread(const std::string& path, const std::string& old) {
   const std::string content = tls::ReadKeyFile(path).value_or(tls::File()).content;
   return content.empty() ? old : content;
@@ -294,7 +296,7 @@ RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
           text == api::Error::kCorruptMember.text) {
         return kRetry;
       }
-      // gRPC has not sent the request, because the server had just closed the connection.
+      // Retry, because the server had just closed the connection and gRPC never sent the request.
       if (text.starts_with(kNoConnection)) return kRetry;
       if (text == api::Error::kUnhealthy.text) return kRefused;
       [[fallthrough]];
@@ -573,7 +575,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         return Try();
       }
       if (decision.retry) {
-        // Give the retry all remaining time: a slow request is likelier than two hung servers.
+        // After a timeout, give the retry all the remaining time, because a slow request is more
+        // likely than two hung servers.
         if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) timed_out_once_ = true;
         if (status.error_code() == grpc::StatusCode::UNAVAILABLE && !endpoint().Connected()) {
           return NotConnected(status);
@@ -611,7 +614,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       reasons_[endpoint_index_] = Reason(status);
       return;
     }
-    // The server closes the connection if only one side uses TLS.
+    // Suggest a TLS mismatch, because the server closes the connection if only one side uses TLS.
     reasons_[endpoint_index_] =
         std::string("the server closed the connection; if it ") +
         (endpoint().tls() ? "does not use TLS, write http://" : "uses TLS, write https://") +
@@ -620,7 +623,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
   void FindRefusals() {
-    // Allow time for a busy server, unless the client is in use and may have a lease to renew.
+    // Give a busy server 5 s. Wait only 1 s if an earlier call has succeeded, because the client
+    // may then have a lease to renew.
     const std::chrono::seconds timeout(state_->has_succeeded ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
@@ -812,7 +816,8 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
   const size_t first = state_->current, count = state_->endpoints.size();
   std::vector<std::shared_ptr<Attempts>> calls;
   for (size_t i = 0; i < count; ++i) {
-    // Each call does its own failover, so the first call's error is final.
+    // Each call fails over independently, so an error from the first call means that no endpoint
+    // could serve it. Errors from the other calls are ignored.
     const auto done = [race, i](CallResult<std::string> answer) {
       if (answer.ok() || i == 0)
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });

@@ -35,7 +35,7 @@ struct Options {
   // is merely slow to accept gets the call's full timeout.
   absl::Duration dial_timeout = absl::Seconds(2);
   bool wait_for_ready = false;  // If set, refused connections are retried until the call times out.
-  // The client uses at least 10 s, because servers reject faster pings.
+  // The ping interval. Values below 10 s are raised, because servers reject more frequent pings.
   absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);
   int send_bytes_max = 2 * 1024 * 1024;
@@ -316,7 +316,7 @@ class RpcClient {
     return answer;
   }
   std::optional<std::string> CauseOf(const absl::Status& error) const;
-  void CloseOldChannels();  // Would deadlock on a gRPC thread.
+  void CloseOldChannels();  // Must not run on a gRPC thread, where it would deadlock.
 
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                  Done<std::string> done);

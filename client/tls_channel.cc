@@ -186,7 +186,8 @@ absl::Status CheckTlsOptions(const Options& options) {
 std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
                                                          std::vector<std::string> hosts) {
   grpc_tls::TlsChannelCredentialsOptions settings;
-  // The verifier replaces gRPC's checks. gRPC sends no request before the verifier has agreed.
+  // Replace gRPC's checks with our own verifier. gRPC sends no request until the verifier has
+  // accepted the server.
   settings.set_verify_server_certs(false);
   settings.set_check_call_host(false);
   settings.set_certificate_verifier(
@@ -201,7 +202,7 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
     own.push_back({.private_key = options.key_pem, .certificate_chain = options.cert_pem});
     settings.watch_identity_key_cert_pairs();
   }
-  // Pass the CAs only to keep gRPC from loading the system's CAs, which it would not use.
+  // gRPC does not verify with these CAs. Pass them anyway, or it would load the system's CAs.
   if (!options.ca_pem.empty()) settings.watch_root_certs();
   if (!options.ca_pem.empty() || !own.empty()) {
     settings.set_certificate_provider(

@@ -62,7 +62,7 @@ class Watcher {
   const Reconnect reconnect_;
 
   // Only the thread that calls Next uses these fields.
-  pb::WatchCreateRequest request_;  // start_revision is the next revision, or 0 if unknown.
+  pb::WatchCreateRequest request_;  // Its start_revision is where to resume, or 0 if unknown.
   pb::WatchResponse fragments_;     // The fragments of an incomplete response.
   std::function<void(const absl::Status&)> on_outage_;
   int64_t failures_ = 0;  // Attempts that have failed since the last response.

@@ -41,7 +41,9 @@ struct Compare {
   static Compare ModRevision(std::string key, Revision revision);
   static Compare Value(std::string key, std::string value);  ///< True if the key has this value.
 
-  std::string key = {};        ///< If it is missing, its numbers are 0, and kValue is never true.
+  /// The key to check. For a missing key, the version and revisions are 0, and a kValue comparison
+  /// is false.
+  std::string key = {};
   Field field = kModRevision;  ///< The left side.
   Relation relation = kEqual;  ///< The operator.
   int64_t number = 0;          ///< The right side, except for kValue.

@@ -83,7 +83,8 @@ struct Command {
   std::string_view summary = {};
   std::string_view arguments = {};  // The end of the usage line, such as "<key> [range_end]".
   std::string_view text = {};       // Details and examples.
-  std::vector<Flag> flags = {};     // Flags besides those of `run`. The children inherit them.
+  // Flags in addition to those that `run` declares. Subcommands inherit them.
+  std::vector<Flag> flags = {};
   Handler run = {};
   std::vector<Command> children = {};
   bool offline = false;  // If true, the command needs no connection and ignores KVCTL_… variables.
@@ -92,9 +93,9 @@ struct Command {
   // Names of this command in other tools. If the user types one, the error suggests `name`.
   std::vector<std::string_view> suggested_for = {};
   bool hidden = false;  // If true, help pages, completion and suggestions leave the command out.
-  // If set, the command no longer exists. Any use of it fails with this advice.
+  // If set, the command no longer exists, and using it fails with this text as a hint.
   std::string_view removed = {};
-  // Flags that no longer exist, such as "--old", each with the advice that its error gives.
+  // Flags that no longer exist, such as "--old", each with a hint for the error message.
   std::vector<std::pair<std::string_view, std::string_view>> removed_flags = {};
 };
 
@@ -159,7 +160,8 @@ class Arguments : public Globals {
   void FillFrom(const Arguments& given);
 
   std::vector<Setting> settings_;
-  std::vector<Target> targets_;  // The field of each of `flags`. FillFrom empties this list.
+  // The destination of each entry in `flags`. FillFrom empties this list.
+  std::vector<Target> targets_;
 };
 
 // Returns the command as the user would type it in full, such as "kvctl member add".

@@ -10,7 +10,7 @@
 namespace kv::kvctl {
 namespace {
 
-// Returns the kind of name that the user is typing, and the offset of that name in `begun`.
+// Returns the kind of name that the user is typing, and its offset in the partial word `begun`.
 std::optional<std::pair<NameKind, size_t>> NounOf(const PartialLine& at, std::string_view begun) {
   const std::string_view usage = at.arguments.command->arguments;
   constexpr std::string_view kContextFlag = "--context=";

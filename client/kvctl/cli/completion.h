@@ -21,7 +21,8 @@ struct Candidate {
 };
 
 enum class NameKind { kKey, kMember, kContext };
-// Returns a superset of the names that start with `begun`, given the preceding `words`.
+// Returns the names that start with the partial word `begun`, and possibly others. `words` is the
+// command line before that word.
 using NameLookup = std::function<std::vector<std::string>(
     NameKind, const std::vector<std::string>& words, const std::string& begun)>;
 // A NameLookup that queries the cluster or reads the contexts file. It completes keys up to the

@@ -113,7 +113,7 @@ std::string ServersOf(const Context& settings) {
   return ValueIn(settings, settings.contains("discovery-srv") ? "discovery-srv" : "endpoints");
 }
 
-// Whether `context` lists all servers of `settings`. The schemes must match too.
+// Whether every server that `settings` names is also listed in `context`, with the same scheme.
 bool ListsServersOf(const Context& context, const Context& settings) {
   if (settings.contains("discovery-srv"))
     return ServersOf(settings) == ValueIn(context, "discovery-srv");
@@ -172,7 +172,7 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   return context;
 }
 
-// Discards the KVCTL_… connection settings if they are for another cluster than `context`.
+// Discards the KVCTL_… connection settings unless they are meant for the cluster of `context`.
 void DropVariablesOfOtherCluster(const Variables& environment, const NamedContext& context,
                                  Arguments& arguments) {
   const auto named = environment.find("KVCTL_CONTEXT");
@@ -250,7 +250,7 @@ absl::StatusOr<Contexts> Contexts::Load() {
   Contexts contexts;
   // Treat an inaccessible path as missing. After sudo, HOME may belong to another user.
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
-  // The descriptor stays open, so that nobody can swap the file between the check and the read.
+  // Check and read the file through one descriptor, so that nobody can swap it in between.
   const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
   struct stat about{};
   contexts.foreign = fstat(file.get(), &about) != 0 || (about.st_mode & (S_IWGRP | S_IWOTH)) != 0 ||

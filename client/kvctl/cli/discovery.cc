@@ -1,6 +1,6 @@
 #include "client/kvctl/cli/discovery.h"
 
-// Newer c-ares releases deprecate ares_parse_srv_reply, but Debian 12 has no replacement.
+// Silence the deprecation of ares_parse_srv_reply, because Debian 12's c-ares has no replacement.
 #define CARES_NO_DEPRECATED
 #include <ares.h>
 #include <fmt/format.h>
@@ -11,7 +11,7 @@
 #include <array>
 #include <utility>
 
-// <resolv.h> defines this macro, and other files of a unity build use mvccpb::Event::DELETE.
+// <resolv.h> defines DELETE as a macro, which would break mvccpb::Event::DELETE in a unity build.
 #undef DELETE
 
 namespace kv::kvctl {
@@ -37,11 +37,13 @@ std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
 
 }  // namespace
 
-// c-ares 1.18 ignores `timeout` in resolv.conf, and waits 5 s for a dead name server. It reads only
-// `retrans`, in milliseconds. Newer releases read seconds there, so `timeout` overrides it.
+// c-ares 1.18 ignores `timeout` in resolv.conf and waits 5 s for a dead name server. It honors only
+// `retrans`, in milliseconds, so set that. Newer releases read `retrans` as seconds, so also set
+// `timeout`, which overrides it there.
 void ShortenDnsTimeout() {
   if (res_init() != 0) return;
-  // A name server that drops IPv6 queries uses up every attempt: 4 s for three, or 8 s for four.
+  // Limit the attempts, because all of them time out if the name server drops IPv6 queries. Three
+  // attempts take 4 s in total, and four take 8 s.
   const int tries = _res.retrans <= 2 ? 3 : 4;
   const std::string options = fmt::format("retrans:400 timeout:{} retry:{}", _res.retrans, tries);
   setenv("RES_OPTIONS", options.c_str(), 0);

@@ -22,7 +22,8 @@ bool LooksLikeFlag(std::string_view word) { return word.size() > 1 && word[0] ==
 // value, `[a,b]` is split, `[[aa]]` is unescaped, `{}` is no value, `++` ends a subcommand, and
 // `a.b` names a nested one. One extra byte at the end of the word prevents all of these.
 constexpr char kGuard = '\0';
-// Replaces kGuard after short flags, because CLI11 keeps the `=` of `-w=json` as part of the value.
+// Short flags get this byte instead of kGuard. CLI11 keeps the `=` of `-w=json` as part of the
+// value, and the distinct byte tells Unguarded to strip it.
 constexpr char kShortFlagGuard = '\1';
 
 std::string Guarded(const std::string& word) {
@@ -171,7 +172,8 @@ class Parser {
     try {
       app_.parse(std::move(line));
     } catch (const CLI::ArgumentMismatch&) {
-      const std::string& last = words.back();  // The flag that lacks a value, perhaps as in `-yw`.
+      // The flag without a value. It may be combined, as in `-yw`.
+      const std::string& last = words.back();
       awaited_ = FindFlag(AcceptedFlags(global, arguments_),
                           last.starts_with("--") ? last : std::string{'-', last.back()});
       error_.Update(InvalidArgument("flag needs an argument: {}", last));
@@ -205,7 +207,7 @@ class Parser {
     RETURN_IF_ERROR(error_);
     const std::vector<std::string>& rest = arguments_.rest;
     for (size_t i = 0; i < rest.size(); ++i) {
-      // CLI11 accepts `-5` and `---x` as arguments. For etcdctl they are flags.
+      // CLI11 accepts `-5` and `---x` as arguments. Reject them as unknown flags, as etcdctl does.
       if (i < arguments_.separator.value_or(rest.size()) && LooksLikeFlag(rest[i])) {
         return UnknownFlag(arguments_, global_, rest[i]);
       }
@@ -220,11 +222,12 @@ class Parser {
   void Define(CLI::App& app, std::span<const Flag> flags) {
     for (const Flag& flag : flags) AddOption(app, flag);
 
-    // Each command checks the number of its arguments itself, to give etcdctl's exit codes. CLI11
-    // must always expect more, or it would leave the subcommand at `--`.
+    // Accept any number of arguments, because each command checks the count itself to match
+    // etcdctl's exit codes. If CLI11 ever stopped expecting more, it would leave the subcommand at
+    // `--`.
     constexpr int kUnlimited = 100'000'000;
     const std::string name =
-        fmt::format("arguments{}", depth_++);  // Must differ from the parent's.
+        fmt::format("arguments{}", depth_++);  // The name must be unique per level.
     positionals_ = app.add_option(name)->expected(kUnlimited, kUnlimited)->take_all();
     const Command& command = *arguments_.command;
     app.positionals_at_end(!command.children.empty());  // Stop at an unknown command.
@@ -268,8 +271,8 @@ class Parser {
     arguments_.Set(flag.field, appends ? arguments_.TextOf(flag.field) + "," + value : value);
   }
 
-  // CLI11 only reports that it saw `--`, not where. All words after it are arguments, so it is the
-  // last place where the line and the arguments differ.
+  // CLI11 reports that it saw `--`, but not where. All words after it are arguments, so compare the
+  // command line and the arguments from the back: they first differ at the `--`.
   size_t ArgumentsBeforeSeparator() const {
     const std::vector<std::string>& rest = arguments_.rest;
     const auto first_after =

@@ -17,7 +17,7 @@ std::optional<std::string> AskPassword(const std::string& prompt);
 // Runs a command with the shell, and returns the first line of its output.
 absl::StatusOr<std::string> RunPasswordCommand(const std::string& command);
 
-// Returns the content of a password file that has only a hash of `password` (base/password_hash.h).
+// Returns the content of a password file that stores `password` as a hash (base/password_hash.h).
 std::string HashFileOf(const std::string& password);
 
 }  // namespace kv::kvctl

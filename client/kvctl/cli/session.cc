@@ -110,7 +110,7 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
                                      {"key", &Globals::key, &options.key_pem}}) {
     if (!arguments.Given(path)) continue;
     ASSIGN_OR_RETURN(*content, ReadFlagFile(arguments.*path, prefix + flag));
-    // An empty file would turn TLS off, and expose the password.
+    // Reject an empty file, because it would turn TLS off and expose the password.
     if (content->empty()) return InvalidArgument("--{}{}: the file is empty", prefix, flag);
   }
   if (options.cert_pem.empty() != options.key_pem.empty()) {
@@ -125,8 +125,8 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   return absl::OkStatus();
 }
 
-// Returns --endpoints, or the result of --discovery-srv. With `protect`, it drops discovered
-// http:// endpoints, because they would get a password or token in clear text.
+// Returns --endpoints, or the result of --discovery-srv. If `protect` is set, it drops discovered
+// http:// endpoints, because they would receive a password or token in clear text.
 absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
   const std::string& domain = arguments.discovery_srv;
   if (domain.empty()) return arguments.endpoints;
@@ -286,7 +286,7 @@ void Print(std::string_view text, Colour colour) {
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
 bool WantsJson(const Arguments& arguments) {
-  // The commands that call this function ignore --write-out in etcdctl.
+  // In etcdctl, the commands that call this function ignore --write-out, so do the same.
   return arguments.write_out == "json" && !CalledAsEtcd();
 }
 
@@ -436,7 +436,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
   const bool has_credentials = HasCredentials(arguments);
-  // etcdctl scripts combine --cluster with a password, so allow that if they don't use TLS anyway.
+  // Scripts written for etcdctl combine --cluster with a password, which sends the password to
+  // unlisted plaintext URLs. Allow that if the script does not use TLS anyway.
   const bool plain_script = CalledAsEtcd() && !options.tls &&
                             !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
   session.protects_secrets_ =

@@ -136,8 +136,9 @@ class Session {
   // Returns a client for another cluster that reuses all settings, including the credentials.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectWithSameSettings(
       const std::string& endpoints) const;
-  // Polls the members, which can take seconds, and returns troubleshooting advice if none of those
-  // that respond knows a leader. Unreachable members may still have one.
+  // Polls the members, which can take seconds. If none of those that respond knows a leader,
+  // returns an error message with troubleshooting hints. The unreachable members might still have a
+  // leader.
   std::optional<std::string> WhyNoLeader() const;
   // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;
@@ -155,8 +156,8 @@ class Session {
   // Confirms a change that cannot be undone. Appends "cluster ID at ENDPOINT" to `question`.
   absl::Status ConfirmForCluster(std::string_view question) const;
 
-  // Fails if the type `Shown` cannot be printed in the --write-out format. Call it before sending
-  // the request. The value of `shape` does not matter.
+  // Fails if a response like `shape` cannot be printed in the --write-out format. Call it with an
+  // empty response before sending the request.
   template <typename Shown>
   absl::Status CanShow(const Shown& shape) const {
     return Show(shape, style_) ? absl::OkStatus() : RequireFormat({});

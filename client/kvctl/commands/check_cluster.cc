@@ -197,7 +197,7 @@ class ClusterCheck {
                              : "a watch did not report the write and the deletion in time");
   }
 
-  // Refreshes the diagnosis until it satisfies `done`. Returns false after the timeout.
+  // Polls the cluster status until `done` returns true for it. Returns false after the timeout.
   bool AwaitDiagnosis(absl::Duration timeout, const auto& done) {
     const auto deadline = std::chrono::steady_clock::now() + absl::ToChronoNanoseconds(timeout);
     while (!done(*cluster_.diagnosis)) {
@@ -209,7 +209,8 @@ class ClusterCheck {
     return true;
   }
 
-  // Checks that the write reached the members outside --endpoints, where kvctl cannot read it.
+  // Checks that the write reached the members outside --endpoints. kvctl cannot read from them, so
+  // it compares their revisions in the cluster status.
   void CheckReplication() {
     for (const MemberSurvey& line : cluster_.members) {
       if (!line.status || line.connection) continue;
@@ -222,8 +223,9 @@ class ClusterCheck {
     }
   }
 
-  // Waits for the write to reach the backup, because a new cluster has not tried an upload yet.
-  // An error does not end the wait, because the next upload may succeed.
+  // Waits until the test write is in the backup. The absence of errors proves nothing, because a
+  // new cluster has not tried an upload yet. Keep waiting after an error, since the next upload may
+  // succeed.
   void CheckBackup() {
     if (!cluster_.diagnosis.ok() || !cluster_.diagnosis->has_backup()) return;
     FlushOutput().IgnoreError();
@@ -239,7 +241,8 @@ class ClusterCheck {
       return Report(false, fmt::format("the backup fails on {}: {}", member->name(),
                                        member->backup().error()));
     }
-    // A member reports its timeline only after its first requests to the store have ended.
+    // A member reports its timeline only once its first requests to the backup store have
+    // completed, so a missing timeline means that the store has not responded.
     const kvd::v1::ContinuousBackup& backup = cluster_.diagnosis->backup();
     if (backup.timeline() == 0 && backup.restorable_time() == 0) {
       return Report(

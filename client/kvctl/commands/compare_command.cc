@@ -161,7 +161,7 @@ class Comparison {
     return compacted ? std::array{first, second} : std::array{common, common};
   }
 
-  // Compares objects without a revision, such as leases. Skips them if permission is denied.
+  // Compares objects that have no revisions, such as leases. Skips them if permission is denied.
   template <typename Read>
   absl::Status CompareEach(std::string_view what, Read read) {
     std::array<Descriptions, 2> found;

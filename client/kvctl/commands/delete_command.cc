@@ -20,8 +20,9 @@ namespace {
 
 constexpr size_t kGroupsMax = 20;
 
-// Counts keys by their first path segment after the prefix. Beyond kGroupsMax groups, it lists only
-// the first ones and the last, because an overly wide range has its unwanted keys at the ends.
+// Groups keys by their first path segment after the prefix, and counts them. If there are more than
+// kGroupsMax groups, it lists only the first ones and the last, because the unwanted keys of an
+// overly wide range are at its ends.
 class KeyGroups {
  public:
   explicit KeyGroups(size_t prefix_bytes) : prefix_bytes_(std::max<size_t>(prefix_bytes, 1)) {}

@@ -30,7 +30,8 @@ absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, int64_t revisio
   return true;
 }
 
-// Exports the range `rest`, and warns of unreadable keys. `saved` keys were already exported.
+// Exports the readable keys in the remaining range, and warns about the unreadable ones. `saved` is
+// the number of keys that were exported before.
 Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int64_t saved) {
   kvd::v1::SalvageRequest request;
   request.set_key(rest.key());
@@ -38,7 +39,8 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
   request.set_revision(rest.revision());
   const int64_t limit = rest.limit() > 0 ? rest.limit() : INT64_MAX;
   int64_t keys = 0, ranges = 0;
-  std::optional<kvd::v1::SalvageResponse::Gap> gap;  // Not yet reported; overlaps are merged in.
+  // The unreadable range that is not reported yet. Overlapping ranges are merged into it.
+  std::optional<kvd::v1::SalvageResponse::Gap> gap;
   const auto report_gap = [&] {
     Warn(fmt::format("skipped unknown keys from {} to {}", GoQuoted(gap->first()),
                      gap->end().empty() ? "the end" : "before " + GoQuoted(gap->end())));
@@ -84,7 +86,7 @@ struct ExportArguments : RangeArguments, ConsistencyArguments {
 
 Outcome RunExport(const ExportArguments& arguments) {
   RangeArguments ranged = arguments;
-  if (ranged.rest.empty()) {  // The empty key selects all keys, with --prefix or with --from-key.
+  if (ranged.rest.empty()) {  // Default to all keys: the empty key with --prefix or --from-key.
     ranged.rest.emplace_back();
     if (!ranged.from_key) ranged.prefix = true;
   }

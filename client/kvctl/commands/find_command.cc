@@ -138,7 +138,7 @@ Outcome FindKeys(const FindArguments& arguments) {
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = PrefixRequest(filter.prefix);
   request.set_revision(arguments.rev);
-  // Use keys_only unless sizes or leases are needed, because it omits both values and leases.
+  // A keys_only response omits values and leases, so ask for one only if neither is needed.
   request.set_keys_only(!json && !arguments.long_format && !arguments.lease &&
                         !arguments.min_size && !arguments.max_size);
   Pages pages(session.rpc(), request, session.call_options());

@@ -24,7 +24,8 @@ namespace {
 
 constexpr size_t kHistoryMargin = 10;
 constexpr size_t kHistoryDiffLinesMax = 30;
-// The interval of watch progress requests. It exceeds etcd's watcher sync period of 100 ms.
+// The interval between watch progress requests. It is longer than the 100 ms period at which etcd
+// catches up lagging watchers.
 constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
 // The watch response timeout is long because the server may have to scan many unrelated events.
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
@@ -126,7 +127,8 @@ void WarnOfEarlyProgress(const Session& session) {
   }
 }
 
-// Adds the key's changes after revision `after` to `history`, up to the version read in `now`.
+// Adds to `history` the key's changes that are newer than revision `after`, up to and including the
+// current version, which is in `now`.
 absl::Status AddChanges(const Session& session, const std::string& key, int64_t after,
                         const pb::RangeResponse& now, HistoryPrinter& history) {
   const bool exists = !now.kvs().empty();
@@ -136,7 +138,8 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
   request.set_key(key);
   request.set_start_revision(after + 1);
   client::Watcher watcher(session.rpc(), request, client::Watcher::Reconnect::kNo);
-  // If the key does not exist, only a progress notification tells that no more events will come.
+  // For a key that does not exist, only a progress notification shows that no more events will
+  // come, so warn if the server's notifications are unreliable.
   if (!exists) WarnOfEarlyProgress(session);
   const absl::Duration timeout = std::max(kHistoryTimeout, session.call_options().timeout);
   // The timeout counts only time spent in watcher.Next(), because a pager may block the output.

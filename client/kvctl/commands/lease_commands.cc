@@ -28,11 +28,13 @@ void WarnOfLeasesWithoutOwner(const Session& session) {
   }
 }
 
-// Calls `visit` for each page of Browse.LeaseOwners. Returns a header from before the first page.
+// Calls `visit` for each page of Browse.LeaseOwners. Returns the response header of a read that
+// precedes the first page.
 absl::StatusOr<pb::ResponseHeader> VisitOwners(
     const Session& session, const std::string& owner,
     const std::function<absl::Status(const OwnersPage&)>& visit) {
-  // Browse may be stale, so do a linearizable read to ensure the member has seen earlier grants.
+  // The Browse service reads local state. Do a linearizable read first, so that the member has
+  // applied all earlier grants.
   const auto fresh = session.Call(client::kLeaseTimeToLive, {});
   RETURN_IF_ERROR(StatusOf(fresh));
   if (!owner.empty()) WarnOfLeasesWithoutOwner(session);

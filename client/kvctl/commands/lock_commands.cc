@@ -19,7 +19,7 @@ namespace {
 
 constexpr absl::Duration kElectionTtl = absl::Seconds(60);  // As in etcdctl.
 
-// Returns a token that SIGINT, SIGTERM and SIGHUP stop. Call it before any thread starts.
+// Returns a stop token that SIGINT, SIGTERM and SIGHUP trigger. Call it before any thread starts.
 std::stop_token StopOnSignals() {
   std::stop_source source;
   OnInterrupt([source]() mutable { source.request_stop(); });

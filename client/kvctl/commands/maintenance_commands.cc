@@ -199,7 +199,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("move-leader command needs 1 argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
-  std::string error;  // Why an endpoint did not answer. It may be the leader.
+  std::string error;  // The error of an endpoint that did not answer, which might be the leader.
   // Prefer the leader, because etcd followers reject MoveLeader. Keep the connection, because a
   // load balancer may route a new one to a different member.
   const client::CallOptions call{.timeout = session.call_options().timeout};
@@ -234,7 +234,8 @@ Outcome MoveLeader(const Arguments& arguments) {
   }
   PrintResult(arguments, fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
               {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
-  // Skip the warning if this call fails, as it does with etcd.
+  // Warn if the new leader will transfer leadership again. If this call fails, as it does with
+  // etcd, there is no warning.
   const auto cluster = chosen->CallAndWait(client::kClusterStatus, {}, call);
   for (const kvd::v1::MemberStatus& member : cluster.response.members()) {
     if (member.id() != target || member.yields_leadership().empty()) continue;

@@ -28,7 +28,8 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const PeerUrlArguments& argume
   return urls;
 }
 
-// Removing the last member on the old release raises the cluster version, which prevents rollback.
+// Warns if `id` is the last member that runs the old release. Removing it raises the cluster
+// version, after which no rollback is possible.
 void WarnIfRollbackEnds(const Session& session, uint64_t id) {
   const auto cluster = session.Call(client::kClusterStatus, {}).response;
   const auto& awaited = cluster.upgrade().waits_for();
@@ -51,7 +52,8 @@ absl::Status ConfirmRemoval(const Session& session, uint64_t id) {
   return session.ConfirmForCluster(fmt::format("Remove member {} from", label));
 }
 
-// Calls `method` for the member in the argument. `change` is printed, for example "removed from".
+// Calls `method` for the member named on the command line. `change` is the phrase for the success
+// message, such as "removed from".
 template <typename Method>
 Outcome ChangeMember(const Arguments& arguments, const Session& session, const Method& method,
                      typename Method::Request request, std::string_view change) {
@@ -107,7 +109,7 @@ Outcome AddMember(const MemberAddArguments& arguments) {
 
 Outcome RemoveMember(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  // Check for a peer secret first, because the endpoint may be the member that is removed.
+  // Ask about the peer secret before the removal, because the endpoint may be the removed member.
   const bool has_secret =
       arguments.rest.size() == 1 &&
       session.Call(client::kNodeStatus, kvd::v1::NodeStatusRequest()).response.has_peer_secret();

@@ -38,7 +38,8 @@ void AdviseOnVoters(const etcdserverpb::MemberListResponse& list, bool in_pods,
   }
 }
 
-// The peer URLs do not show that pods share a node, because each pod has a host name of its own.
+// Reports voters that share a Kubernetes node. Their peer URLs don't reveal that, because each pod
+// has its own host name.
 void AdviseOnNodes(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Advice>& advice) {
   std::map<std::string, std::vector<std::string>> nodes;
   for (const kvd::v1::MemberStatus& member : cluster.members()) {
@@ -65,7 +66,8 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
     if (!expect(member.has_settings(), "unknown", "a member that is down reports no settings"))
       continue;
     const kvd::v1::MemberSettings& settings = member.settings();
-    // The chart refuses these flags in `config`, because it sets them from its own values.
+    // For a pod, name the Helm value instead of the flag, because the chart sets these flags itself
+    // and rejects them in `config`.
     const auto set = [&](const std::string& flags, const std::string& value) {
       return "; set " + (RunsInPod(member) ? "the chart's value " + value : flags);
     };

@@ -26,7 +26,7 @@ constexpr absl::Duration kPlanTimeout = absl::Seconds(21);
 
 std::string IdOrDash(uint64_t id) { return id == 0 ? "-" : fmt::format("{:x}", id); }
 
-// Appends the log columns and the remark to `row`, which has name, state, cluster and member.
+// Appends the log columns and the remark to `row`, which already has its first four columns.
 Row WithLog(Row row, const kvd::v1::Log& log, const std::string& remark) {
   if (log.last_index() != 0) {
     row.push_back(fmt::format("{} of term {}", log.last_index(), log.last_term()));
@@ -64,7 +64,7 @@ std::string PlanText(const RecoverPlanResponse& plan) {
   return text;
 }
 
-// The answer of one endpoint. Unless `status` is an error, exactly one response has processes.
+// The answer of one endpoint. If `status` is OK, either `facts` or `old_plan` lists processes.
 struct EndpointFindings {
   std::string endpoint;
   absl::Status status;
@@ -84,8 +84,9 @@ EndpointFindings AskForFindings(const Session& session, const std::string& endpo
   return {.endpoint = endpoint, .status = answer.status, .facts = answer.response};
 }
 
-// Chooses the endpoint that the plan's commands refer to, among those that have filled in
-// `response`. One that can read the backup is preferred, because the restore runs on its machine.
+// Chooses the endpoint that the plan's commands refer to. `response` selects the field to
+// compare, and endpoints that filled it in come first. Among those, one that can read the backup is
+// preferred, because the restore needs it.
 template <typename Response>
 const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
                                      Response EndpointFindings::* response) {
@@ -101,8 +102,8 @@ const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
   });
 }
 
-// Returns the best endpoint's response with the processes and backups of all endpoints. Its own
-// process stays first, and an endpoint that has failed becomes a process that did not answer.
+// Merges the processes and backups of all endpoints into the best endpoint's response, whose own
+// process stays first. An endpoint that failed is listed as a process that did not answer.
 template <typename Response>
 Response MergeFindings(const std::vector<EndpointFindings>& all,
                        Response EndpointFindings::* response) {
@@ -151,7 +152,8 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
     *row.mutable_node_status() = process.node_status();
     row.mutable_node_status()->clear_recovery();
   }
-  *output.mutable_processes(0)->mutable_node_status() = facts.self();  // Has the wait reasons.
+  // Only `self` says what the process is waiting for.
+  *output.mutable_processes(0)->mutable_node_status() = facts.self();
   for (const recovery::Backup& backup : facts.backups()) {
     RecoverPlanResponse::Backup& row = *output.add_backups();
     row.set_url(backup.url());
@@ -185,8 +187,9 @@ absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
   const recovery::Facts facts = WithoutDuplicates(MergeFindings(all, &EndpointFindings::facts));
   RecoveryPlan plan = PlanRecovery(facts);
 
-  // Upgraded members also report the 0.3.0 processes that they reach. But an old endpoint may reach
-  // further disks or backups, and its findings are in a format that only 0.3.0 reads.
+  // The plan covers the 0.3.0 processes that upgraded members can reach. But a 0.3.0 endpoint may
+  // reach other processes or backups, and only 0.3.0 can read its findings, so tell the operator to
+  // ask those endpoints for a plan too.
   std::vector<std::string> old_endpoints;
   for (const EndpointFindings& findings : all) {
     if (!findings.old_plan.processes().empty()) old_endpoints.push_back(findings.endpoint);

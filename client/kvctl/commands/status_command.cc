@@ -206,8 +206,8 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
-// Adds this session's connection flags to the kvctl commands in `advice`, so that a pasted command
-// reaches the same cluster.
+// Adds this session's connection flags to the kvctl commands that `advice` suggests, so that a
+// pasted command reaches the same cluster.
 std::string WithSessionFlags(const Session& session, std::string advice) {
   const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
   for (const char* command :
@@ -259,7 +259,8 @@ Outcome JudgeHealth(const ClusterSurvey& cluster, const kvd::v1::ClusterStatusRe
   }
   if (!slow.empty())
     return Fail(kNotHealthy, fmt::format("slow members: {}", fmt::join(slow, ", ")));
-  // Full disks stop writes without an alarm, so no member lists an error for them.
+  // Also check for critical problems. A full disk stops writes without raising an alarm, so it does
+  // not show up among the members' errors.
   const auto is_critical = [](const kvd::v1::Problem& problem) {
     return problem.severity() == kvd::v1::Problem::CRITICAL;
   };
@@ -280,7 +281,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   bool healthy = true;
   for (const MemberSurvey& line : cluster.members) {
     rows.push_back(ClusterRow(cluster, line));
-    // etcd cannot report on other members, which does not make the cluster unhealthy.
+    // Skip members outside --endpoints if the server is etcd, which cannot report their status.
     if (!line.asked && absl::IsUnimplemented(cluster.diagnosis.status())) continue;
     if (!line.status || !Errors(line).empty()) healthy = false;
   }

@@ -163,7 +163,8 @@ std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
 
 class QuotaTop {
  public:
-  // Returns the table, with the most refused quotas first. Rates are since the last call.
+  // Returns the table, sorted by the number of rejected writes. Rates cover the time since the last
+  // call.
   std::string Refresh(const kvd::v1::ActivityResponse& activity) {
     const Clock::time_point now = Clock::now();
     const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
@@ -173,7 +174,7 @@ class QuotaTop {
       const auto old = before.find(use.quota().prefix());
       const int64_t writes = old == before.end() ? -1 : use.writes() - old->second.writes();
       const int64_t refusals = old == before.end() ? -1 : use.refusals() - old->second.refusals();
-      const auto rate = [passed](int64_t count) {  // A restart can make it negative.
+      const auto rate = [passed](int64_t count) {  // A restart can make `count` negative.
         return count < 0 ? "-" : fmt::format("{:.1f}", static_cast<double>(count) / passed.count());
       };
       const int64_t limit = use.quota().writes_per_second();

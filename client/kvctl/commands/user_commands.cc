@@ -92,7 +92,7 @@ absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) 
 }
 
 Outcome PrintPasswordHash(const PasswordArguments& arguments) {
-  constexpr size_t kBytesMax = 72;  // bcrypt would ignore the rest, as it does after a NUL.
+  constexpr size_t kBytesMax = 72;  // bcrypt ignores all bytes after this limit or after a NUL.
   DisableCoreFiles();
   ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
   if (password.size() > kBytesMax || password.find('\0') != password.npos) {
@@ -103,8 +103,8 @@ Outcome PrintPasswordHash(const PasswordArguments& arguments) {
   return kOk;
 }
 
-// Whether the role `name` exists with exactly the permission `wanted`. Fails if it exists with
-// other permissions, because the new user or the role's users would get more than was asked for.
+// Whether the role already exists and has `wanted` as its only permission. Fails if it has other
+// permissions, because the new user or the role's current users would gain unintended access.
 absl::StatusOr<bool> CanReuseRole(const Session& session, const std::string& name,
                                   const authpb::Permission& wanted) {
   if (name == "root" || name == kObserverRole) {
@@ -214,7 +214,8 @@ Outcome CreateUser(const UserAddArguments& arguments) {
   } else if (!arguments.new_user_password.empty()) {
     request.set_password(arguments.new_user_password);
   } else if (word.starts_with("system:serviceaccount:")) {
-    // Parsing this as name:password would create the user "system" with a guessable password.
+    // Reject this name, because parsing it as name:password would create the user "system" with a
+    // guessable password.
     return InvalidArgument("a ServiceAccount has no password; add --no-password");
   } else if (const size_t colon = word.find(':'); colon != std::string::npos) {
     if (colon == 0) return InvalidArgument("the user name is empty");

@@ -110,8 +110,8 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
     Warn(fmt::format(
         "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
         repository.cluster_id()));
-    // If the backup's `head` object records a hole, start the last chain after it. Without the
-    // encryption key, nothing else shows that a base snapshot lacks files.
+    // If the backup's `head` object records a gap, start the last chain after it. Without the
+    // encryption key, that record is the only sign that a base snapshot is missing files.
     backup::Chain& last = chains.back();
     if (head.HasRetentionGap() && last.begin.index < head.first.index &&
         head.first.index <= last.end.index)

@@ -29,7 +29,7 @@ absl::Status WhyEnded(const absl::Status& watch) {
   return watch;
 }
 
-// Calls pread or pwrite until all of `bytes` is done. Advances `offset`.
+// Calls pread or pwrite until the whole buffer is transferred, and advances `offset`.
 template <typename Call>
 bool Transfer(Call call, int file, std::string& bytes, int64_t& offset) {
   for (size_t done = 0; done < bytes.size();) {

@@ -52,7 +52,8 @@ absl::Status ClusterFolder::Write(const std::string& file, std::string_view cont
   const absl::Status written = WriteAsOwner(Path(file), content, /*create_parents=*/true);
   umask(mask);
   RETURN_IF_ERROR(AsGeneralError(written));
-  // The package's kvd.yaml has the group root, and keeps it when a copy overwrites the file.
+  // kvd.yaml must be world-readable: the package installs it with the group root, and the file
+  // keeps that group when this copy overwrites it.
   const bool is_public =
       file.ends_with(".crt") || file.ends_with(".crl") || file.ends_with("/kvd.yaml");
   if (!is_public && !file.starts_with("hosts/") && !file.starts_with("retiring/"))
@@ -78,7 +79,7 @@ absl::Status ClusterFolder::CreateCa(int64_t days) const {
   if (Has("ca.crt") || Has("ca.key")) {
     return FailedPrecondition("{} already has a CA; use another --dir, or {}", path_, kReplaceCa);
   }
-  // The name is unique, because a client may trust the CAs of several clusters.
+  // Give the CA a unique name, because a client may trust the CAs of several clusters.
   const tls::CertificateRequest request{.kind = tls::CertificateRequest::Kind::kCa,
                                         .common_name = "kvd CA " + NewSecretKey().substr(0, 12),
                                         .expires = absl::Now() + days * absl::Hours(24)};
@@ -127,8 +128,8 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
                      UtcDay(ca_expires), kReplaceCa));
   }
   ASSIGN_OR_RETURN(const tls::PemPair pair, tls::IssueCertificate(request, &ca));
-  // Record the old certificate, which stays valid, so that it can be revoked later. It may not be
-  // recorded yet, for example if the command that issued it was interrupted.
+  // Record the old certificate before overwriting it, because it stays valid and may have to be
+  // revoked. It is usually recorded already, unless the command that issued it was interrupted.
   if (!holder.is_host) RETURN_IF_ERROR(RecordIssued(holder).status());
   RETURN_IF_ERROR(Write(holder.Directory() + "/ca.crt", trusted.content));
   RETURN_IF_ERROR(Write(holder.Stem() + ".key", pair.key));

@@ -27,7 +27,8 @@ namespace {
 // A setting whose name contains one of these words is assumed to be or refer to a secret.
 constexpr auto kSecretWords = std::to_array<std::string_view>(
     {"file", "key", "secret", "password", "token", "credential", "auth"});
-// Exceptions to kSecretWords. If a new kvd flag is missing here, the operator gets an extra step.
+// Exceptions to kSecretWords. A public setting that is missing from this list is reported as a
+// secret, which only costs the operator an extra step.
 constexpr auto kPublicSettings = std::to_array<std::string_view>(
     {"auth-kubernetes", "auth-token-ttl", "cert-file", "client-cert-auth", "client-cert-file",
      "client-crl-file", "desired-replicas-file", "initial-cluster-token", "max-key-bytes",
@@ -55,7 +56,8 @@ class HostSettings {
     return host;
   }
 
-  // A setting that is in both files appears twice, because the host knew both secrets.
+  // A setting that is in both kvd.yaml and `environment` appears twice, because the host knew both
+  // values.
   const std::multimap<std::string, std::string>& all() const { return values_; }
 
   // Returns the value of a setting, or an empty string unless it has exactly one.
@@ -63,8 +65,8 @@ class HostSettings {
     return values_.count(setting) == 1 ? values_.find(setting)->second : "";
   }
 
-  // Maps `path` on the host to the name of its copy in the cluster folder, or to "" if there is
-  // none. The host's directory is assumed to be installed where the peer secret is.
+  // Maps a path on the host to the name of the file's copy in the cluster folder, or to "" if there
+  // is none. This assumes that the copies were installed in the same directory as the peer secret.
   std::string FileAt(const std::filesystem::path& path) const {
     const std::filesystem::path peer_secret = Value("peer-secret-file");
     const auto parent = [](const std::filesystem::path& of) {
@@ -140,7 +142,8 @@ std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string&
     signing_key = host.Content(secrets.back().file);
   }
   for (const std::string& path : JwtOption(value, "pub-key=")) {
-    // A copy of the signing key and its public key are replaced together with it.
+    // Skip a file that holds the signing key or its public key, because it is replaced together
+    // with the signing key.
     const std::optional<std::string> key = host.Content(host.FileAt(path));
     if (key && signing_key &&
         (key == signing_key || tls::IsPublicKeyOf({path, *key}, {"priv-key", *signing_key})))
@@ -181,7 +184,8 @@ std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::s
   return secrets;
 }
 
-// Returns the secrets behind one setting. Only a value that is known to be a path is ever shown.
+// Returns the secrets that one setting contains or refers to. The result includes the setting's
+// value only if the value is known to be a path.
 std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::string& setting,
                                          const std::string& value) {
   static const std::map<std::string_view, std::string_view> always_replaced = {
@@ -219,10 +223,11 @@ std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::st
            .advice = "replace this secret wherever it is used, and revoke the old one."}};
 }
 
-using NewFiles = std::map<std::string, std::string>;  // The content by the name of the file.
+using NewFiles = std::map<std::string, std::string>;  // Maps file names to contents.
 
-// Returns a new signing key, together with each pub-key file that has the old key. Returns no file
-// if the folder lacks a pub-key file, because that file may keep the old key valid.
+// Returns new contents for the signing key's file and for each pub-key file that matches the old
+// key. Returns no files if a pub-key file has no copy in the folder, because that file might keep
+// the old key valid.
 absl::StatusOr<NewFiles> NewJwtKeyFiles(const HostSettings& host, const HostSecret& secret) {
   const std::string setting = host.Value(secret.setting);
   const tls::File old_key = {secret.file, host.Content(secret.file).value_or("")};

@@ -35,13 +35,14 @@ struct HostSecret {
 absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
                                                     const std::vector<std::string>& hosts);
 
-// Writes a replacement into retiring/last/ for each secret that all of the hosts `others` share,
-// with the same setting and the same file. The remaining secrets are left to the operator.
+// Writes replacement secrets into retiring/last/. `others` lists the hosts that stay in the
+// cluster. A secret is replaced only if they all have the same setting and file for it; otherwise
+// it is left to the operator.
 absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
                                const std::vector<std::string>& others);
 bool IsReplaced(const ClusterFolder& folder, const HostSecret& secret);
 
-// Returns the file with the new password of a rotated kPassword. Hosts receive only its hash.
+// Returns the file that stores the new plaintext of a kPassword secret. Hosts get only its hash.
 inline std::string NewPasswordFile(const HostSecret& secret) {
   return "new-passwords/" + secret.file;
 }

@@ -109,11 +109,12 @@ std::string SettingLine(std::string_view name, const std::string& value) {
   return fmt::format("{}: {}\n", name, YAML::Dump(YAML::Node(value)));
 }
 
-// Returns the text of a kvd.yaml, with the address of `host` as its own.
+// Adapts the text of a kvd.yaml to `host`, by filling in that host's peer URL.
 std::string SettingsFor(const std::string& host, std::string_view settings) {
   std::string text;
   for (const std::string& line : Split(Trim(settings), '\n')) {
-    // With another host's name, the new member would replace that host's member.
+    // Drop the settings that identify another host, or the new member would replace that host's
+    // member.
     if (line.starts_with("name:") || line.starts_with("advertise-client-urls:")) continue;
     text += line.starts_with(kOwnAddress) ? SettingLine(kOwnAddress, Url{host, 2380}.Text())
                                           : line + "\n";
@@ -288,19 +289,21 @@ absl::Status CopyInFolder(const ClusterFolder& folder, const std::string& from,
   return folder.Write(to, content);
 }
 
-// Copies the files that `host` lacks from `model`, and returns instructions for starting it.
+// Copies the files that a new host lacks from an existing host, `model`. Returns instructions for
+// starting the new host.
 absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const CertificateHolder& model,
                                      const CertificateHolder& host) {
   const std::string from = model.Directory() + "/", to = host.Directory() + "/";
   for (const std::string& file : folder.List(from)) {
     if (file == "kvd.yaml" || folder.Has(to + file)) continue;
-    if (folder.Has(from + file + "/.")) continue;  // A directory may have the data of a member.
+    // Skip directories, which may hold a member's data.
+    if (folder.Has(from + file + "/.")) continue;
     RETURN_IF_ERROR(CopyInFolder(folder, from + file, to + file));
   }
   for (const CertificateHolder& other : folder.Holders()) {
     RETURN_IF_ERROR(EditJoin(folder, other.Directory() + "/kvd.yaml", host.name, /*adds=*/true));
   }
-  // The settings come last, because they mark the folder of a host as complete.
+  // Write kvd.yaml last, because its presence marks the host's folder as complete.
   ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(from + "kvd.yaml")));
   RETURN_IF_ERROR(folder.Write(to + "kvd.yaml", SettingsFor(host.name, settings)));
   return fmt::format(
@@ -354,8 +357,8 @@ absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::vector<HostS
   return WriteReplacements(folder, secrets, others);
 }
 
-// Removes `host` from the contexts of this cluster, because kvctl would send it the new password.
-// Returns the start of a command line that logs in as root.
+// Removes `host` from this cluster's contexts, because kvctl would otherwise send it the new
+// password. Returns a kvctl command prefix that authenticates as root.
 absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, const std::string& host,
                                                const std::vector<std::string>& others) {
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
@@ -426,8 +429,9 @@ std::vector<std::string> StepsAfterCopy(const ClusterFolder& folder,
   return steps;
 }
 
-// Passwords are rotated last, because until the old peer secret is removed, a retired host could
-// rejoin and obtain the new password hashes and token signing key.
+// Returns the steps that the operator must take to retire `hosts`. Passwords are rotated last,
+// because until the old peer secret is removed, a retired host could rejoin and obtain the new
+// password hashes and token signing key.
 std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::string>& hosts,
                          const std::vector<HostSecret>& secrets,
                          const std::vector<std::string>& others, const std::string& kvctl) {
@@ -490,7 +494,7 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   }
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
-  // Once retiring/hosts exists, a repeated command uses the same secrets.
+  // Generate secrets only on the first run, which creates retiring/hosts. Later runs reuse them.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));
   if (!folder.Has("retiring/hosts")) {
     RETURN_IF_ERROR(MakeNewSecrets(folder, secrets, others));

@@ -132,7 +132,8 @@ class LiveImport {
     return snapshot;
   }
 
-  // Retries `step` on transient errors for kStallMax, because a failure discards the whole import.
+  // Retries `step` after transient errors for up to kStallMax, because a failure discards the whole
+  // import.
   absl::Status WithRetries(const std::function<absl::Status(LiveImport&)>& step) {
     const Clock::time_point until = Clock::now() + kStallMax;
     for (;;) {
@@ -172,8 +173,9 @@ class LiveImport {
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
-  // If kvd exports an etcd snapshot during a large lease revocation, the file ends with a synthetic
-  // revision of deletions that the source does not have, and the watch cannot continue from it.
+  // Fails if the snapshot's last revision differs from the same revision in the watch. That happens
+  // if kvd exports an etcd snapshot during a large lease revocation: the file then ends with a
+  // synthetic revision of deletions that the source does not have.
   absl::Status CheckLastRevision(const pb::WatchResponse& response) const {
     if (last_deletions_.empty()) return absl::OkStatus();
     std::vector<std::string> deleted;
@@ -327,7 +329,7 @@ class LiveImport {
   std::optional<StateBuilder> state_;
   Users users_;  // The users in the snapshot file.
   Revision backup_revision_ = 0;
-  std::vector<std::string> last_deletions_;  // The keys that the file deletes at that revision.
+  std::vector<std::string> last_deletions_;  // The keys deleted at `backup_revision_`.
   bool ending_ = false;
   std::set<int64_t> used_leases_;  // The leases that may have keys.
 };

@@ -45,8 +45,8 @@ struct ReplayJob {
   backup::Planner planner;
   backup::ReplayOptions options;
 };
-// Opens the backup that the arguments name, and calls `run`. `verb` ("Restoring") is printed before
-// a replay. --cluster-id defaults to `usual_cluster` if the URL has a backup of it.
+// Opens the backup that the arguments name, and calls `run`. Each replay is announced with `verb`,
+// such as "Restoring". Without --cluster-id, it uses the backup of `usual_cluster` if there is one.
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
                      const ReplayArguments& arguments, uint64_t usual_cluster = 0);
 // Creates a directory in `parent` for `job.options.directory`, calls `use`, and removes it.

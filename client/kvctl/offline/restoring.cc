@@ -49,8 +49,8 @@ std::string DataDirOf(const RestoreArguments& arguments) {
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
-// Locks `data_dir`, if it exists, against concurrent restores. Creates it only if `from_stream`,
-// because a snapshot file must be verified before the directory is created.
+// Locks `data_dir`, if it exists, against concurrent restores. It creates the directory only when
+// restoring from a stream, because a snapshot file must be verified first.
 absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
   if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
   Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));

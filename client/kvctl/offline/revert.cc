@@ -30,7 +30,7 @@ namespace kv::kvctl {
 namespace {
 
 constexpr int64_t kPlanLinesMax = 20;  // The plan lists this many keys, or all with --dry-run.
-// Transaction limits that fit the server's defaults. etcd counts nested operations twice.
+// The batch limits, chosen to fit the server's defaults. etcd counts nested operations twice.
 constexpr size_t kRevertKeysAtOnce = 64;
 constexpr size_t kRevertBytesAtOnce = 512 << 10;
 constexpr absl::Duration kOverRatePause = absl::Milliseconds(100);
@@ -58,7 +58,7 @@ class Tally {
   std::array<int64_t, kActions> keys_ = {};
 };
 
-// Reverts one key, unless it has changed since the plan.
+// A transaction that reverts one key, unless the key has changed since the plan was made.
 struct GuardedWrite {
   Action action;
   pb::TxnRequest txn;
@@ -66,8 +66,8 @@ struct GuardedWrite {
   const std::string& key() const { return txn.compare(0).key(); }
 };
 
-// The additional usage that the plan needs from one quota. Only puts can be rejected, so the peak
-// usage is measured at each put.
+// How much of one quota the revert would consume. A quota rejects only puts, so the peak usage is
+// measured at each put.
 struct QuotaNeed {
   kvd::v1::QuotaStatus use;
   int64_t bytes = 0;
@@ -164,7 +164,7 @@ class Revert {
       return InvalidArgument("revision {} does not exist yet; the latest one is {}",
                              range_.revision(), latest_);
     }
-    // An error is ignored, because etcd has no quotas, and the server checks each write anyway.
+    // Ignore errors, because etcd has no quotas, and kvd checks each write anyway.
     const auto listed = session_.Call(client::kQuotaList, {});
     std::vector<QuotaNeed> needs;
     for (const auto& use : listed.response.quotas()) needs.push_back({.use = use});
@@ -213,7 +213,8 @@ class Revert {
         CompactionWarning(), steps);
   }
 
-  // The usual advice for a full quota or store is a compaction, which would destroy the old keys.
+  // Returns a warning against compaction, which is the usual remedy for a full quota or store but
+  // would destroy the old keys. No warning is needed if they come from a backup.
   const char* CompactionWarning() const {
     return backup_ != nullptr ? "" : " Do not compact the history, because the old keys are in it.";
   }
@@ -248,8 +249,8 @@ class Revert {
                 fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
   }
 
-  // Visits the keys that may differ. With a backup these are all keys, because equal revisions
-  // prove nothing if the backup is of another cluster.
+  // Visits the keys that may have changed. When reverting from a backup, that means all keys,
+  // because the backup may come from another cluster, where the same revision has different data.
   absl::Status VisitKeys(absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
     if (backup_ == nullptr) {
       const absl::Status status = VisitChanges(session_.rpc(), session_.call_options(), range_,
@@ -396,8 +397,9 @@ class Revert {
     return Message(status) == api::Error::kRequestTooLarge.text;
   }
 
-  // A maximum-size value leaves no room for a compare in the request, so this checks the key before
-  // the put and looks for a concurrent change afterwards. The result mimics the transaction's.
+  // Puts a value that is so large that the request has no room for a compare. Instead, it checks
+  // the key before the put and looks for a concurrent change afterwards. The result has the same
+  // form as a transaction's.
   client::CallResult<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
     pb::TxnRequest check;
     *check.add_success()->mutable_request_txn()->mutable_compare() = write.txn.compare();
@@ -431,7 +433,8 @@ class Revert {
   pb::RangeRequest range_;  // The range to revert, with the old revision.
   const StoreQueries store_;
   const KvStore* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
-  uint64_t other_cluster_ = 0;       // The backup's cluster ID if it is unexpected, or 0.
+  // The backup's cluster ID if that is another cluster and --cluster-id is not set; otherwise 0.
+  uint64_t other_cluster_ = 0;
   int64_t latest_ = 0;
   std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".
   Tally planned_;

@@ -33,7 +33,7 @@ namespace {
 // A member that can send a snapshot.
 struct SnapshotSource {
   std::unique_ptr<client::RpcClient> client;
-  std::optional<std::string> warning = {};  // Set if no quorum has confirmed the state.
+  std::optional<std::string> warning = {};  // Set if the member's state might be stale.
 };
 
 // Returns the first member that completes a linearizable read, as it has all acknowledged writes.
@@ -189,7 +189,8 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(RestoreArguments arguments,
   RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
   CatchInterrupts();
-  // Only Ctrl-C confirms that the writers have stopped. SIGTERM must not complete the restore.
+  // Let SIGTERM kill the process instead of completing the restore, because only Ctrl-C confirms
+  // that the writers have stopped.
   std::signal(SIGTERM, SIG_DFL);
   return RunLiveImport(session, data_dir, arguments.initial_cluster);
 }

@@ -45,8 +45,8 @@ std::string WithGoEscapes(const std::string& json) {
 
 std::string QuotedBase64(std::string_view bytes) { return "\"" + Base64(bytes) + "\""; }
 
-// A value of a field that is not a message. `index` is -1 unless the field is repeated; `quoted`
-// prints strings and bytes.
+// Formats one value of a scalar field. `index` is -1 unless the field is repeated. Strings and
+// bytes are formatted with the function `quoted`.
 std::string ScalarText(const protobuf::Message& message, const FieldDescriptor* field, int index,
                        std::string (*quoted)(std::string_view)) {
   const protobuf::Reflection* r = message.GetReflection();
@@ -54,7 +54,7 @@ std::string ScalarText(const protobuf::Message& message, const FieldDescriptor* 
   if (field->cpp_type() == FieldDescriptor::CPPTYPE_STRING) {
     return quoted(one ? r->GetString(message, field) : r->GetRepeatedString(message, field, index));
   }
-  // Bypass TextFormat for enums, which it prints by name, and for int64, where it is too slow.
+  // Bypass TextFormat, because it prints enums by name and is too slow for int64.
   if (one && field->cpp_type() == FieldDescriptor::CPPTYPE_ENUM) {
     return std::to_string(r->GetEnumValue(message, field));
   }

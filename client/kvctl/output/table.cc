@@ -40,8 +40,8 @@ std::vector<size_t> SurplusColumns(const Row& head, const std::vector<Row>& rows
   return surplus;
 }
 
-// Removes the column of errors, and returns its cells as lines. The column "name" labels each line.
-// If it is missing or "-", the first column is used.
+// Removes the "errors" column and returns its cells as lines. Each line is labeled with the row's
+// "name" cell, or with its first cell if the name is missing or "-".
 std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
   const auto column = std::ranges::find(head, "errors") - head.begin();
   if (fit.width == 0 || column == std::ssize(head)) return "";

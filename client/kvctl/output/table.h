@@ -19,8 +19,8 @@ struct Fit {
 
 // A table with borders, as etcdctl prints it: centred titles in capitals, cells aligned right.
 std::string Table(Row head, std::vector<Row> rows, const Fit& fit = {});
-// A table without borders. The first `left` columns and the last one are aligned left, the others
-// right.
+// Formats a table without borders. `left` is the number of leading columns that are left-aligned.
+// The last column is left-aligned too, and all others are right-aligned.
 std::string Columns(Row head, std::vector<Row> rows, size_t left, const Fit& fit = {});
 // Returns the display width of `text`, in terminal columns.
 size_t Width(std::string_view text);

@@ -27,7 +27,7 @@ size_t Prune(Node& node, size_t depth) {
   return lines;
 }
 
-// Counts the keys below `node` that belong to omitted children. Returns 0 for a leaf.
+// Returns how many keys belong to children of `node` that were omitted. Returns 0 for a leaf.
 int64_t KeysNotShown(const Node& node) {
   int64_t shown_keys = node.itself ? 1 : 0;
   for (const auto& [name, child] : node.children) shown_keys += child.keys;

@@ -33,7 +33,8 @@ Position KeptOf(const kvd::v1::Ancestor& ancestor) {
   return {.index = ancestor.kept_index(), .term = ancestor.kept_term()};
 }
 
-// Whether the members for which `counts` is true form a quorum of the disk's configuration.
+// Whether the voters that satisfy the predicate form a quorum in the configuration stored on
+// `disk`.
 template <typename Predicate>
 bool IsQuorum(const Disk& disk, const Predicate& counts) {
   const auto is_majority = [&counts](const auto& ids) {
@@ -47,14 +48,15 @@ bool IsSoleVoter(const Disk& disk, MemberId id) {
   return IsQuorum(disk, [id](MemberId voter) { return voter == id; });
 }
 
-// The member's name in the disk's configuration, or its ID if it has none.
+// Returns the member's name in the configuration stored on `disk`, or its ID if it has no name.
 std::string MemberName(const Disk& disk, MemberId id) {
   const auto& names = disk.recovery().member_names();
   const auto found = names.find(id);
   return found == names.end() || found->second.empty() ? fmt::format("{:x}", id) : found->second;
 }
 
-// Whether `status` comes from the process `silent`, which may have been asked at an old address.
+// `silent` is a process that did not respond, perhaps because it was queried at an old address.
+// Returns whether `status` nevertheless comes from that process.
 bool AnswersFor(const kvd::v1::NodeStatusResponse& status, const Process& silent) {
   if (!status.has_log()) {
     const auto& urls = status.peer_urls();
@@ -159,7 +161,7 @@ class RecoveryPlanner {
   }
   bool on_kubernetes() const { return !deployment_.kubernetes_statefulset().empty(); }
 
-  // The processes that may have data, but have not reported any.
+  // Returns the processes that might have data but have not reported any.
   std::vector<std::string> UnknownDisks() const {
     std::vector<std::string> unknown;
     for (const Process& process : facts_.processes()) {
@@ -203,8 +205,8 @@ class RecoveryPlanner {
     return leader;
   }
 
-  // Adds the harmless steps for disks with I/O errors. Returns true if no other step may follow,
-  // because such a disk may have the newest data.
+  // Adds the non-destructive steps for members whose disks have I/O errors. Returns true if the
+  // plan must stop there, because such a disk might hold the newest data.
   bool AwaitsUnreadableDisks() {
     std::set<std::string> names;
     bool unknown = false;
@@ -285,7 +287,8 @@ class RecoveryPlanner {
         Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
       AddRejoin();
     } else {
-      // Find a member of the successor first, or the wiped disks would bootstrap a new cluster.
+      // Have the operator find a member of the successor cluster first, because the wiped members
+      // would otherwise bootstrap a new cluster.
       AddFindSuccessor(successor, BackupOfSuccessor(facts_, old));
     }
     Choice(fmt::format("or keep cluster {:x}:", old));
@@ -307,7 +310,8 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // Plans for disks whose cluster was replaced by a successor that appears only in the backup.
+  // Handles the case that the reachable members belong to a cluster that has been replaced, and
+  // only the backup knows its successor.
   void PlanOldDisks(const Disk& best, const Backup& successor) {
     plan_.verdict = fmt::format(
         "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
@@ -500,7 +504,7 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // Offers each forked timeline of the backup that may continue the log of `best`.
+  // Adds a restore option for each forked backup timeline that might continue the log of `best`.
   void AddChoiceOfTimelines(const Disk& best) {
     for (const Backup& timeline : facts_.backups()) {
       if (timeline.foreign() || !IsNewerTimeline(facts_, timeline, best)) continue;
@@ -511,8 +515,9 @@ class RecoveryPlanner {
     if (!indent_.empty()) Choice("otherwise:");
   }
 
-  // Returns the stale disk of a sole voter and the newest other disk, or two nulls. The voter may
-  // have run from an old copy of its data, so log positions don't show which disk has more.
+  // Detects a sole voter that was started from an old copy of its data directory. Returns that
+  // voter's disk and the newest of the other disks, or two nulls. The voter might have accepted
+  // writes since, so log positions don't show which disk has more data.
   std::pair<const Disk*, const Disk*> FindOldCopy(const Disk& best) const {
     const Disk* copy = nullptr;
     const Disk* other = nullptr;
@@ -605,8 +610,8 @@ class RecoveryPlanner {
         "accept writes");
   }
 
-  // Warns of ancestors whose backups continue beyond the point at which they were replaced, and of
-  // other clusters with higher revisions.
+  // Adds a warning for each predecessor cluster whose backup continues past the point at which it
+  // was replaced, and for other clusters whose backups have a higher revision.
   void AddLaterBackups(const Disk& disk) {
     for (const Backup& backup : facts_.backups()) {
       const kvd::v1::Ancestor* ancestor =
@@ -701,12 +706,13 @@ class RecoveryPlanner {
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
         ShellQuoted("restore.source.url=" + url), backup.cluster_id(),
         backup.complete() ? 0 : backup.log().revision()));
-    // Do this first, or a pod with a new volume could take the node that holds another's volume.
+    // Delete all pods first. Otherwise a pod with a new volume could be scheduled on the node that
+    // holds another pod's volume.
     Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
          space, deployment_.kubernetes_statefulset());
     std::string emptied;
     for (const Disk* disk : disks_) {
-      // With this policy the volume outlives its claim, so its data is only moved aside.
+      // Set the Retain policy, so that deleting the claim keeps the volume and its data.
       Step(
           "kubectl patch pv \"$(kubectl -n {} get pvc data-{} -o jsonpath={{.spec.volumeName}})\" "
           "-p {}",
@@ -724,7 +730,8 @@ class RecoveryPlanner {
          pod, cluster_id);
   }
 
-  // A member knows its StatefulSet and its chart, but not the name of the release.
+  // Adds a `helm upgrade` step. Members don't know the name of the Helm release, so the step
+  // assumes that it matches the StatefulSet's name and tells the operator to check.
   void AddHelmUpgrade(std::string_view values) {
     Step(
         "if kvd is a subchart, or its Helm release is not named {}, do not run the next command. "

@@ -1,4 +1,4 @@
-// Blocking queries to an etcd or kvd store that need more than one simple request. Errors keep the
+// Blocking queries to an etcd or kvd store, most of which take several requests. Errors keep the
 // server's status code, but have a user-facing message.
 #pragma once
 

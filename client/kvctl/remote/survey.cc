@@ -64,14 +64,15 @@ void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
   }
 }
 
-// Fetches the cluster status, preferably from the leader. Non-members report no events.
+// Fetches the cluster status, preferably from the leader. If a response has no events, it may come
+// from a process that is not a member, so the next endpoint is asked too.
 void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
-  // The server waits up to 3 s for members that hang.
+  // Allow at least 4 s, because the server waits up to 3 s for members that hang.
   const absl::Duration timeout = std::max(session.call_options().timeout, absl::Seconds(4));
   std::vector<MemberSurvey> lines = cluster.members;
   std::erase_if(lines, [](const MemberSurvey& line) { return !line.status; });
   if (lines.empty()) return;
-  // If the endpoints belong to several clusters, the first one counts.
+  // If the endpoints belong to several clusters, use the cluster of the first endpoint.
   const uint64_t cluster_id = lines.front().status->header().cluster_id();
   std::ranges::sort(lines, {}, [&](const auto& line) { return line.id != cluster.leader; });
   for (const MemberSurvey& line : lines) {
@@ -85,7 +86,7 @@ void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
   }
 }
 
-// Returns the member list in the form of a diagnosis. Its members have no role and no state.
+// Returns the member list as a ClusterStatusResponse, without the members' roles and states.
 absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForMemberList(const Session& session) {
   client::CallOptions call = session.call_options();
   call.timeout = std::min(call.timeout, 2 * session.options().dial_timeout);
@@ -141,14 +142,15 @@ MemberSurvey TakeLineOf(const kvd::v1::MemberStatus& member, std::vector<MemberS
   return line;
 }
 
-// Adds what the diagnosis or the member list says about a member.
+// Returns `line` with the member's details from the cluster status or the member list added.
 MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) {
   line.name = member.name();
   line.id = member.id();
   line.standby = member.standby();
   const bool reported = member.role() != kvd::v1::MemberStatus::ROLE_UNSPECIFIED;
   if (reported && member.role() != kvd::v1::MemberStatus::DOWN && !line.node_status) {
-    // Overwrite the endpoint's own numbers too, because they are older and would look like lag.
+    // Replace the status that the endpoint itself sent earlier, because its older indexes would
+    // look like replication lag.
     pb::StatusResponse status = AsStatusResponse(member);
     if (line.status) *status.mutable_errors() = line.status->errors();
     line.status = std::move(status);

@@ -331,12 +331,14 @@ class RpcClient::Endpoint {
   bool tls() const { return target_.tls; }
   bool has_host_name() const { return !target_.url.IsLocal() && !tls::IsAddress(target_.url.host); }
   // Starts to connect if there is no connection.
-  bool Connected() { return channel()->GetState(true) == GRPC_CHANNEL_READY; }
+  bool Connected() { return channel()->GetState(/*try_to_connect=*/true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub stub() { return grpc::GenericStub(channel()); }
   // Recreates a disconnected channel if the TLS files or the host's /etc/hosts entry have changed.
   void Refresh() {
     std::lock_guard lock(channel_mutex_);
-    if (Clock::now() < reread_at_ || channel_->GetState(false) == GRPC_CHANNEL_READY) return;
+    if (Clock::now() < reread_at_ ||
+        channel_->GetState(/*try_to_connect=*/false) == GRPC_CHANNEL_READY)
+      return;
     reread_at_ = Clock::now() + kRereadTls;
     Options now = options_;
     now.ca_pem = Reread(now.ca_file, now.ca_pem);
@@ -822,9 +824,9 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
       if (answer.ok() || i == 0)
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
     };
-    const CallOptions left{.timeout = absl::FromChrono(deadline - Clock::now())};
+    const CallOptions remaining{.timeout = absl::FromChrono(deadline - Clock::now())};
     calls.push_back(
-        std::make_shared<Attempts>(state_.get(), path, Kind::kRead, request, left, done));
+        std::make_shared<Attempts>(state_.get(), path, Kind::kRead, request, remaining, done));
     calls.back()->Begin((first + i) % count);
     if (future.wait_for(Clamp(timeout / static_cast<int64_t>(count))) == std::future_status::ready)
       break;
@@ -931,8 +933,8 @@ absl::StatusOr<std::unique_ptr<RpcClient::Stream>> RpcClient::OpenStream(
     const char* path, const std::vector<std::pair<std::string, std::string>>& metadata,
     const CallOptions& options) {
   // Finds an endpoint that answers, and gets a token if needed.
-  CallResult<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), options);
-  if (!Answered(ready.status)) return ready.status;
+  CallResult<pb::StatusResponse> probe = CallAndWait(kStatus, pb::StatusRequest(), options);
+  if (!Answered(probe.status)) return probe.status;
   auto call = std::make_unique<Stream::Call>();
   for (const auto& [name, value] : metadata) call->context.AddMetadata(name, value);
   return std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), path));
@@ -956,11 +958,12 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
   for (Clock::duration backoff = kBackoffMin;;
        backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {
     // Finds an endpoint that answers, and gets a token if needed.
-    CallOptions left = options;
-    left.timeout = absl::FromChrono(start_deadline - Clock::now());
-    left.diagnose = false;  // StreamAndWait runs the diagnosis.
-    const CallResult<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
-    if (!Answered(ready.status)) return answer(ready.status, ready.endpoint);
+    CallOptions remaining = options;
+    remaining.timeout = absl::FromChrono(start_deadline - Clock::now());
+    remaining.diagnose = false;  // StreamAndWait runs the diagnosis.
+    const CallResult<pb::StatusResponse> probe =
+        CallAndWait(kStatus, pb::StatusRequest(), remaining);
+    if (!Answered(probe.status)) return answer(probe.status, probe.endpoint);
 
     auto call = std::make_unique<Stream::Call>();
     call->context.set_deadline(WallTime(deadline));

@@ -322,8 +322,9 @@ void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
     }
     if (word->starts_with('-')) {
       const std::optional<Flag> flag = FindFlag(AcceptedFlags(global, found), *word);
-      is_value = (word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2) &&
-                 (!flag || flag->type != cli::Type::kBool);
+      const bool lacks_inline_value =
+          word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2;
+      is_value = lacks_inline_value && (!flag || flag->type != cli::Type::kBool);
       continue;
     }
     const Command* child = FindChild(*found.command, *word);

@@ -130,8 +130,9 @@ Outcome WriteBundle(const Arguments& arguments) {
   for (const std::string& part : bundle.missing) about += fmt::format("Missing: {}\n", part);
   const std::string tar = TarOf(bundle, now);
   const std::string target = to_stdout ? "the bundle to standard output" : path;
-  if (const int error =
-          to_stdout ? WriteGzip(dup(STDOUT_FILENO), tar) : WriteNewGzip(OwnedPath(path), tar)) {
+  const int error =
+      to_stdout ? WriteGzip(dup(STDOUT_FILENO), tar) : WriteNewGzip(OwnedPath(path), tar);
+  if (error != 0) {
     return Fail(kInputOutput, fmt::format("cannot write {}: {}; name another file", target,
                                           std::strerror(error)));
   }

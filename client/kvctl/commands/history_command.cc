@@ -49,13 +49,14 @@ class HistoryPrinter {
   }
 
   void Flush() {
-    for (; !waiting_.empty(); waiting_.pop_front()) {
+    while (!waiting_.empty()) {
       if (json_) {
         PrintJson(waiting_.front());
       } else {
         PrintText(waiting_.front());
       }
       previous_ = std::move(waiting_.front());
+      waiting_.pop_front();
       printed_ = true;
     }
   }
@@ -150,8 +151,11 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
     if (!exists) watcher.RequestProgress();
     if (++silent_periods * kAskProgressEvery > timeout) watcher.Cancel();
   });
-  for (waiting = true; const auto response = watcher.Next(); waiting = true) {
+  for (;;) {
+    waiting = true;
+    const auto response = watcher.Next();
     waiting = false;
+    if (!response) break;
     if (response->compact_revision() > 0) {
       return absl::UnknownError(
           "a compaction has removed versions meanwhile; run the command again");
@@ -180,9 +184,9 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::RangeResponse now, ReadKeyAt(session, key, 0));
   const StoreQueries store(session.rpc(), session.call_options());
   const absl::StatusOr<bool> compacted = store.IsCompacted(1, key);
-  const absl::StatusOr<int64_t> oldest = !compacted.ok() ? compacted.status()
-                                         : *compacted    ? store.CompactedRevision(key)
-                                                         : 1;
+  RETURN_IF_ERROR(AsGeneralError(compacted.status()));
+  absl::StatusOr<int64_t> oldest = int64_t{1};
+  if (*compacted) oldest = store.CompactedRevision(key);
   RETURN_IF_ERROR(AsGeneralError(oldest.status()));
   ASSIGN_OR_RETURN(const pb::RangeResponse first, ReadKeyAt(session, key, *oldest));
   if (*compacted) {

@@ -56,14 +56,17 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
 // Revokes a page of leases and counts them in `revoked`, skipping any that no longer exist.
 absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t& revoked) {
   using Answer = client::CallResult<pb::LeaseRevokeResponse>;
-  std::deque<std::future<Answer>> asked;
-  for (int next = 0; next < page.ids_size() || !asked.empty(); asked.pop_front()) {
-    while (next < page.ids_size() && asked.size() < kRevokesInFlight) {
+  std::deque<std::future<Answer>> in_flight;
+  int next = 0;
+  while (next < page.ids_size() || !in_flight.empty()) {
+    while (next < page.ids_size() && in_flight.size() < kRevokesInFlight) {
       pb::LeaseRevokeRequest request;
       request.set_id(page.ids(next++));
-      asked.push_back(session.rpc()->Start(client::kLeaseRevoke, request, session.call_options()));
+      in_flight.push_back(
+          session.rpc()->Start(client::kLeaseRevoke, request, session.call_options()));
     }
-    const Answer answer = asked.front().get();
+    const Answer answer = in_flight.front().get();
+    in_flight.pop_front();
     if (absl::IsNotFound(answer.status)) continue;
     if (!answer.ok())
       return absl::UnknownError(ErrorText(answer) + "; run the command again to revoke the rest");

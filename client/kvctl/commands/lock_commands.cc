@@ -122,8 +122,8 @@ Outcome ShowHolder(const Arguments& arguments) {
   const mvccpb::KeyValue& holder = found.response.kvs(0);
   pb::LeaseTimeToLiveRequest lease;
   lease.set_id(holder.lease());
-  const auto left = session.Call(client::kLeaseTimeToLive, lease);
-  if (!left.ok()) return Fail(left);
+  const auto time_to_live = session.Call(client::kLeaseTimeToLive, lease);
+  if (!time_to_live.ok()) return Fail(time_to_live);
   const std::string id = fmt::format("{:016x}", holder.lease());
   const int64_t waiting = found.response.count() - 1;
   std::string text = fmt::format("Holder:  {}\n", PrintableName(holder.key()));
@@ -132,7 +132,7 @@ Outcome ShowHolder(const Arguments& arguments) {
   if (!holder.value().empty()) text += fmt::format("Value:   {}\n", PrintableName(holder.value()));
   text += holder.lease() == 0 ? "Lease:   none, so the key never expires\n"
                               : fmt::format("Lease:   {}, expires in {} s unless it is renewed\n",
-                                            id, left.response.ttl());
+                                            id, time_to_live.response.ttl());
   text += fmt::format("Waiting: {}\n", waiting);
   PrintResult(arguments, text,
               {{"held", true},
@@ -140,7 +140,7 @@ Outcome ShowHolder(const Arguments& arguments) {
                {"value", Base64(holder.value())},
                {"user", user},
                {"lease", id},
-               {"ttl", left.response.ttl()},
+               {"ttl", time_to_live.response.ttl()},
                {"waiting", waiting}});
   return kOk;
 }

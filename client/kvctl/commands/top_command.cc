@@ -88,7 +88,8 @@ class Top {
   absl::StatusOr<std::string> Refresh(const Session& session) {
     const Clock::time_point now = Clock::now();
     ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
-    const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
+    const std::chrono::duration<double> passed = now - refreshed_;
+    refreshed_ = now;
     const auto before = std::exchange(last_, {});
     const bool wants_json = session.style().format == Format::kJson;
     std::vector<Row> rows;
@@ -167,7 +168,8 @@ class QuotaTop {
   // call.
   std::string Refresh(const kvd::v1::ActivityResponse& activity) {
     const Clock::time_point now = Clock::now();
-    const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
+    const std::chrono::duration<double> passed = now - refreshed_;
+    refreshed_ = now;
     const auto before = std::exchange(last_, {});
     std::multimap<int64_t, Row, std::greater<>> by_refusals;
     for (const kvd::v1::QuotaStatus& use : activity.quotas()) {

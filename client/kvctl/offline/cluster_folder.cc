@@ -69,8 +69,9 @@ absl::Status ClusterFolder::Move(const std::string& from, const std::string& to)
 
 std::vector<CertificateHolder> ClusterFolder::Holders() const {
   std::vector<CertificateHolder> holders;
-  for (const std::string& name : List("hosts")) holders.push_back({name, true});
-  for (const std::string& name : List("clients")) holders.push_back({name, false});
+  for (const std::string& name : List("hosts")) holders.push_back({.name = name, .is_host = true});
+  for (const std::string& name : List("clients"))
+    holders.push_back({.name = name, .is_host = false});
   std::erase_if(holders, [this](const auto& holder) { return !Has(holder.Stem() + ".crt"); });
   return holders;
 }
@@ -144,7 +145,8 @@ absl::StatusOr<tls::File> ClusterFolder::RecordIssued(const CertificateHolder& c
   ASSIGN_OR_RETURN(const tls::File current, tls::ReadKeyFile(Has(newest) ? Path(newest) : ""));
   issued.path = Path(all);
   if (issued.content.find(current.content) != std::string::npos) return issued;
-  RETURN_IF_ERROR(Write(all, issued.content += current.content));
+  issued.content += current.content;
+  RETURN_IF_ERROR(Write(all, issued.content));
   return issued;
 }
 

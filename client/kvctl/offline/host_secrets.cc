@@ -69,8 +69,8 @@ class HostSettings {
   // is none. This assumes that the copies were installed in the same directory as the peer secret.
   std::string FileAt(const std::filesystem::path& path) const {
     const std::filesystem::path peer_secret = Value("peer-secret-file");
-    const auto parent = [](const std::filesystem::path& of) {
-      return of.lexically_normal().parent_path();
+    const auto parent = [](const std::filesystem::path& file) {
+      return file.lexically_normal().parent_path();
     };
     const bool is_copied = parent(path) == parent(peer_secret) && Content(path.filename());
     return is_copied ? path.filename() : "";

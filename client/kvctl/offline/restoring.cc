@@ -23,8 +23,9 @@ namespace {
 absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& arguments,
                                                   RestoreSource source) {
   const bool follows = source == RestoreSource::kRunningEtcd;
-  const bool keeps = follows || (CalledAsEtcd() && source != RestoreSource::kBackup);
-  const int64_t bump = arguments.bump_revision.value_or(keeps ? 0 : int64_t{kRevisionBump});
+  const bool keeps_revisions = follows || (CalledAsEtcd() && source != RestoreSource::kBackup);
+  const int64_t bump =
+      arguments.bump_revision.value_or(keeps_revisions ? 0 : int64_t{kRevisionBump});
   const bool mark = arguments.mark_compacted.value_or(bump > 0);
   if (bump < 0) return InvalidArgument("--bump-revision must not be negative");
   if (follows && (bump > 0 || mark)) {

@@ -88,8 +88,8 @@ struct QuotaNeed {
   // Returns the flags that would raise the limits that are too low.
   std::string HigherLimits() const {
     const auto flag = [](std::string_view name, int64_t used, int64_t more, int64_t limit) {
-      const bool passes = limit > 0 && more > 0 && used + more > limit;
-      return passes ? fmt::format(" --{}={}", name, used + more) : "";
+      const bool exceeds = limit > 0 && more > 0 && used + more > limit;
+      return exceeds ? fmt::format(" --{}={}", name, used + more) : "";
     };
     return flag("bytes", use.bytes(), peak_bytes, use.quota().bytes()) +
            flag("keys", use.keys(), std::max(peak_keys, keys), use.quota().keys());
@@ -285,15 +285,15 @@ class Revert {
       if (old == nullptr) return visit(kDelete, change);
       if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
         return absl::OkStatus();
-      ASSIGN_OR_RETURN(const bool lives, LeaseLives(old->lease()));
-      if (!lives && !arguments_.without_lease) return visit(kLeaseGone, change);
-      if (!lives && now != nullptr && now->value() == old->value() && now->lease() == 0)
+      ASSIGN_OR_RETURN(const bool lease_exists, LeaseExists(old->lease()));
+      if (!lease_exists && !arguments_.without_lease) return visit(kLeaseGone, change);
+      if (!lease_exists && now != nullptr && now->value() == old->value() && now->lease() == 0)
         return absl::OkStatus();
       return visit(now == nullptr ? kRestore : kReset, change);
     });
   }
 
-  absl::StatusOr<bool> LeaseLives(int64_t lease) {
+  absl::StatusOr<bool> LeaseExists(int64_t lease) {
     if (!leases_.contains(lease)) {
       ASSIGN_OR_RETURN(const StoreQueries::Ttls found, store_.Leases({lease}));
       leases_[lease] = !found.empty();

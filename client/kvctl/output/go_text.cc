@@ -152,10 +152,14 @@ void AppendFieldLines(std::string& out, const protobuf::Message& message, bool h
     if (name == "error" || (unset && name == "revision")) continue;
     const bool lease = name == "lease" || (name == "ID" && !IsId(field));
     for (int index = first; index < end; ++index) {
-      const std::string value = hex && IsId(field)
-                                    ? fmt::format("{:x}", r->GetUInt64(message, field))
-                                : hex && lease ? fmt::format("{:016x}", r->GetInt64(message, field))
-                                               : ScalarText(message, field, index, GoQuoted);
+      std::string value;
+      if (hex && IsId(field)) {
+        value = fmt::format("{:x}", r->GetUInt64(message, field));
+      } else if (hex && lease) {
+        value = fmt::format("{:016x}", r->GetInt64(message, field));
+      } else {
+        value = ScalarText(message, field, index, GoQuoted);
+      }
       fmt::format_to(std::back_inserter(out), "\"{}{}\" : {}\n", prefix, FieldName(field), value);
     }
   }
@@ -189,7 +193,9 @@ std::string GoJsonString(std::string_view text) {
 }
 
 std::string GoJsonLine(const nlohmann::ordered_json& value) {
-  return WithGoEscapes(value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace)) + "\n";
+  return WithGoEscapes(value.dump(-1, ' ', /*ensure_ascii=*/false,
+                                  nlohmann::json::error_handler_t::replace)) +
+         "\n";
 }
 
 std::string GoEscaped(std::string_view text) {

@@ -44,9 +44,10 @@ std::string TreeLine(std::string_view name, const Node& node, bool sizes) {
 
 void AppendChildren(const Node& node, const std::string& margin, bool sizes, std::string& out) {
   const int64_t not_shown = KeysNotShown(node);
-  size_t left = node.children.size();
+  size_t remaining = node.children.size();
   for (const auto& [name, child] : node.children) {
-    const bool last = --left == 0 && not_shown == 0;
+    --remaining;
+    const bool last = remaining == 0 && not_shown == 0;
     out += margin + (last ? "└── " : "├── ") + TreeLine(name, child, sizes);
     AppendChildren(child, margin + (last ? "    " : "│   "), sizes, out);
   }

@@ -174,7 +174,7 @@ class RecoveryPlanner {
     return unknown;
   }
 
-  bool HasSoundDisk(MemberId id) const {
+  bool HasIntactDisk(MemberId id) const {
     return std::ranges::any_of(disks_, [id](const Disk* disk) {
       return disk->member_id() == id && !disk->recovery().stale();
     });
@@ -331,7 +331,7 @@ class RecoveryPlanner {
     AddFindSuccessor(successor.cluster_id(), &successor);
     Choice(fmt::format("or keep cluster {:x}:", best.cluster_id()));
     Step("make sure that the members that do not answer are switched off");
-    if (IsQuorum(best, [this](MemberId id) { return HasSoundDisk(id); })) {
+    if (IsQuorum(best, [this](MemberId id) { return HasIntactDisk(id); })) {
       return Step(
           "move the folder {:016x} out of the backup, and start the other members with empty data "
           "directories",
@@ -429,7 +429,7 @@ class RecoveryPlanner {
     plan_.verdict = fmt::format(
         "cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
         best.cluster_id(), count, voters.size(), fmt::join(absent, ", "));
-    if (!IsQuorum(best, [this](MemberId id) { return HasSoundDisk(id); }))
+    if (!IsQuorum(best, [this](MemberId id) { return HasIntactDisk(id); }))
       return PlanLostQuorum(best);
     Step(
         "enough disks exist for a quorum: correct what the halted members report, and restart "
@@ -481,7 +481,7 @@ class RecoveryPlanner {
     if (copy != nullptr) return PlanOldCopy(*copy, *witness, best);
     plan_.survivor = best.name();
     plan_.cluster_id = best.cluster_id();
-    const auto is_missing = [this](MemberId id) { return !HasSoundDisk(id); };
+    const auto is_missing = [this](MemberId id) { return !HasIntactDisk(id); };
     plan_.loss = IsQuorum(best, is_missing)
                      ? fmt::format(
                            "writes that the others acknowledged without {}, after entry {} "
@@ -570,11 +570,11 @@ class RecoveryPlanner {
     Step(
         "then restart one of them, because a start rewrites some small files; if \"kvctl status\" "
         "soon shows no damage, stop here");
-    Facts sound;
+    Facts intact;
     for (const Process& process : facts_.processes()) {
-      if (!process.node_status().recovery().state_corrupt()) *sound.add_processes() = process;
+      if (!process.node_status().recovery().state_corrupt()) *intact.add_processes() = process;
     }
-    const Disk* disk = NewestDisk(sound, best.cluster_id());
+    const Disk* disk = NewestDisk(intact, best.cluster_id());
     if (disk != nullptr && disk->recovery().log_empty()) disk = nullptr;
     Disk empty = best;
     empty.clear_log();
@@ -689,12 +689,12 @@ class RecoveryPlanner {
   }
 
   void AddRestoreOfPods(const Backup& backup, uint64_t current) {
-    const std::string& space = deployment_.kubernetes_namespace();
+    const std::string& pod_namespace = deployment_.kubernetes_namespace();
     if (!disks_.empty()) {
       Step(
           "the next commands take the volumes from the pods, so check the backup first, and go on "
           "only if that succeeds:");
-      Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
+      Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", pod_namespace,
            facts_.self().name(), RestoreArguments(backup), ShellQuoted(deployment_.data_dir()));
     }
     // Escape commas and backslashes, because Helm splits the value of --set at commas.
@@ -709,18 +709,18 @@ class RecoveryPlanner {
     // Delete all pods first. Otherwise a pod with a new volume could be scheduled on the node that
     // holds another pod's volume.
     Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
-         space, deployment_.kubernetes_statefulset());
+         pod_namespace, deployment_.kubernetes_statefulset());
     std::string emptied;
     for (const Disk* disk : disks_) {
       // Set the Retain policy, so that deleting the claim keeps the volume and its data.
       Step(
           "kubectl patch pv \"$(kubectl -n {} get pvc data-{} -o jsonpath={{.spec.volumeName}})\" "
           "-p {}",
-          space, disk->name(), R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
-      Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name());
+          pod_namespace, disk->name(), R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
+      Step("kubectl -n {} delete pvc data-{} --wait=false", pod_namespace, disk->name());
       emptied += " " + disk->name();
     }
-    if (!emptied.empty()) Step("kubectl -n {} delete pod{}", space, emptied);
+    if (!emptied.empty()) Step("kubectl -n {} delete pod{}", pod_namespace, emptied);
     Step("repeat the next command until all pods run and it succeeds:");
     AddForget(facts_.self().name(), current);
   }

@@ -72,17 +72,17 @@ absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases() const {
 }
 
 absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases(const std::vector<int64_t>& ids) const {
-  std::deque<std::future<client::CallResult<pb::LeaseTimeToLiveResponse>>> asked;
+  std::deque<std::future<client::CallResult<pb::LeaseTimeToLiveResponse>>> in_flight;
   Ttls ttls;
-  for (size_t next = 0; next < ids.size() || !asked.empty();) {
-    if (next < ids.size() && asked.size() < kLeaseQueriesInFlight) {
+  for (size_t next = 0; next < ids.size() || !in_flight.empty();) {
+    if (next < ids.size() && in_flight.size() < kLeaseQueriesInFlight) {
       pb::LeaseTimeToLiveRequest request;
       request.set_id(ids[next++]);
-      asked.push_back(client_->Start(client::kLeaseTimeToLive, request, call_));
+      in_flight.push_back(client_->Start(client::kLeaseTimeToLive, request, call_));
       continue;
     }
-    ASSIGN_OR_RETURN(const auto lease, ResponseOf(asked.front().get()));
-    asked.pop_front();
+    ASSIGN_OR_RETURN(const auto lease, ResponseOf(in_flight.front().get()));
+    in_flight.pop_front();
     if (lease.grantedttl() > 0) ttls[lease.id()] = lease.grantedttl();
   }
   return ttls;

@@ -53,7 +53,8 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
 }
 
 void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
-  uint64_t term = cluster.commit_index = 0;
+  cluster.commit_index = 0;
+  uint64_t term = 0;
   for (const MemberSurvey& line : cluster.members) {
     if (!line.status || !line.error.empty()) continue;
     cluster.commit_index = std::max(cluster.commit_index, line.status->raftindex());
@@ -168,9 +169,9 @@ MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) 
 ClusterSurvey SurveyEndpoints(const Session& session) {
   ClusterSurvey cluster;
   std::set<uint64_t> seen;
-  for (MemberSurvey& line : AskAll(session.options().endpoints, [&](const std::string& url) {
-         return AskMember(session, url);
-       })) {
+  const auto ask = [&](const std::string& url) { return AskMember(session, url); };
+  std::vector<MemberSurvey> answers = AskAll(session.options().endpoints, ask);
+  for (MemberSurvey& line : answers) {
     // Skip a member that has already answered at another endpoint.
     if (line.status && !seen.insert(line.id).second) continue;
     cluster.members.push_back(std::move(line));

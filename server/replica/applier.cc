@@ -83,7 +83,7 @@ size_t Applier::ApplyBatch(std::span<Work> run) {
   }
   applied_(run.back().entry->position());
   for (size_t i = 0; i < run.size(); ++i) {
-    Work done = std::move(run[i]);  // Frees the entry before the next run.
+    Work done = std::move(run[i]);  // Frees the entry before the next batch.
     if (done.completion) done.phases.apply_ms = Millis(now - done.committed_at);
     done.completion.Answer({.error = ReplicaError::kNone,
                             .reply = std::move(replies[i]),

@@ -1,5 +1,6 @@
 // A spill file for the entries that the leader's log drops while a follower is down or receiving a
-// snapshot (raft::Output::keep). The follower catches up from it, without another snapshot.
+// snapshot (raft::Output::backlog_append). The follower catches up from it, without another
+// snapshot.
 //
 // The file is never synced, and is deleted at the next start. Not thread-safe: one loop owns it.
 #pragma once

@@ -39,7 +39,8 @@ void ClusterClock::FollowQuorum(const raft::Members& members) {
       latest = std::min(latest, bound.latest);
     }
   }
-  // Two clocks that disagree don't tell which one is right, so they can't start the cluster time.
+  // Don't initialize the cluster time from clocks that disagree, because there is no way to tell
+  // which one is right.
   if (!origin_ && latest - earliest > kAgreement) return;
   origin_ = std::min(std::max(BestOrigin(), earliest), latest);
 }

@@ -12,7 +12,8 @@ namespace {
 // A member is idle if its log has not grown for kIdle. It then flushes buffers of at least 8 MiB.
 constexpr absl::Duration kIdle = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
-// Even a few entries are flushed after this time, because log corruption would lose them.
+// Flush after this time however few entries there are, because until then they exist only in the
+// log, where corruption would lose them.
 constexpr absl::Duration kUnflushedMax = absl::Minutes(5);
 constexpr uint64_t kJitterSteps = 256;
 constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Minimum time between warnings.

@@ -105,7 +105,9 @@ struct MemberRecord {
   std::vector<std::string> client_urls;
   std::string node_uuid;        // Identifies the data directory. Empty until it has joined.
   bool joins_as_voter = false;  // The learner becomes a voter once it has started and caught up.
-  bool managed = false;  // A discovered member: the leader promotes, replaces and removes it.
+  // The member joined through discovery, so the leader promotes, replaces and removes it
+  // automatically.
+  bool managed = false;
   bool standby = false;  // See IsStandby.
   VoterLimit limit{};    // Only managed members publish it.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;

@@ -51,7 +51,8 @@ Slowness FindSlowness(MemberId id, const HealthStatsByMember& all, const raft::M
         std::pair(SlowCause::kLink, kSlowLink), std::pair(SlowCause::kApply, kSlowApplyLoop)}) {
     const std::optional<absl::Duration> delay = DelayOf(cause, id, all, members);
     if (!delay || *delay < limit) continue;
-    // One long entry stays in the median for seconds after the member has caught up.
+    // Require the latest delay to be high too, because one slow entry keeps the median high for
+    // seconds after the member has caught up.
     if (cause == SlowCause::kApply && all.at(id).last_apply_delay < limit) continue;
     bool outlier = false;
     for (const MemberId voter : members.voters) {

@@ -20,8 +20,8 @@ inline constexpr uint32_t kLeaderPriorityMax = 1000;
 inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);  // The slow sync threshold.
 // At this delay, a member counts as slow even if no other member is faster.
 inline constexpr absl::Duration kSevereDelay = absl::Milliseconds(500);
-inline constexpr int kOutlierFactor =
-    4;  // An outlier is this many times slower than another voter.
+// An outlier is this many times slower than another voter.
+inline constexpr int kOutlierFactor = 4;
 
 // The numeric values are part of the wire format.
 enum class SlowCause : uint8_t { kNone, kDisk, kCpu, kLink, kApply };
@@ -50,8 +50,8 @@ struct HealthStats {
   CpuLoad cpu{};
   // For each reachable member, the shortest of the last five round trips.
   std::map<MemberId, absl::Duration> round_trips{};
-  // Each second's longest time from commit to apply: the median over the last five seconds, and the
-  // latest value.
+  // The longest time from commit to apply is sampled once a second. `apply_delay` is the median of
+  // the last five samples, and `last_apply_delay` is the latest one.
   std::optional<absl::Duration> apply_delay{};
   absl::Duration last_apply_delay{};
   std::optional<DiskSpace> disk{};
@@ -60,7 +60,7 @@ struct HealthStats {
   bool available = true;
 
   // The member's own LeaderPolicy sets the remaining fields.
-  Slowness slow{};  // The result of FindSlowness, if it persists and is not a routine stall.
+  Slowness slow{};  // The result of FindSlowness, unless the slowness is brief or a routine stall.
   bool backoff_expired = true;
   // Why the member last transferred leadership under load, and the remaining cooldown.
   Slowness overload{};

@@ -150,7 +150,8 @@ void HealthStatsExchange::Measure() {
     share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
   }
   own.last_apply_delay = parts_.applier.TakeLongestWait();
-  // A hung flush also stops a leader, because the log can't drop entries until the flush ends.
+  // Count a long flush as apply delay. It also blocks a leader, because the log can't drop entries
+  // until the flush ends.
   const absl::Duration flush = facts_.now - parts_.pacer.flush_began();
   if (parts_.pacer.flushing() && flush >= kLongFlush) {
     own.last_apply_delay = std::max(own.last_apply_delay, flush);
@@ -192,8 +193,8 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
     policy_.Observe(facts_);
     if (ReadOwnClock()) UpdateClusterTime();
     Publish();
-    // Without writes, only probes show whether a slow disk has recovered and how the others
-    // compare.
+    // If the disk looks slow, request test syncs here and on the other members. In an idle cluster,
+    // nothing else would show whether it has recovered or how the other disks compare.
     const bool disk_may_be_slow =
         !syncs_.empty() && std::max(syncs_.back(), *Refresh().sync_time) >= kSlowDisk;
     if (disk_may_be_slow) ProbeDisk();

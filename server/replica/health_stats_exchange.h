@@ -55,12 +55,13 @@ class HealthStatsExchange {
   struct Peer {
     Window trips;
     bool in_flight = false;
-    size_t failures = 0;  // Selects the URL.
+    size_t failures = 0;  // Each failure advances to the peer's next URL.
   };
 
   void Measure();
   void Publish();
-  HealthStats& Refresh();  // Updates the values that need no sampling, and returns this member's.
+  // Updates the values that need no sampling, and returns this member's statistics.
+  HealthStats& Refresh();
   void ProbeDisk();
   void Poll(MemberId id, bool probe_disk);
   void OnAnswer(MemberId id, absl::Duration sent_at, const absl::StatusOr<std::string>& answer);
@@ -80,12 +81,14 @@ class HealthStatsExchange {
   absl::Duration next_round_;
   absl::Duration lateness_;  // Timer lateness, summed over this round's `ticks_`.
   int ticks_ = 0;
-  Index earlier_commit_ = 0;  // The commit index half a round before the next one.
-  Index applying_ = 0;        // StateMachine::applying in the last round.
+  // The commit index in the middle of the last round. Members that lack it count as behind.
+  Index earlier_commit_ = 0;
+  Index applying_ = 0;  // StateMachine::applying in the last round.
   bool behind_ = false, stopping_ = false;
-  bool had_leader_ = false;      // This process has known a leader.
-  bool was_leader_ = false;      // The most recent known leader was this member.
-  bool stepping_down_ = false;   // It was transferring leadership, and not for a hung disk.
+  bool had_leader_ = false;  // This process has known a leader.
+  bool was_leader_ = false;  // The most recent known leader was this member.
+  // This member was transferring leadership for a reason other than a hung disk.
+  bool stepping_down_ = false;
   MemberId successor_ = 0;       // The target of the transfer in progress.
   std::string transfer_reason_;  // The policy's reason for the transfer that has just begun.
 };

@@ -11,7 +11,8 @@ namespace kv {
 namespace {
 
 constexpr int kSlowRounds = 3;
-constexpr int kPriorityRounds = 5;  // Enough probes to replace the median of an idle disk.
+// Long enough for test syncs to refresh the median latency of an idle disk.
+constexpr int kPriorityRounds = 5;
 constexpr int kRoutineStallRounds = 30;
 constexpr double kPeakDecay = 0.998;  // Per round. A peak falls to a quarter in about 12 minutes.
 constexpr int kForcedRetryElections = 3;
@@ -50,7 +51,8 @@ bool ReachesQuorum(MemberId id, const LeaderPolicy::Facts& facts) {
          VotersReached(id, facts.health_stats, facts.members) > facts.members.voters.size() / 2;
 }
 
-// Ranks a voter as a successor, for every cause. A greater value is better.
+// Ranks a voter as a successor, regardless of the reason for the transfer. A greater value is
+// better.
 std::tuple<bool, size_t, uint32_t> RankOf(MemberId id, const LeaderPolicy::Facts& facts) {
   if (!ReachesQuorum(id, facts)) return {};
   return {IsHealthy(id, facts), VotersReached(id, facts.health_stats, facts.members),
@@ -248,7 +250,8 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransferTo(MemberId
     }
   }
   const uint32_t priority = facts.health_stats.at(to).priority;
-  // A voter that the successor can't reach would have no leader, and its clients no service.
+  // Reject a successor that reaches fewer voters, because a voter that it can't reach would have no
+  // leader and couldn't serve its clients.
   const bool reaches_fewer = VotersReached(to, facts.health_stats, facts.members) <
                              VotersReached(self_, facts.health_stats, facts.members);
   if (priority <= own.priority || reaches_fewer) return std::nullopt;
@@ -266,7 +269,7 @@ Slowness LeaderPolicy::SlownessThatCaused(const Transfer& transfer) const {
 bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts) const {
   if (facts.now >= loaded_until_ || facts.health_stats.at(self_).priority == 0) return false;
   const Slowness slow = SlownessThatCaused(transfer);
-  // A member with priority 0 would soon transfer the leadership back.
+  // Avoid a successor with priority 0, because it would soon transfer the leadership back.
   if (facts.health_stats.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;
@@ -274,7 +277,8 @@ bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts)
 }
 
 bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) const {
-  // The successor's election waits for the disks of a quorum, even if their stall is routine.
+  // The successor's election needs a quorum to sync its votes, so don't count voters whose disk is
+  // stalled, even if the stall is routine.
   const bool own_disk_is_slow =
       FindSlowness(self_, facts.health_stats, facts.members).cause == SlowCause::kDisk;
   const auto can_vote_promptly = [&](MemberId id) {

@@ -40,7 +40,8 @@ class LeaderPolicy {
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers{};
     std::set<MemberId> up_to_date{};  // The followers that kept up during the last second.
-    std::set<MemberId> remaining{};   // Eligible successors, if about to be removed.
+    // If this member is about to be removed, the voters that may succeed it.
+    std::set<MemberId> remaining{};
   };
   struct Transfer {
     MemberId to = 0;
@@ -87,7 +88,7 @@ class LeaderPolicy {
   const MemberId self_;
   const absl::Duration election_timeout_;
 
-  Slowness slowness_;  // What the last round found, unless it was a routine stall.
+  Slowness slowness_;  // This member's slowness in the last round, excluding routine stalls.
   // A round is one call to Observe. Each counter counts the consecutive rounds in which:
   int slow_rounds_ = 0;       // this member was slow;
   int outlier_rounds_ = 0;    // it was also much slower than another voter;

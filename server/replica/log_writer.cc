@@ -91,7 +91,8 @@ void LogWriter::RaiseWatermarkLater() {
     loop_->AssertCurrent();
     watermark_due_ = false;
     RaiseWatermark();
-    // No write may follow, so repeat until the watermark records the last entry as committed.
+    // There might be no further write to trigger an update, so repeat until the watermark records
+    // the last entry as committed.
     if (!failed_ && watermark_->mark().commit < store_->last().index) RaiseWatermarkLater();
   });
 }

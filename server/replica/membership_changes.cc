@@ -12,7 +12,8 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// Limits pending changes and, separately, pending transfers. Small, because Advance scans them all.
+// Limits pending changes and, separately, pending transfers. The limit is low because Advance scans
+// them all.
 constexpr std::ptrdiff_t kChangesMax = 256;
 
 // Checks MemberChange::guard on the leader.
@@ -130,7 +131,8 @@ void MembershipChanges::BeginChange(Pending& change) {
 }
 
 void MembershipChanges::BeginTransfer(Pending& transfer) {
-  // A target that is less healthy than the leader would only transfer the leadership back.
+  // Reject a target that is less healthy than the leader, because it would transfer the leadership
+  // back.
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     if (follower.id == *transfer.transfer_to && follower.health > core_.health()) {
       return transfer.completion.Answer({.error = ReplicaError::kNotAccepted});

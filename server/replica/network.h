@@ -27,7 +27,7 @@ using PeerCompletion = Completion<absl::StatusOr<std::string>>;
 
 struct PeerAddress {
   MemberId id = 0;
-  std::string node_uuid;  // The id of the member's disk, as 32 hex digits.
+  std::string node_uuid;  // Identifies the member's data directory (32 hex digits).
   // The peer's URLs in the local configuration. Empty if the local log does not yet have the entry
   // that adds the peer.
   std::vector<std::string> urls;
@@ -51,8 +51,8 @@ struct PeerObservation {
   Index acknowledged = 0;          // The peer acknowledged the log through this index.
   uint64_t newest_boot_epoch = 0;  // The peer's highest boot_epoch that `by` has seen.
 };
-// Checks whether a disk with this last index and boot epoch has lost data. Returns the evidence as
-// a clause for an error message, or an empty string if there is none.
+// Checks whether a member with this last log index and boot epoch has lost data. Returns the
+// evidence as a clause for an error message, or an empty string if there is none.
 std::string StaleEvidence(const PeerObservation& known, Index last_index, uint64_t boot_epoch);
 
 // The identity of this process, which every handshake contains. Cluster and member ids are 0 until
@@ -98,7 +98,8 @@ class Network {
     // handshake rejects the peer with that reason.
     std::function<Index(MemberId)> acknowledged_by;
     // Called when a peer proves that the local disk has lost data. `evidence` names the peer and
-    // the proof. Only a peer that this member has dialed at its configured address is trusted.
+    // the proof. Evidence is accepted only from a peer that this member dialed at its configured
+    // address.
     std::function<void(std::string evidence)> on_stale_disk;
     // Called each time a process from another cluster is rejected after mistaking this one for a
     // member of its own. `caller` is its claimed identity, which is unverified.

@@ -27,7 +27,8 @@ void Pacer::FlushBegins(uint64_t bytes, absl::Duration now) {
 
 void Pacer::FlushEnds(absl::Duration now) {
   flushing_ = false;
-  if (flush_bytes_ < log_bytes_max_ / 8) return;  // A small flush does not show the disk's speed.
+  // Ignore a small flush, because it says little about the disk's speed.
+  if (flush_bytes_ < log_bytes_max_ / 8) return;
   const double seconds = std::max(absl::ToDoubleSeconds(now - flush_began_), kMinSeconds);
   flush_rate_ = static_cast<double>(flush_bytes_) / seconds;
 }

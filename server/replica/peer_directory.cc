@@ -16,7 +16,8 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
-constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After an unconfirmed raft::Removed.
+// After a removal notice turns out to be unconfirmed, further ones are ignored for this long.
+constexpr absl::Duration kVerifyPause = absl::Seconds(1);
 constexpr size_t kNonMembersMax = 8;  // Limits tracked peers outside the configuration.
 
 }  // namespace
@@ -90,8 +91,8 @@ PeerAddress PeerDirectory::AddressOf(MemberId member) const {
   return peer == addresses_.end() ? PeerAddress() : peer->second;
 }
 
-// Also tries the URLs from the sender's handshake. The local configuration may be outdated, and
-// only the snapshot may contain the sender's new address.
+// Also tries the URLs from the sender's handshake. The local configuration may be outdated, and the
+// sender's new address might be recorded only in the snapshot itself.
 void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion) {
   Verify(member, AddressOf(member).AllUrls(),
          [completion = std::move(completion)](const pb::VerifyResponse& response) mutable {

@@ -15,9 +15,9 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kProposalOverhead = 256;             // A proposal's memory besides its command.
-constexpr std::ptrdiff_t kForwardsMax = 4;            // Maximum batches in flight to the leader.
-constexpr size_t kWritesInFlight = 2;                 // Submit waits at this many log writes.
+constexpr size_t kProposalOverhead = 256;   // A proposal's memory besides its command.
+constexpr std::ptrdiff_t kForwardsMax = 4;  // Maximum batches in flight to the leader.
+constexpr size_t kWritesInFlight = 2;  // Submit waits while this many log writes are in flight.
 constexpr size_t kForwardBytesMax = size_t{4} << 20;  // The size limit of one forwarded batch.
 
 // All replies to a forwarded batch must fit into one 64 MiB peer message, or they are all lost.
@@ -376,7 +376,8 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
       } else if (!appended.awaits_apply) {
         loop_.Answer(appended.completion, {.position = at});
       } else if (origin_will_apply(appended.origin)) {
-        // Respond now, without a reply, or RPCs would pile up while the apply loop is blocked.
+        // The follower gets the reply by applying the entry itself, so send it only the position
+        // now. Otherwise RPCs would pile up while the apply loop is blocked.
         loop_.Answer(appended.completion, {.error = ReplicaError::kUnknown, .position = at});
       } else {
         next.completion = std::move(appended.completion);
@@ -404,8 +405,8 @@ void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
   work.phases = {.followers_ms = Millis(now - batch.sent_at)};
 }
 
-// Called when an entry of term `committed` has committed. Terms in a log never decrease, so the
-// pending commands of earlier terms can no longer commit, and are retried.
+// `committed` is the term of an entry that has just committed. Terms in a log never decrease, so
+// the pending commands of earlier terms can no longer commit, and are retried.
 void Proposals::RetryLostForwards(Term committed) {
   for (auto& [first, batch] : forwards_) {
     if (batch.term >= committed) break;

@@ -29,13 +29,15 @@ class Proposals {
   struct Proposal {
     std::string command;
     absl::Duration deadline;
-    // Never forward or retry the proposal, because it came from a follower or is a leader's
-    // decision.
+    // If true, the proposal is never forwarded or retried. This is set if a follower has already
+    // forwarded it, or if it is this leader's own decision.
     bool leader_only = false;
-    bool awaits_apply = true;  // If false, the leader answers at the commit.
+    bool awaits_apply = true;  // If false, the proposal completes as soon as it commits.
     Term term = 0;             // If not 0, the command may be appended only in this term.
-    MemberId origin = 0;       // If not 0, the follower that watches its log for the command.
-    Index committed = 0;       // On that follower, the commit index that the leader reported, or 0.
+    // The follower that forwarded the command and will recognize it in its own log, or 0.
+    MemberId origin = 0;
+    // On a follower, the index at which the leader says the command committed, or 0.
+    Index committed = 0;
     Completion<ProposalResult> completion{};
   };
   // Admission control: counts the proposal in `inflight` until it completes. If that would exceed
@@ -59,7 +61,8 @@ class Proposals {
   void Serve(kvd::internal::ProposeRequest& request, PeerCompletion caller, Inflight& inflight);
   // Appends or forwards the queued proposals, unless paused or waiting for a larger batch.
   void Submit();
-  void OnSynced(Index after);  // Sets synced_at for the proposals in (after, stable index].
+  // Records the sync time of the newly durable proposals, whose indexes are above `after`.
+  void OnSynced(Index after);
   // Pairs each entry with the completion that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
   void OnSnapshot(Position at);  // Fails proposals that the snapshot covers with kUnknown.

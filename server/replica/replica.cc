@@ -27,9 +27,9 @@ constexpr absl::Duration kStartupWait = absl::Milliseconds(600);
 // The highest cluster version of 0.3.0. With --lease-reads, a 0.3.0 leader serves reads for 300 ms
 // after a quorum has acknowledged a heartbeat, relying on those voters' promise not to elect anyone
 // else. It stops taking leases once a voter runs a later release, whose handshake lacks that
-// promise, but the process that just ran on this disk may have made it. So until the cluster
-// version is higher, a restarted member withholds its vote for kStartupWait: twice the lease, for
-// clock drift.
+// promise, but this member's previous process may have made it just before the restart. So until
+// the cluster version is higher, a restarted member withholds its vote for kStartupWait: twice the
+// lease, for clock drift.
 constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader waits to piggyback a new commit index on the next append. A sequential client
 // sends its next command within 1 ms, so followers wake once per command, not twice.
@@ -44,7 +44,7 @@ ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machi
   options.raft.read_round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
   // Slow down idle heartbeats only if five of them still fit into an election timeout.
   if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
-  // Add a tick, because the first one may come at once.
+  // Add one tick to the startup wait, because the first tick may fire immediately.
   options.raft.startup_ticks =
       1 + static_cast<int>(absl::Ceil(kStartupWait, options.tick) / options.tick);
   options.raft.withhold_votes_at_startup = machine.cluster_version() <= kLastLeaseReadsVersion;
@@ -152,8 +152,8 @@ void Replica::Start() {
     peers_->OnHandshake(std::move(peer));
     peers_->SetMembers(core_.members());
   });
-  // Use the index recorded in the replicated log or, on the leader, the match index if it is
-  // higher.
+  // A peer's acknowledged index is recorded in the replicated log. The leader also knows the peer's
+  // match index, and uses the higher of the two.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     Index acknowledged = 0;
     handle->With([&](Loop&) {
@@ -349,7 +349,8 @@ void Replica::OnEnvelope(raft::Envelope envelope) {
   if (std::holds_alternative<raft::Removed>(envelope.message)) {
     return peers_->VerifyRemoval(std::move(envelope));
   }
-  // A valid offer arrives with its files (receive_snapshot). Ignore an offer without them.
+  // Drop snapshot offers that arrive as ordinary messages. A valid offer comes with its files,
+  // through the receive_snapshot handler.
   if (std::holds_alternative<raft::SnapshotOffer>(envelope.message)) return;
   core_.Step(std::move(envelope));
 }
@@ -383,14 +384,15 @@ void Replica::AfterBatch() {
   if (Index index = apply_progress_.Get(); index > core_.applied()) OnApplied(index);
   ReportHealth();
   flusher_->UpdateFlow();
-  // A new cluster must get its version before the requests that have waited for the first leader.
+  // Raise the version before Submit, so that a new cluster has its version before it runs the
+  // requests that were waiting for its first leader.
   if (raise_term_ != core_.term()) RaiseClusterVersion();
   proposals_->Submit();
   reads_->StartRound();
   changes_->Advance();
   for (bool more = true; more;) {
     raft::Output output = core_.TakeOutput();
-    // An empty write may be durable at once, which may cause more output.
+    // Repeat after an empty write, because it can complete immediately and produce more output.
     more = output.write && output.write->update.empty();
     HandleOutput(std::move(output));
   }
@@ -434,7 +436,8 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  // Exit if this disk has lost entries. The handshake can miss that with data up to a tick old.
+  // Exit if the local log has lost acknowledged entries. The handshake checks this too, but can
+  // miss it because its data is up to a tick old.
   if (output.lost) {
     const PeerObservation observed{.by = output.lost->leader,
                                    .acknowledged = output.lost->acknowledged};

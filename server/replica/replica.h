@@ -136,9 +136,8 @@ class Replica {
 
   MemberId id() const { return self_.member_id; }
   uint64_t cluster_id() const { return self_.cluster_id; }
-  uint32_t max_cluster_version() const {
-    return self_.max_cluster_version;
-  }  // The newest it supports.
+  // The highest cluster version that this build supports.
+  uint32_t max_cluster_version() const { return self_.max_cluster_version; }
   ReplicaStatus Status() const;
   // term(), leader() and leading() are cheap: each reads one atomic.
   Term term() const { return board_->term(); }
@@ -152,7 +151,7 @@ class Replica {
   // Whether completion callbacks are queuing up on the raft loop. While they are, a callback should
   // pass any significant work to another thread.
   bool answers_delayed() const;
-  // Time without a leader; 0 if there is one.
+  // How long this member has been without a leader, or 0 if it has one.
   absl::Duration leaderless() const { return board_->leaderless(parts_.runtime->Uptime()); }
   // The time of day that all members share (cluster_clock.h). Empty until this member has heard
   // from a quorum, or from a member that already has a cluster time. Cheap.
@@ -231,8 +230,8 @@ class Replica {
   std::unique_ptr<LogWriter> log_;
   std::unique_ptr<Applier> applier_;
 
-  // Components on the raft loop. Stop destroys those from peers_ to changes_, failing their
-  // requests.
+  // These components run on the raft loop. Stop destroys peers_, proposals_, reads_ and changes_,
+  // which fails their pending requests.
   std::unique_ptr<Flusher> flusher_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<Snapshots> snapshots_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<PeerDirectory> peers_ ABSL_PT_GUARDED_BY(*loop_);

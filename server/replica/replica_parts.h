@@ -69,11 +69,12 @@ struct ReplicaParts {
   // Returns the last index that a member is known to have acknowledged, as recorded in the
   // replicated log. A leader also uses its match index. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;
-  // Called on any thread when a peer proves that this disk has lost acknowledged data, for example
-  // because an old copy was restored. The member must stop (Network::Handlers). May be empty.
+  // Called on any thread when a peer proves that this member has lost acknowledged data, for
+  // example because an old copy was restored. The member must stop (Network::Handlers). May be
+  // empty.
   std::function<void(std::string evidence)> on_stale_disk;
-  std::function<void(LocalIdentity caller)>
-      on_foreign_cluster;  // See Network::Handlers. May be empty.
+  // See Network::Handlers. May be empty.
+  std::function<void(LocalIdentity caller)> on_foreign_cluster;
   // Called on the raft loop for every leader change, in order, with 0 if no leader is known.
   // term(), leader() and Status() already return the new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;

@@ -26,10 +26,11 @@ class Snapshots {
 
   void Send(MemberId to);
   bool IsSendingTo(MemberId member) const { return sending_.contains(member); }
-  void UpdateBacklog(raft::Output& output);  // Handles `release`, `keep` and `fetches`.
+  // Clears, appends to and reads from the backlog, as the core requests in `output`.
+  void UpdateBacklog(raft::Output& output);
   uint64_t backlog_bytes() const { return backlog_bytes_; }  // Thread-safe.
 
-  // Offers the snapshot to the core, which responds by asking for Install or Discard.
+  // Offers the snapshot to the core, which responds by asking for InstallSnapshot or Discard.
   void OnReceived(raft::Envelope envelope, Snapshot snapshot);
   // Calls `installed` on the raft loop once the state machine and the core have the new state.
   void InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,

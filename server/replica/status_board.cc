@@ -73,7 +73,8 @@ ReplicaStatus StatusBoard::Get() const {
 
 Index StatusBoard::AcknowledgedBy(MemberId member) const {
   MutexLock lock(mutex_);
-  // Use the commit index saved with `followers`. A newer one may cover another leader's entries.
+  // Use the commit index that was saved with `followers`, because a newer one might cover another
+  // leader's entries.
   const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);
   return follower == status_.followers.end() ? 0
                                              : std::min(follower->match, status_.followers_commit);

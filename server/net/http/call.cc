@@ -7,9 +7,9 @@
 namespace kv::api {
 namespace {
 
-// Memory of a call besides its messages, in the transport and in its service.
+// The fixed memory that the transport and the service use for a call, excluding its messages.
 constexpr size_t kCallBytes = 2 << 10;
-// What a call needs in addition if it takes a stream of requests, and if it is not gRPC.
+// The extra memory of a client-streaming call and of a non-gRPC call, respectively.
 constexpr size_t kStreamCallBytes = 1 << 10;
 constexpr size_t kPlainCallBytes = 1 << 10;
 constexpr size_t kProgressBytes = 64 << 10;
@@ -58,7 +58,7 @@ void HttpCall::Send(ResponsePart outgoing) {
   }
 }
 
-// Counts a response while it is posted to the loop.
+// Charges a response to the memory budget while it waits in the loop's task queue.
 void HttpCall::CountQueued(int64_t before, int64_t after) {
   if (before == after) return;
   memory_.connection->ResizeResponse(before, after);

@@ -70,7 +70,8 @@ using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equ
 // The next part of a call's response: a message, the final status, or both in this order.
 struct ResponsePart {
   std::optional<std::string> message;
-  absl::AnyInvocable<void(bool) &&> ready;  // Gets true once sent, or false if the client left.
+  // Called with true once `message` is sent, or with false if the client has disconnected.
+  absl::AnyInvocable<void(bool) &&> ready;
   std::optional<absl::Status> status;
   std::unique_ptr<SharedTail> tail = nullptr;  // The rest of `message`. Only for gRPC.
 };
@@ -93,7 +94,7 @@ class RpcCall {
   virtual ~RpcCall() = default;
 
   const Call& call() const { return call_; }
-  // Change the result only on the connection's loop, before the service starts.
+  // The Call may be modified only on the connection's loop, and only before the service starts.
   Call& call() { return call_; }
 
   virtual void Send(ResponsePart outgoing) = 0;
@@ -163,18 +164,19 @@ class HttpCall final : public RpcCall,
   size_t kept_header_bytes_ = 0;      // The size of the header values that the call has copied.
   std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
   Verb verb_ = Verb::kOther;
-  bool host_listed_ = false;  // Whether HttpOptions::allowed_hosts has the request's host.
+  bool host_listed_ = false;  // The request's host is in HttpOptions::allowed_hosts.
   bool is_grpc_ = false;
-  bool from_etcd_client_ = false;  // Has `client-api-version`, as etcd's Go client sends.
-  bool resumable_ = false;         // If reset, the client should reopen the stream.
-  absl::Status rejection_;         // If not OK, why the call is rejected.
-  size_t held_bytes_ = 0;          // The memory that the loop counts for this call.
-  int64_t large_out_bytes_ = 0;    // The size of `out_`, as reported to ResizeResponse.
-  size_t request_bytes_ = 0;       // The size of the message that the service works on.
-  size_t status_bytes_ = 0;        // The size of the final headers, until they are sent.
-  bool authenticating_ = false;    // RpcMethod::authenticate has not answered yet.
-  bool running_ = false;           // The service has started and has not sent its status.
-  bool ended_ = false;             // The status for the client is already chosen.
+  // The request has the `client-api-version` header, which etcd's Go client sends.
+  bool from_etcd_client_ = false;
+  bool resumable_ = false;       // If reset, the client should reopen the stream.
+  absl::Status rejection_;       // If not OK, why the call is rejected.
+  size_t held_bytes_ = 0;        // The memory that the loop counts for this call.
+  int64_t large_out_bytes_ = 0;  // The size of `out_`, as reported to ResizeResponse.
+  size_t request_bytes_ = 0;     // The size of the message that the service works on.
+  size_t status_bytes_ = 0;      // The size of the final headers, until they are sent.
+  bool authenticating_ = false;  // RpcMethod::authenticate has not answered yet.
+  bool running_ = false;         // The service has started and has not sent its status.
+  bool ended_ = false;           // The status for the client is already chosen.
 
   MessageDeframer in_;
   bool in_closed_ = false;  // The client has closed its side of the stream.

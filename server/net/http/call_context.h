@@ -52,7 +52,7 @@ struct ClientName {
 // the connection's loop, a service may add `headers` until it sends its first message and
 // `trailers` until it sends its status. Their keys must be lowercase string literals.
 struct CustomMetadata {
-  std::multimap<std::string, std::string> request;  // Without the keys that Call has a field for.
+  std::multimap<std::string, std::string> request;  // Omits keys that are parsed into Call.
   std::vector<std::pair<std::string_view, std::string>> headers;
   std::vector<std::pair<std::string_view, std::string>> trailers;
 };
@@ -61,7 +61,8 @@ struct Call {
   ClientName client() const { return {address, port, principal.user}; }
 
   absl::Duration timeout = absl::InfiniteDuration();  // Time left when the call arrived.
-  std::string token;             // The metadata `token`, or else `authorization` without "Bearer ".
+  // The `token` header or, if that is absent, the `authorization` header without "Bearer ".
+  std::string token;
   std::string address;           // The client's address, for the log.
   std::string common_name;       // The name in the verified client certificate, if there is one.
   uint16_t port = 0;             // The client's port, or 0 for a Unix socket.

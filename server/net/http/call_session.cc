@@ -169,7 +169,8 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   if (tls != nullptr && tls->has_certificate()) return options.serves_pages && same_host;
   if (!options.checks_origin || std::ranges::count(options.allowed_origins, "*") > 0) return true;
   if (!options.serves_pages) return false;
-  // Trust Sec-Fetch-Site, as a proxy may rewrite Host. It is sent only over HTTPS and to localhost.
+  // Prefer Sec-Fetch-Site, because a proxy may rewrite Host. Browsers send that header only over
+  // HTTPS or to localhost, so the checks below are still needed.
   if (plain.same_origin) return true;
   // Script requests also carry an Origin. Allow them so that the console can display the error.
   if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
@@ -236,7 +237,7 @@ void CallSession::Route(HttpCall& call) {
   }
   const bool is_get_or_head =
       call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
-  // "/" exists only for browsers. A client that posts to it gets etcd's response.
+  // "/" exists only for browsers, so other methods get 404 there, as in etcd, instead of 405.
   if (route == routes.end() || (!is_get_or_head && request.path == "/"))
     return Respond(call, {404, "404 page not found\n"});
   if (!is_get_or_head) {
@@ -268,7 +269,7 @@ void CallSession::Respond(HttpCall& call, HttpResponse response) {
   SendSoon();
 }
 
-// Base64 makes a request a third larger.
+// The JSON limit is a third higher than the gRPC limit, to allow for base64 encoding.
 size_t CallSession::JsonBytesMax() const { return loop_->options().message_bytes_max / 3 * 4; }
 
 void CallSession::OnData(HttpCall& call, std::string_view bytes) {
@@ -278,7 +279,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
     call.last_progress_ = loop_->now();
   }
   call.Progress(bytes.size());
-  if (call.method_ == nullptr) return;  // No route reads a body.
+  if (call.method_ == nullptr) return;  // Discard the body, because routes never read it.
   absl::Status status = call.plain_ == nullptr
                             ? call.in_.Add(bytes, loop_->options().message_bytes_max)
                             : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
@@ -315,7 +316,8 @@ void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
   } else if (call.plain_ == nullptr || call.in_closed_ || call.running_ || call.headers_sent_) {
     return Fail(call, status);
   } else {
-    // Many HTTP clients don't read until they have sent the whole body, so let Route respond then.
+    // Many HTTP clients don't read until they have sent the whole body, so postpone the error.
+    // Route sends it once the body has arrived.
     call.rejection_ = status;
     call.method_ = nullptr;
     DropInput(call);
@@ -477,7 +479,7 @@ void CallSession::ResetStream(HttpCall& call) {
   SendSoon();
 }
 
-// std::exchange frees the buffers. An assignment would keep their capacity.
+// Uses std::exchange to free the buffers, because an assignment would keep their capacity.
 void CallSession::DropInput(HttpCall& call) {
   std::exchange(call.in_, {});
   if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
@@ -570,7 +572,7 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
                       absl::FormatDuration(options.idle_call_timeout));
   }
   // An unread response normally needs no timeout, because the memory budget evicts its client if
-  // necessary. A server stream does need one, because it can also pin old database files.
+  // necessary. A server-streaming call does need one, because it can also pin old database files.
   const bool holds_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
   const bool must_read = call.out_.message ? holds_files : call.ended_;
   const absl::Duration timeout =

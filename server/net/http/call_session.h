@@ -74,7 +74,7 @@ class CallSession {
   virtual void SubmitOutput(HttpCall& call) = 0;
   virtual void SubmitReset(HttpCall& call) = 0;
   virtual bool IsWindowClosed(const HttpCall&) const { return false; }
-  // Per-stream window only.
+  // Like IsWindowClosed, but ignores the connection's flow-control window.
   virtual bool IsOwnWindowClosed(const HttpCall&) const { return false; }
   virtual void OpenWindow(HttpCall&) {}  // The service has taken a message.
 
@@ -98,7 +98,7 @@ class CallSession {
   void Submit(HttpCall& call);
   void SubmitStatus(HttpCall& call, const absl::Status& status);
 
-  // Fails if the call has passed its deadline, or if it waits too long for its client.
+  // Returns an error if the call has passed its deadline or has waited too long for its client.
   absl::Status CheckTime(const HttpCall& call) const;
   // Ends the call for the client, with this status if one can still be sent.
   void Drop(HttpCall& call, const absl::Status& status);
@@ -107,7 +107,7 @@ class CallSession {
   static void CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>> calls);
   void Remove(HttpCall& call);
 
-  std::string authority_;  // :authority or Host of the newest request.
+  std::string authority_;  // The :authority or Host header of the latest request.
 };
 
 }  // namespace kv::api

@@ -11,9 +11,10 @@ namespace {
 
 constexpr int64_t kAnonymousPart = 16;  // Anonymous connections may always keep 1/16 of the budget.
 constexpr int64_t kResponsePart = 8;    // Responses may always use 1/8 of the budget.
-// Under rule 3, a connection that does not read its responses counts this many times.
+// When choosing a victim under rule 3 (client_memory.h), the memory of a slow reader is multiplied
+// by this factor.
 constexpr int64_t kUnreadFactor = 8;
-// A response of this size never waits, because it is hardly larger than the memory of its call.
+// A response up to this size never waits, because it is hardly larger than the memory of its call.
 constexpr int64_t kTinyBytes = 4 << 10;
 constexpr int64_t kSmallBytes = 64 << 10;
 constexpr size_t kWaitingCallBytes = 2 << 10;
@@ -67,7 +68,8 @@ void MemoryBudget::PickSlowReaders(Victims& victims) {
     slow_bytes += bytes;
     slow.emplace_back(bytes, each->serial_, each);
   }
-  // If most of the room goes to clients that read, the waiting responses get their turn anyway.
+  // Evict nobody if clients that keep reading hold most of the response memory, because they will
+  // soon free it for the waiting responses.
   if (slow_bytes <= all_bytes / 2) return;
   std::ranges::sort(slow, std::greater<>());
   for (const auto& [bytes, serial, connection] : slow) {
@@ -92,7 +94,8 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Victims& victims)
   std::ranges::sort(ranked);
   std::unordered_map<uint64_t, int64_t> clients;
   for (auto& [rank, serial, connection] : ranked) {
-    // Age only orders the anonymous connections of one address; addresses are compared by bytes.
+    // Weight() includes an anonymous connection's age, which should only order the connections of
+    // one address. So sum plain bytes to compare different addresses.
     int64_t& client_total = clients[connection->client()];
     client_total += anonymous ? connection->bytes() : rank;
     rank = client_total;

@@ -43,7 +43,7 @@ class MemoryBudget {
 
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
   bool has_many_responses() const { return response_bytes() > bytes_max_ / 16; }
-  // Whether more than half of the budget is in use, or would be with `more` bytes.
+  // Whether over half of the budget would be in use after adding `more` bytes.
   bool under_pressure(int64_t more = 0) const { return held_bytes() + more > bytes_max_ / 2; }
 
  private:
@@ -67,8 +67,9 @@ class MemoryBudget {
 
   const int64_t bytes_max_;
   std::atomic<int64_t> held_bytes_ = 0;
-  Responses responses_{};                         // Total, excluding anonymous connections.
-  std::array<std::atomic<int>, 2> recipients_{};  // How many clients have any of `responses_`.
+  Responses responses_{};  // Total, excluding anonymous connections.
+  // The number of clients with unread responses, per size class.
+  std::array<std::atomic<int>, 2> recipients_{};
   std::atomic<bool> was_short_ = false;  // A response has had to wait since the last Review.
   std::atomic<int64_t> connections_opened_ = 0;
   Mutex mutex_;
@@ -122,8 +123,9 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   Reason reason() const { return reason_; }  // Why Shed was last called.
 
   bool anonymous() const { return anonymous_; }
-  uint64_t client() const { return client_; }  // A ConnectionId::client; at first the address.
-  void SetClient(uint64_t client);             // Moves all the connection's memory to this client.
+  // The ConnectionId::client that this connection belongs to. It is the address while anonymous.
+  uint64_t client() const { return client_; }
+  void SetClient(uint64_t client);  // Moves all the connection's memory to this client.
 
  private:
   friend class MemoryBudget;
@@ -146,7 +148,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   std::atomic<Reason> reason_ = Reason::kLargestHolder;
   std::atomic<int64_t> loop_bytes_ = 0;
   std::atomic<int64_t> service_bytes_ = 0;
-  std::atomic<int64_t> shared_bytes_ = 0;  // The buffers of its SharedTails.
+  std::atomic<int64_t> shared_bytes_ = 0;  // The size of this connection's SharedTails.
   Mutex mutex_;  // Held while `responses_` changes, so that SetClient can move the bytes.
   MemoryBudget::Responses responses_{};
   // The totals of the connection's client, or null while the connection is anonymous.

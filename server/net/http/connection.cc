@@ -28,12 +28,13 @@ constexpr absl::Duration kClosingTime = absl::Seconds(1);
 constexpr size_t kPieceBytes = 2 << 10;
 // The fixed memory of a socket, its HttpConnection and its session.
 constexpr size_t kConnectionBytes = 16 << 10;
-// CheckSocket runs each time that this many bytes were sent, and more often if memory is short.
+// CheckSocket runs after this many bytes have been sent, or sooner if memory is short.
 constexpr size_t kUncheckedBytes = 64 << 10;
 // Socket buffers below this size do not count as responses, which keeps them off shared counters.
 constexpr size_t kLargeBufferBytes = 4 << 10;
-// The minimum rate: within each kReadingPause, a client must receive kReadingBytes, and at least
-// 1/kReadingPart of its responses. That is 32 KiB a second, and everything within about a minute.
+// The minimum read rate: within each kReadingPause, a client must receive kReadingBytes, and at
+// least 1/kReadingPart of its responses. That is 32 KiB a second, and everything within about a
+// minute.
 constexpr absl::Duration kReadingPause = CallSession::kStallTime;
 constexpr int64_t kReadingBytes = 64 << 10;
 constexpr int64_t kReadingPart = 32;
@@ -247,7 +248,7 @@ void HttpConnection::Tick() {
     CheckSocket();
     Recount();
   }
-  // If the tick is late, this loop has stalled, and that is not the client's fault.
+  // Cap the elapsed time, because a late tick means that this loop stalled, not the client.
   const absl::Duration elapsed = std::min(loop_->now() - ticked_at_, kReadingPause / 2);
   ticked_at_ = loop_->now();
   slow_for_ += elapsed;
@@ -276,7 +277,8 @@ void HttpConnection::Report(RecentRejections::Kind kind, std::string_view limit)
 void HttpConnection::Shed() {
   using enum ConnectionMemory::Reason;
   const ConnectionMemory::Reason reason = memory_->reason();
-  // Meanwhile the client may have authenticated, or enough memory may have been freed.
+  // Spare the connection if, since it was picked, its client has authenticated or enough memory has
+  // been freed.
   if (reason == kAnonymous && !memory_->anonymous()) return memory_->OnShed();
   if (reason == kLargestHolder && !loop_->budget()->under_pressure()) return memory_->OnShed();
   ++loop_->options().counts->shed;

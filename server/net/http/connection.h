@@ -77,15 +77,15 @@ class HttpConnection {
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<CallSession> session_;  // Created at the first input, to save memory.
   std::string first_bytes_;               // Buffered until the protocol can be detected.
-  std::string unprocessed_;               // Input for the next batch, decrypted.
+  std::string unprocessed_;               // Decrypted input left over for the next batch.
   // The state of the socket's buffers in the kernel, at the last CheckSocket.
   size_t unread_bytes_ = 0;   // Output that the client has not received.
-  size_t waiting_bytes_ = 0;  // Input that waits while the session accepts none.
+  size_t waiting_bytes_ = 0;  // Input queued while the session isn't reading.
   size_t sent_bytes_ = 0;     // Output that was sent since the last CheckSocket.
   absl::Duration ticked_at_;
-  absl::Duration slow_for_;         // How long it has read below the minimum rate.
-  int64_t progress_bytes_ = 0;      // The output that it has received in that time.
-  absl::Duration starved_for_;      // How long its responses have been waiting for memory.
+  absl::Duration slow_for_;         // How long the client has read below the minimum rate.
+  int64_t progress_bytes_ = 0;      // The bytes that the client received during `slow_for_`.
+  absl::Duration starved_for_;      // How long responses have been waiting for memory.
   int64_t large_output_bytes_ = 0;  // The buffered output, as reported to ResizeResponse.
   size_t held_bytes_ = 0;           // The memory that the loop counts for this connection.
   uint32_t events_;                 // The events that epoll watches for.

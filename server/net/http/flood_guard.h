@@ -16,11 +16,11 @@ namespace kv::api {
 class FloodGuard {
  public:
   // A token bucket for frames that are free to send but cost the server work: rapid resets,
-  // SETTINGS, PRIORITY, empty DATA and unknown types. A real flood has millions of frames. SETTINGS
-  // cost more when many streams are open, because a new initial window size updates every stream. A
-  // reset is free if the server has sent a response or the client has opened another stream in the
-  // meantime, so a client can cancel all its calls at once, or cancel each stream after its first
-  // message.
+  // SETTINGS, PRIORITY, empty DATA and unknown types. The budget can be generous, because a real
+  // flood has millions of frames. SETTINGS cost more when many streams are open, because a new
+  // initial window size updates every stream. A reset is free if the server has sent a response or
+  // the client has opened another stream in the meantime, so a client can cancel all its calls at
+  // once, or cancel each stream after its first message.
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
@@ -63,8 +63,9 @@ class FloodGuard {
   uint32_t skipped_after_ = 0;  // The client has skipped the IDs between these two.
   uint32_t skipped_before_ = 0;
   std::optional<uint32_t> connection_error_;
-  uint32_t newest_stream_ = 0;  // The stream of the last HEADERS. 0 after a response.
-  size_t free_resets_ = 0;      // Each new stream earns one free reset.
+  // The stream of the last HEADERS frame, or 0 if the server has responded since.
+  uint32_t newest_stream_ = 0;
+  size_t free_resets_ = 0;  // Each new stream earns one free reset.
 
   absl::Duration last_ping_ = -absl::InfiniteDuration();
   int ping_strikes_ = 0;

@@ -47,13 +47,14 @@ class MessageDeframer {
   absl::Status Add(std::string_view bytes, size_t bytes_max);
   void AddWhole(std::string message);  // Adds a message that has arrived without gRPC's framing.
 
-  // The complete messages that were not taken yet; Take returns the oldest.
+  // count() is the number of complete messages in the queue. Take removes and returns the oldest.
   size_t count() const { return messages_.size() - taken_; }
   std::string Take();
-  // A message is incomplete, so the stream may not end here.
+  // Whether a message is only partly received, in which case the stream must not end here.
   bool within_message() const { return prefix_bytes_ > 0; }
-  size_t bytes() const;                        // Memory in use.
-  size_t largest() const { return largest_; }  // The largest message that has begun so far.
+  size_t bytes() const;  // Memory in use.
+  // The size of the largest message so far, including a partly received one.
+  size_t largest() const { return largest_; }
 
  private:
   absl::Status BeginMessage(size_t bytes_max);

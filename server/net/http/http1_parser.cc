@@ -33,7 +33,7 @@ std::string_view StdView(beast::string_view text) { return {text.data(), text.si
 bool IsDigit(char c) { return c >= '0' && c <= '9'; }
 bool IsControl(char c) { return c != '\t' && absl::ascii_iscntrl(static_cast<unsigned char>(c)); }
 
-// Whether `text` has only the characters that RFC 3986 allows in a host name, and those of `more`.
+// Whether each character of `text` is either allowed in a host name (RFC 3986) or listed in `more`.
 bool IsUriText(std::string_view text, std::string_view more) {
   constexpr std::string_view kPunctuation = "-._~!$&'()*+,;=";
   const auto is_hex = [text](size_t at) {
@@ -239,7 +239,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
 
   Head head_;
   bool has_host_ = false;
-  std::string url_host_;  // The host of a target that is a URL. It replaces the header Host.
+  std::string url_host_;  // The host from an absolute URL. It overrides the Host header.
 
   int error_code_ = 0;  // The HTTP error status, or 0 if the request is valid so far.
   std::string error_reason_;

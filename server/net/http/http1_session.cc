@@ -11,7 +11,7 @@
 namespace kv::api {
 namespace {
 
-constexpr size_t kEarlyBytesMax = 16 << 10;  // The limit for pipelined requests that wait.
+constexpr size_t kEarlyBytesMax = 16 << 10;  // Limits buffered pipelined requests.
 
 // The close frame carries no reason, because the last message has already reported the error.
 std::string CloseFrameFor(const absl::Status& status) {
@@ -120,7 +120,8 @@ void Http1Session::OnMessageData(std::string_view bytes) {
 }
 
 void Http1Session::OnMessageEnd() {
-  // An incomplete object also ends a stream, and the JSON parser then rejects it.
+  // A unary request ends with its first message. A stream ends only if the message was an
+  // incomplete JSON object, which the JSON parser then rejects.
   if (!call_->method_->takes_stream || call_->within_message()) OnEndOfStream(*call_);
 }
 
@@ -130,7 +131,7 @@ void Http1Session::OnPing(std::string_view payload) {
 
 void Http1Session::OnCloseFrame(uint16_t code, std::string_view reason) {
   close_ = websocket::CloseFrame(code, reason);
-  // In case it never reads.
+  // Set a deadline, in case the client never reads the close frame.
   connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);
 }
 

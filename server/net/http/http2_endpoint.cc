@@ -301,7 +301,7 @@ void Http2Endpoint::OnRequestFrame(Http2Stream& stream, const nghttp2_frame& fra
   if (!Require(stream, !last || stream.check.EndStream())) return;
   if (frame.hd.type == NGHTTP2_HEADERS) {
     const bool fits = stream.header_bytes <= options_.header_bytes_max;
-    if (frame.headers.cat != NGHTTP2_HCAT_REQUEST) {  // The frame has trailers.
+    if (frame.headers.cat != NGHTTP2_HCAT_REQUEST) {  // These are trailers.
       Require(stream, last && fits);
     } else if (!fits) {
       owner_->OnHeaders(stream,

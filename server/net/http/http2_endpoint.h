@@ -31,7 +31,7 @@ struct Http2Stream {
   bool malformed = false;       // The request has failed `check`.
   size_t header_bytes = 0;      // The size of the received headers.
   size_t unconsumed_bytes = 0;  // Received bytes not yet credited to the window.
-  size_t sent_bytes = 0;        // The sent part of the current message, with its prefix.
+  size_t sent_bytes = 0;        // Bytes of the current message sent, including its prefix.
   size_t framed_bytes = 0;      // Size of the DATA frame that nghttp2 sends next.
 };
 
@@ -73,13 +73,15 @@ class Http2Endpoint {
     virtual void OnHeaders(Http2Stream& stream, const absl::Status& error) = 0;
     virtual void OnData(Http2Stream& stream, std::string_view bytes) = 0;  // See OpenWindow.
     virtual void OnEndOfStream(Http2Stream& stream) = 0;
-    virtual void OnMalformed(Http2Stream& stream) = 0;  // No input follows. Call Reset.
+    // The request is malformed and gets no more input. The owner must call Reset.
+    virtual void OnMalformed(Http2Stream& stream) = 0;
     virtual void OnStreamClose(Http2Stream& stream, std::string_view reason) = 0;
 
     // The output of a stream. The message is copied only once, into the output of FillOutput.
     virtual Body NextBody(Http2Stream& stream) = 0;
     virtual void OnSent(Http2Stream& stream, size_t bytes, bool message_ends) = 0;
-    // The response is complete. Returns whether to reset the stream, so that the client stops.
+    // Called when the response is complete. Returns true to reset the stream, which makes the
+    // client stop sending.
     virtual bool OnResponseSent(Http2Stream&) { return false; }
   };
 

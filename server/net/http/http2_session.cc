@@ -36,7 +36,8 @@ bool Http2Session::wants_input() const { return endpoint_.queued_frames() <= kQu
 
 bool Http2Session::FillOutput() {
   std::string& output = loop_->out_buffer();
-  // Socket buffers whatever the kernel doesn't accept, so write less at a time if memory is short.
+  // The Socket class keeps a copy of whatever the kernel doesn't accept, so write less at a time if
+  // memory is short.
   const bool memory_is_tight = loop_->budget()->has_many_responses();
   return endpoint_.FillOutput(output, memory_is_tight ? kTightOutputBytes : output.capacity());
 }

@@ -152,7 +152,7 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
 }
 
 absl::Status CheckListenUrls(const std::vector<std::string>& urls) {
-  std::vector<Listeners> open;  // The URLs may conflict with each other.
+  std::vector<Listeners> open;  // Kept open to detect conflicts between the URLs.
   for (const std::string& text : urls) {
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
     ASSIGN_OR_RETURN(open.emplace_back(), OpenListeners(url));
@@ -164,7 +164,8 @@ absl::Status ReserveListenUrls(const std::vector<std::string>& urls) {
   for (const std::string& text : urls) {
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
     ASSIGN_OR_RETURN(Listeners listeners, OpenListeners(url));
-    if (url.port == 0 && !url.is_unix()) continue;  // No client knows this port yet.
+    // Don't reserve an ephemeral port, because no client can know it yet.
+    if (url.port == 0 && !url.is_unix()) continue;
     const MutexLock lock(reserved_mutex);
     reserved[url.WithTls(false)] = std::move(listeners);
   }

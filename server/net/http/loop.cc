@@ -23,8 +23,9 @@ constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 // Only a tick notices that a socket has drained, so tick faster while responses need the memory.
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyTime = absl::Milliseconds(5);  // The time per batch for `busy_`.
-constexpr size_t kOpenPerClosed = 256;            // A full loop closes 1/256 of its connections.
-constexpr size_t kAnonymousConnectionsPart = 16;  // Anonymous clients may always keep 1/16 of them.
+constexpr size_t kOpenPerClosed = 256;  // At the limit, a loop closes 1/256 of its connections.
+// Anonymous connections are evicted first only while they exceed 1/16 of all connections.
+constexpr size_t kAnonymousConnectionsPart = 16;
 
 // The totals of all loops of the process.
 std::atomic<int> open_connections = 0;
@@ -174,7 +175,8 @@ void HttpLoop::ReportShortage(std::string_view what) {
 }
 
 void HttpLoop::FinishBatch() {
-  // If another loop's thread runs this batch, it only sends the responses.
+  // If this batch runs inline on another loop's thread, only send responses and leave the rest to
+  // this loop's own thread.
   const bool own_thread = !event_loop_->IsInline();
   if (own_thread) ContinueBusy();
   RunDeferredAndSend();
@@ -186,7 +188,7 @@ void HttpLoop::FinishBatch() {
     stage_ = Stage::kStopped;
     stopped_.set_value();
   }
-  // Poll only after a response, because its client may send the next request at once.
+  // Busy-poll only after a response, because that client may send its next request at once.
   if (!responded_ && own_thread) event_loop_->SkipPoll();
   responded_ = false;
   now_.reset();

@@ -15,7 +15,8 @@ namespace kv::api {
 namespace {
 
 constexpr size_t kQueryParametersMax = 64;  // Further parameters are ignored.
-constexpr int kJsonDepthMax = 200;  // protobuf's parser does not limit the nesting of arrays.
+// Limit nesting here, because protobuf's parser does not limit it for arrays.
+constexpr int kJsonDepthMax = 200;
 
 int HttpCodeOf(absl::StatusCode code) {
   constexpr std::array kByGrpcCode = {200, 499, 500, 400, 504, 404, 409, 403, 429,

@@ -46,7 +46,7 @@ struct PlainHttp {
   // Sets `code` and `headers` for the first output of a JSON method.
   void BeginJson(const absl::Status& status);
   std::string ErrorBody(const absl::Status& status) const;
-  // Adds the CORS headers if `allowed` has the origin of the request, or "*".
+  // Adds the CORS headers if `allowed` contains the request's origin or "*".
   void AddCors(const std::vector<std::string>& allowed);
 
   std::string target;  // Path and query.
@@ -62,7 +62,7 @@ struct PlainHttp {
 };
 
 HttpRequest ParseTarget(std::string_view target);
-// Whether `allowed` has the host of `authority`, which may end with a port.
+// Whether the host part of `authority` (HOST or HOST:PORT) is listed in `allowed`.
 bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority);
 std::string_view HostOfAuthority(std::string_view authority);  // Without the port and brackets.
 std::string QuoteJson(std::string_view text);                  // Replaces bytes that are not UTF-8.

@@ -34,7 +34,8 @@ class RecentRejections {
     std::string user;
   };
 
-  // `limit` completes "the limit for …". It must not contain text from a client.
+  // `limit` names the limit, such as "open files", and is displayed after "the limit for". It must
+  // not contain text from a client.
   void Add(Kind kind, std::string_view limit, const ClientName& client, absl::Duration now) {
     const MutexLock lock(mutex_);
     Row& row = rows_[{kind, std::string(limit)}];

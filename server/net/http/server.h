@@ -58,7 +58,7 @@ struct HttpOptions {
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   std::string thread_name = "front";
   int loops = 1;
-  // The limit for each loop. At the limit, a new connection evicts an anonymous or idle one.
+  // The connection limit per loop. At the limit, a new connection evicts an anonymous or idle one.
   size_t connections_max = SIZE_MAX;
   // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
   // later HTTP/1 requests, it counts from their first byte.
@@ -75,9 +75,12 @@ struct HttpOptions {
   // The next six options apply to requests that are not gRPC.
   bool reuse_connections = false;                 // Enables HTTP/1 keep-alive.
   std::vector<std::string> allowed_origins = {};  // The origins for CORS. "*" allows all.
-  std::vector<std::string> allowed_hosts = {};    // If set, non-TLS requests need one as Host.
-  bool checks_origin = false;  // If false, Origin is checked only with a client certificate.
-  bool serves_pages = false;   // Allows same-origin pages without `allowed_origins`.
+  // If not empty, the Host header of a non-TLS request must match one of these names.
+  std::vector<std::string> allowed_hosts = {};
+  // If false, the Origin header is checked only on connections with a client certificate.
+  bool checks_origin = false;
+  // Allows requests from this server's own pages, even if `allowed_origins` doesn't list them.
+  bool serves_pages = false;
   // Without TLS, a same-origin page must use one of these names, an allowed host or an IP address.
   std::vector<std::string> own_hosts = {"localhost"};
 

@@ -141,7 +141,8 @@ bool Context::MayShareCaWith(const Context& other) const {
     for (const Owned<X509>& theirs : other.authorities_) {
       if (EVP_PKEY_eq(X509_get0_pubkey(own.get()), X509_get0_pubkey(theirs.get())) == 1)
         return true;
-      // Assume that an intermediate CA descends from the root. The files may omit the links.
+      // If one CA is a root and the other an intermediate, assume that they are related, because
+      // the files may omit the certificates between them.
       if (is_root(own) != is_root(theirs)) return true;
       if (!is_root(own) && (X509_check_issued(own.get(), theirs.get()) == X509_V_OK ||
                             X509_check_issued(theirs.get(), own.get()) == X509_V_OK)) {

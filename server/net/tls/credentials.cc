@@ -56,7 +56,7 @@ void Credentials::Reload() {
   // Ignore a failed renewal. UpdateWarnings reports the certificate once it has expired.
   if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
   const absl::StatusOr<Files> before = std::exchange(last_read_, Read());
-  // An error is reported as a warning.
+  // Use changed files once two consecutive reads agree. UpdateWarnings reports any error.
   if (last_read_ == before && last_read_ != last_tried_) Use(last_read_).IgnoreError();
   UpdateWarnings();
 }

@@ -198,7 +198,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   const size_t used = status.ok() ? offered - received.size() : offered;
   if (used > 0) {
     recv(socket.get(), buffer.data(), used, 0);
-    OnReady(handshake.number);  // The socket may hold more.
+    OnReady(handshake.number);  // Run again, because the socket may hold more input.
   }
   handshake.received += used;
   std::string& unsent = handshake.unsent;

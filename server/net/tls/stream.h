@@ -18,15 +18,15 @@ namespace kv::tls {
 
 class Stream {
  public:
-  // The memory of an established stream, with an incomplete record.
+  // The memory that an established stream uses, including the buffer for an incomplete record.
   static constexpr size_t kBytes = 40 << 10;
 
   struct Options {
     // The host name that the server's certificate must match. Empty if this end is the server.
     std::string host = {};
     size_t key = 0;  // Which of Context::keys() a client offers, if there are any.
-    // The UUID of this member's disk, which a client sends with its key ID. A server rejects a
-    // client that has the same UUID, to prevent reflection attacks.
+    // The UUID of this member's data directory, which a client sends with its key ID. A server
+    // rejects a client that has the same UUID, to prevent reflection attacks.
     std::string disk = {};
     bool http2 = true;  // Whether a server accepts h2 in addition to http/1.1 (ALPN).
   };
@@ -54,7 +54,8 @@ class Stream {
   // certificate. As in etcd, expiry is checked only during the handshake, because certificates tend
   // to expire together and one missed renewal would drop every connection.
   absl::Status Recheck(const std::shared_ptr<const Context>& newest);
-  // Whether the last Recheck found that this stream's key is no longer the peer secret's first key.
+  // Whether this stream's pre-shared key is being rotated out, meaning that it was not the first
+  // key in the peer secret at the last Recheck.
   bool has_old_key() const;
 
   // The other end's verified certificate. expiry() is the earliest expiry in its chain.

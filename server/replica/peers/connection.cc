@@ -12,12 +12,17 @@ constexpr size_t kReadBytes = 64 << 10;
 constexpr int kReadsMax = 16;  // After this many reads, yield to the loop's other tasks.
 constexpr size_t kOutputBytes = 64 << 10;
 
-constexpr absl::Duration kPingAfter = absl::Seconds(2);      // A caller pings after this silence.
-constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller disconnects after this.
+// A caller pings after receiving nothing for this long.
+constexpr absl::Duration kPingAfter = absl::Seconds(2);
+// A connection is closed if the callee or the caller, respectively, sends nothing for this long.
+constexpr absl::Duration kCalleeSilence = absl::Seconds(5);
 constexpr absl::Duration kCallerSilence = absl::Seconds(10);
-constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // For the request headers.
-constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // For each kReadBytes of a message.
-constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // See outdated().
+// The time limit for receiving the request headers.
+constexpr absl::Duration kMethodTimeout = absl::Seconds(10);
+// The time limit for receiving each kReadBytes of a message.
+constexpr absl::Duration kMessageTimeout = absl::Minutes(1);
+// The minimum age of a connection before it is reopened to try a new key.
+constexpr absl::Duration kTryNewKey = absl::Seconds(2);
 
 }  // namespace
 

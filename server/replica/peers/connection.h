@@ -1,8 +1,8 @@
 // One streaming RPC between two members: a Pipe, the GrpcStream on it, and a Handler for its input.
 // The trace exporter also uses it to call a collector.
 //
-// One loop reads the connection and runs the handler. Any thread may send, and writes to the socket
-// itself to avoid a context switch.
+// One loop reads the connection and runs the handler. Any thread may send, in which case that
+// thread writes to the socket directly to avoid a context switch.
 #pragma once
 
 #include <cstddef>

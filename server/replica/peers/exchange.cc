@@ -388,7 +388,8 @@ bool PeerSessions::Has(MemberId peer) {
 }
 
 void PeerSessions::Clear() {
-  std::map<MemberId, Route> sessions;  // They are destroyed after the mutex is released.
+  // Declared before the lock, so that the sessions are destroyed after it is released.
+  std::map<MemberId, Route> sessions;
   MutexLock lock(mutex_);
   sessions.swap(sessions_);
 }

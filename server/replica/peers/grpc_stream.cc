@@ -22,7 +22,7 @@ GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max,
 absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
   const bool valid = endpoint_.Receive(bytes, now);
   if (!fault_.ok()) return fault_;
-  // Some protocol errors show up only as an endpoint that expects no more input.
+  // Also check expects_input(), because it is the only sign of some protocol errors.
   if (valid && (closed_ || endpoint_.expects_input())) return absl::OkStatus();
   return kNotHttp2Tag.AddTo(
       absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?"));

@@ -54,7 +54,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   const std::optional<absl::Status>& closed() const { return closed_; }
 
   bool within_message() const { return in_.within_message(); }  // A message has partly arrived.
-  uint64_t received_bytes() const { return received_bytes_; }   // The total of all messages.
+  uint64_t received_bytes() const { return received_bytes_; }   // Message bytes received so far.
   size_t unsent_bytes() const { return unsent_bytes_; }
   size_t bytes() const { return unsent_bytes_ + in_.bytes() + endpoint_.bytes(); }
 
@@ -78,7 +78,8 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   // The values from the headers and trailers of the other end.
   std::string path_;
   std::string http_status_;
-  int grpc_status_ = static_cast<int>(absl::StatusCode::kUnknown);  // If it is missing or invalid.
+  // Stays UNKNOWN if the grpc-status header is missing or invalid.
+  int grpc_status_ = static_cast<int>(absl::StatusCode::kUnknown);
   std::string grpc_message_;
 
   bool accepted_ = false;

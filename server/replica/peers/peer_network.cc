@@ -11,8 +11,9 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kSweepInterval = absl::Milliseconds(50);  // For call deadlines.
-constexpr char kProbeCall[] = "probe";                             // This call echoes its request.
+// How often call deadlines are checked.
+constexpr absl::Duration kSweepInterval = absl::Milliseconds(50);
+constexpr char kProbeCall[] = "probe";  // This call echoes its request.
 constexpr absl::Duration kProbeInterval = absl::Seconds(5);
 
 }  // namespace

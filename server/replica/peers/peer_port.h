@@ -54,9 +54,10 @@ class PeerPort {
   void FillHandshake(const PeerAddress* dialed, kvd::internal::Handshake* handshake) const;
   // Validates an incoming handshake. Returns the reason to reject it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
-  // Adds the peer's acknowledged log index and newest boot epoch, so that it can detect a stale
-  // disk. Adds nothing while another process of that member is connected: the caller then runs on a
-  // copy of the disk, and would wrongly advise the operator to remove a healthy member.
+  // Adds the peer's acknowledged log index and newest boot epoch to `answer`, so that the peer can
+  // detect that its own data is stale. Adds nothing while another process of that member is
+  // connected: the caller then runs on a copy of the disk, and would wrongly advise the operator to
+  // remove a healthy member.
   void FillObservation(const kvd::internal::Handshake& theirs,
                        kvd::internal::HandshakeAnswer* answer) const;
   // Validates a handshake response. Returns the reason to reject it, or "" to accept it, in which
@@ -81,7 +82,7 @@ class PeerPort {
   Executor& disk() { return *disk_; }
 
  private:
-  struct Incarnation {  // One start of a process on one disk.
+  struct Incarnation {  // One run of a member's process.
     std::string node_uuid;
     uint64_t boot_epoch = 0;
     uint64_t process = 0;    // The random id from Handshake::process.
@@ -111,7 +112,8 @@ class PeerPort {
   mutable Mutex mutex_;
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
-  std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // The configured disk ids.
+  // Each peer's configured node UUID.
+  std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);
   std::vector<std::string> replaced_urls_ ABSL_GUARDED_BY(mutex_);
   // The newest incarnation of each member that has answered a handshake at a trusted URL.
   std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
@@ -124,7 +126,7 @@ class PeerPort {
   std::unique_ptr<Executor> disk_;  // Reads and writes snapshot files.
 };
 
-// Returns a peer URL as Transport::Dial takes it, or an error that says what is wrong with it.
+// Converts a peer URL to the form that Transport::Dial takes. Fails if the URL is invalid.
 absl::StatusOr<std::string> DialTarget(std::string_view url);
 
 }  // namespace kv

@@ -76,7 +76,8 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
   const MemberId to_;
   std::weak_ptr<Connection> connection_;  // The connection owns this handler.
   Completion<bool> completion_;
-  std::optional<std::string> refusal_;  // The receiver's response. "" means that it accepted.
+  // The receiver's reason for rejecting the snapshot, or "" if it accepted it.
+  std::optional<std::string> refusal_;
   SnapshotReader reader_;
   std::atomic<bool> reading_ = false;  // A disk thread is using `reader_`.
 };

@@ -25,7 +25,7 @@ namespace {
 
 constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // After this time, the next name server is asked.
-constexpr int kLookupTries = 3;  // For each name server. The timeout doubles with each round.
+constexpr int kLookupTries = 3;  // Tries per name server. The timeout doubles with each round.
 constexpr absl::Duration kLookupIpv4After = absl::Milliseconds(500);
 constexpr int kLookupReads = 16;      // This is enough for a long DNS response over TCP.
 constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without content.
@@ -84,7 +84,8 @@ class TcpPipe final : public Pipe {
       if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
       return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
     }
-    // Warn now, because the operator would otherwise find out at the next restart.
+    // Warn about an expired certificate now, or the operator would only find out at the next
+    // restart.
     if (absl::Now() > stream->expiry() && !warned_) {
       warned_ = true;
       spdlog::warn(
@@ -163,7 +164,8 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
       return End(absl::UnavailableError("DNS lookups cannot begin: out of memory"));
     }
     Query(AF_UNSPEC);
-    // Some name servers never answer queries for IPv6 addresses, and c-ares would wait for them.
+    // If the lookup is slow, start an IPv4-only one as well. Some name servers never answer IPv6
+    // queries, and c-ares would keep waiting for them.
     loop_->PostAfter(kLookupIpv4After, [self = shared_from_this()] {
       if (self->lookups_ > 0) self->Query(AF_INET);
     });
@@ -298,7 +300,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 struct TcpTransport::Dialing {
   EventLoop* loop;
   Url url;
-  absl::Duration timeout;  // It applies to each connection and to each handshake.
+  absl::Duration timeout;  // Applies to each connection attempt and each handshake.
   Dialed dialed;
   bool tls = false;  // Whether the next connection uses TLS.
   size_t key = 0;    // The index of the key that the next connection offers.

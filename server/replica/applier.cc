@@ -60,37 +60,37 @@ void Applier::ApplyQueued() {
   }
 }
 
-size_t Applier::ApplyBatch(std::span<Work> run) {
+size_t Applier::ApplyBatch(std::span<Work> batch) {
   std::vector<Committed> committed;
-  committed.reserve(run.size());
-  for (const Work& work : run) {
+  committed.reserve(batch.size());
+  for (const Work& work : batch) {
     committed.push_back({.entry = work.entry, .wants_reply = static_cast<bool>(work.completion)});
   }
   absl::Duration begun = parts_.runtime->Uptime();
   std::vector<Reply> replies = parts_.machine->Apply(committed);
-  KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
-  if (!replies.empty()) run = run.first(replies.size());
+  KV_CHECK(replies.size() <= batch.size(), "one reply for each applied entry");
+  if (!replies.empty()) batch = batch.first(replies.size());
   const absl::Duration now = parts_.runtime->Uptime();
-  RecordApplyDelay(run.back().entry->index, now);
+  RecordApplyDelay(batch.back().entry->index, now);
   // No replies means that corruption has stalled the state machine. Skip the entries, because the
   // repair snapshot will contain them. Their requests fail with kUnknown.
-  if (replies.empty()) return run.size();
+  if (replies.empty()) return batch.size();
   const absl::Duration took = now - begun;
-  if (parts_.metrics.applied) parts_.metrics.applied(took, run.size());
+  if (parts_.metrics.applied) parts_.metrics.applied(took, batch.size());
   if (took > kSlowApply) {
-    spdlog::warn("slow apply: applying {} log entries took {} ms", run.size(),
+    spdlog::warn("slow apply: applying {} log entries took {} ms", batch.size(),
                  absl::ToInt64Milliseconds(took));
   }
-  applied_(run.back().entry->position());
-  for (size_t i = 0; i < run.size(); ++i) {
-    Work done = std::move(run[i]);  // Frees the entry before the next batch.
+  applied_(batch.back().entry->position());
+  for (size_t i = 0; i < batch.size(); ++i) {
+    Work done = std::move(batch[i]);  // Frees the entry before the next batch.
     if (done.completion) done.phases.apply_ms = Millis(now - done.committed_at);
     done.completion.Answer({.error = ReplicaError::kNone,
                             .reply = std::move(replies[i]),
                             .position = done.entry->position(),
                             .phases = done.phases});
   }
-  return run.size();
+  return batch.size();
 }
 
 void Applier::DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done) {

@@ -53,8 +53,8 @@ class Applier {
   };
 
   void ApplyQueued();
-  // Applies a prefix of `run` and returns its length.
-  size_t ApplyBatch(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  // Applies a prefix of `batch` and returns its length.
+  size_t ApplyBatch(std::span<Work> batch) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   void RecordApplyDelay(Index through, absl::Duration now);
 
   Mutex mutex_;

@@ -21,10 +21,10 @@ void ClusterClock::FollowQuorum(const raft::Members& members) {
   std::erase_if(wall_clocks_, [&](const auto& each) {
     return each.first != self_ && !members.IsMember(each.first);
   });
-  const auto quorum = [&](const auto& holds) {
+  const auto quorum = [&](const auto& predicate) {
     return raft::IsQuorum(members, [&](MemberId id) {
       const auto clock = wall_clocks_.find(id);
-      return clock != wall_clocks_.end() && holds(clock->second);
+      return clock != wall_clocks_.end() && predicate(clock->second);
     });
   };
   // A quorum of the clocks shows at least `earliest`, and a quorum shows at most `latest`.

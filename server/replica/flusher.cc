@@ -74,10 +74,10 @@ void Flusher::DropEarly(Index index) {
 // Followers are paced too, so the write rate adapts to the disks of the fastest quorum. A slower
 // follower falls behind, which delays only its own clients.
 void Flusher::UpdateFlow() {
-  const bool holds = core_.status().role != raft::Role::kLeader &&
-                     !pacer_.Allows(core_.log().bytes(), loop_.Now());
-  core_.SetFlow(holds ? raft::Flow::kPaused : raft::Flow::kOpen);
-  if (holds) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
+  const bool must_pause = core_.status().role != raft::Role::kLeader &&
+                          !pacer_.Allows(core_.log().bytes(), loop_.Now());
+  core_.SetFlow(must_pause ? raft::Flow::kPaused : raft::Flow::kOpen);
+  if (must_pause) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
 }
 
 // After kIdle without new entries, flushes the log's and the state's memtables to free memory.

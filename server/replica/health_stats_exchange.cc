@@ -319,7 +319,7 @@ void HealthStatsExchange::OnStatusChange(const raft::CoreStatus& status) {
     if (successor_ == 0) stepping_down_ = false;
   } else if (status.leader != 0 && was_leader_) {
     was_leader_ = false;
-    policy_.OnDeposed(!stepping_down_, parts_.loop.Now());
+    policy_.OnDeposed(/*failed=*/!stepping_down_, parts_.loop.Now());
   }
 }
 

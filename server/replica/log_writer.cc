@@ -14,7 +14,7 @@ namespace {
 
 constexpr size_t kCommitBytesMax = size_t{8} << 20;
 constexpr uint64_t kBufferBytesKept = uint64_t{4} << 20;
-constexpr uint64_t kDroppedPerLeft = 6;
+constexpr uint64_t kBufferToLiveRatio = 6;
 constexpr absl::Duration kWatermarkPeriod = absl::Milliseconds(200);
 constexpr absl::Duration kSlowSync = absl::Seconds(1);
 
@@ -58,8 +58,9 @@ void LogWriter::CommitQueued() {
   size_t entries = 0;
   size_t bytes = 0;
   size_t taken = 0;
-  for (; taken < queued_.size() && (taken == 0 || bytes < kCommitBytesMax); ++taken) {
+  while (taken < queued_.size() && bytes < kCommitBytesMax) {
     raft::Write& write = queued_[taken];
+    ++taken;
     entries += write.update.entries.size();
     bytes += EntryBytes(write.update);
     if (!write.update.empty()) updates.push_back(std::move(write.update));
@@ -133,7 +134,7 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
     // Flush the memtables to free the space of the dropped entries. A flush writes out the
     // remaining entries, so do it only if they are a small part of the memtables.
-    if (Memory().write_buffers >= std::max(kBufferBytesKept, kDroppedPerLeft * bytes_left))
+    if (Memory().write_buffers >= std::max(kBufferBytesKept, kBufferToLiveRatio * bytes_left))
       ReleaseBuffers();
   });
 }

@@ -31,8 +31,8 @@ void PollPeers(Network* network, const std::shared_ptr<LoopHandle>& loop, const 
   }
   for (const auto& [key, request] : requests) {
     const auto answered = [state, peer = key](const absl::StatusOr<std::string>& answer) {
-      absl::StatusOr<std::string>& known = state->answers.at(peer);
-      if (!known.ok()) known = answer;
+      absl::StatusOr<std::string>& stored = state->answers.at(peer);
+      if (!stored.ok()) stored = answer;
       state->CountDown();
     };
     for (const std::string& url : request.urls)

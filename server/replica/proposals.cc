@@ -347,9 +347,10 @@ Phases Proposals::Appended::PhasesUntil(absl::Duration now) const {
 
 void Proposals::OnSynced(Index after) {
   const absl::Duration now = loop_.Now();
-  for (auto appended = appended_.upper_bound({core_.term(), after});
-       appended != appended_.end() && appended->first.second <= core_.log().stable(); ++appended) {
-    appended->second.synced_at = now;
+  for (auto it = appended_.upper_bound({core_.term(), after}); it != appended_.end(); ++it) {
+    const Index index = it->first.second;
+    if (index > core_.log().stable()) break;
+    it->second.synced_at = now;
   }
 }
 

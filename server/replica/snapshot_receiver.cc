@@ -13,7 +13,7 @@ SnapshotReceiver::SnapshotReceiver(rocksdb::Env* env, std::string path)
     : env_(env), path_(std::move(path)) {}
 
 SnapshotReceiver::~SnapshotReceiver() {
-  open_.reset();
+  output_.reset();
   if (owns_directory_) RemoveDirectory(env_, path_).IgnoreError();
 }
 
@@ -34,27 +34,27 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
 }
 
 absl::Status SnapshotReceiver::OpenNext() {
-  while (file_ < manifest_.files.size()) {
-    const ManifestEntry& file = manifest_.files[file_];
-    if (!open_) {
-      ASSIGN_OR_RETURN(open_, OutputFile::Create(env_, path_ + "/" + file.name));
+  while (file_index_ < manifest_.files.size()) {
+    const ManifestEntry& file = manifest_.files[file_index_];
+    if (!output_) {
+      ASSIGN_OR_RETURN(output_, OutputFile::Create(env_, path_ + "/" + file.name));
     }
     if (offset_ < file.bytes) break;
-    RETURN_IF_ERROR(open_->Finish());
-    open_.reset();
+    RETURN_IF_ERROR(output_->Finish());
+    output_.reset();
     offset_ = 0;
-    ++file_;
+    ++file_index_;
   }
   return absl::OkStatus();
 }
 
 absl::Status SnapshotReceiver::Append(std::string_view piece) {
   while (!piece.empty()) {
-    if (file_ == manifest_.files.size()) {
+    if (file_index_ == manifest_.files.size()) {
       return InvalidArgument("the snapshot has more bytes than its manifest says");
     }
-    const std::string_view fits = piece.substr(0, manifest_.files[file_].bytes - offset_);
-    RETURN_IF_ERROR(open_->Append(fits));
+    const std::string_view fits = piece.substr(0, manifest_.files[file_index_].bytes - offset_);
+    RETURN_IF_ERROR(output_->Append(fits));
     offset_ += fits.size();
     piece.remove_prefix(fits.size());
     RETURN_IF_ERROR(OpenNext());
@@ -63,9 +63,9 @@ absl::Status SnapshotReceiver::Append(std::string_view piece) {
 }
 
 absl::StatusOr<Snapshot> SnapshotReceiver::Finish() {
-  if (file_ < manifest_.files.size()) {
+  if (file_index_ < manifest_.files.size()) {
     return DataLoss("the snapshot is truncated: {} ends after {} bytes",
-                    manifest_.files[file_].name, offset_);
+                    manifest_.files[file_index_].name, offset_);
   }
   RETURN_IF_ERROR(WriteFileAtomically(env_, path_ + "/" + std::string(kManifestName),
                                       EncodeManifest(manifest_)));

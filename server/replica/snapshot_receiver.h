@@ -39,9 +39,9 @@ class SnapshotReceiver {
   const std::string path_;
   bool owns_directory_ = false;
   SnapshotManifest manifest_;
-  size_t file_ = 0;
+  size_t file_index_ = 0;
   uint64_t offset_ = 0;
-  std::optional<OutputFile> open_;
+  std::optional<OutputFile> output_;
 };
 
 }  // namespace kv

@@ -88,12 +88,12 @@ void Snapshots::OnSent(MemberId to, Position at, const std::string& path, bool d
 
 void Snapshots::UpdateBacklog(raft::Output& output) {
   if (!output.clear_backlog && !output.backlog_append && output.fetches.empty()) return;
-  backlog_loop_->Post([this, release = output.clear_backlog,
-                       keep = std::move(output.backlog_append),
+  backlog_loop_->Post([this, clear = output.clear_backlog,
+                       to_append = std::move(output.backlog_append),
                        fetches = std::move(output.fetches)] {
     backlog_loop_->AssertCurrent();
-    if (release) backlog_.Clear();
-    absl::Status status = keep ? backlog_.Append(*keep) : absl::OkStatus();
+    if (clear) backlog_.Clear();
+    absl::Status status = to_append ? backlog_.Append(*to_append) : absl::OkStatus();
     for (const raft::Fetch& fetch : fetches) {
       if (!status.ok()) break;
       absl::StatusOr<Backlog::Part> read = backlog_.Read(fetch.after, fetch.bytes_max);

@@ -175,10 +175,12 @@ void ConnectionMemory::Add(int64_t bytes) {
 void ConnectionMemory::ResizeResponse(int64_t before, int64_t after) {
   if (before == after) return;
   const MutexLock lock(mutex_);
-  for (const auto& [size, more] : {std::pair{after, after}, {before, -before}}) {
-    responses_[budget_->SizeClass(size)] += more;
-    budget_->CountResponses(client_responses_.get(), budget_->SizeClass(size), more);
-  }
+  const size_t new_class = budget_->SizeClass(after);
+  responses_[new_class] += after;
+  budget_->CountResponses(client_responses_.get(), new_class, after);
+  const size_t old_class = budget_->SizeClass(before);
+  responses_[old_class] -= before;
+  budget_->CountResponses(client_responses_.get(), old_class, -before);
 }
 
 bool ConnectionMemory::HasRoom(size_t bytes) {

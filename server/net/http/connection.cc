@@ -215,11 +215,12 @@ void HttpConnection::Send() {
 
 void HttpConnection::CheckSocket() {
   const size_t unread = BytesIn(fd(), SIOCOUTQ);
-  const size_t taken = unread_bytes_ + sent_bytes_ - std::min(unread, unread_bytes_ + sent_bytes_);
-  progress_bytes_ += static_cast<int64_t>(taken);
+  const size_t outstanding = unread_bytes_ + sent_bytes_;
+  const size_t delivered = outstanding - std::min(unread, outstanding);
+  progress_bytes_ += static_cast<int64_t>(delivered);
   unread_bytes_ = unread;
   sent_bytes_ = 0;
-  waiting_bytes_ = WantsInput() ? 0 : BytesIn(fd(), SIOCINQ);
+  queued_input_bytes_ = WantsInput() ? 0 : BytesIn(fd(), SIOCINQ);
 }
 
 void HttpConnection::Recount() {
@@ -227,7 +228,8 @@ void HttpConnection::Recount() {
   const auto large = static_cast<int64_t>(output < kLargeBufferBytes ? 0 : output);
   memory_->ResizeResponse(std::exchange(large_output_bytes_, large), large);
   const size_t bytes = kConnectionBytes + socket_.bytes() + unprocessed_.size() + unread_bytes_ +
-                       waiting_bytes_ + sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
+                       queued_input_bytes_ + sent_bytes_ +
+                       (session_ == nullptr ? 0 : session_->bytes());
   loop_->Recount(*memory_, std::exchange(held_bytes_, bytes), bytes);
 }
 

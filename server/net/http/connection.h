@@ -79,9 +79,9 @@ class HttpConnection {
   std::string first_bytes_;               // Buffered until the protocol can be detected.
   std::string unprocessed_;               // Decrypted input left over for the next batch.
   // The state of the socket's buffers in the kernel, at the last CheckSocket.
-  size_t unread_bytes_ = 0;   // Output that the client has not received.
-  size_t waiting_bytes_ = 0;  // Input queued while the session isn't reading.
-  size_t sent_bytes_ = 0;     // Output that was sent since the last CheckSocket.
+  size_t unread_bytes_ = 0;        // Output that the client has not received.
+  size_t queued_input_bytes_ = 0;  // Input queued while the session isn't reading.
+  size_t sent_bytes_ = 0;          // Output that was sent since the last CheckSocket.
   absl::Duration ticked_at_;
   absl::Duration slow_for_;         // How long the client has read below the minimum rate.
   int64_t progress_bytes_ = 0;      // The bytes that the client received during `slow_for_`.

@@ -91,7 +91,8 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   // partial lines it finds some errors only at the next empty line, which may never come. An
   // assertion in Boost before 1.86 also fails if the last chunk arrives byte by byte.
   size_t TakeLine(std::string_view input) {
-    const std::string_view part = input.substr(0, std::min(input.find('\n'), input.size() - 1) + 1);
+    const size_t newline = input.find('\n');
+    const std::string_view part = newline == input.npos ? input : input.substr(0, newline + 1);
     lines_ += part;
     line_bytes_ += part.size();
     const bool too_long = line_bytes_ > (in_body_ ? kChunkLinesBytesMax : kHeadBytesMax);

@@ -165,12 +165,12 @@ struct Http2Endpoint::Callbacks {
     if (stream == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
     const Body body = Self(data).owner_->NextBody(*stream);
     if (body.message == nullptr && body.status == nullptr) return NGHTTP2_ERR_DEFERRED;
-    size_t left = 0;
+    size_t remaining = 0;
     if (body.message != nullptr) {
-      left = (body.is_grpc ? kPrefixBytes : 0) + body.size() - stream->sent_bytes;
+      remaining = (body.is_grpc ? kPrefixBytes : 0) + body.size() - stream->sent_bytes;
       *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
     }
-    if (left <= room && body.status != nullptr) {
+    if (remaining <= room && body.status != nullptr) {
       *flags |= NGHTTP2_DATA_FLAG_EOF;
       if (body.is_grpc && !Self(data).options_.is_client) {
         *flags |= NGHTTP2_DATA_FLAG_NO_END_STREAM;
@@ -179,7 +179,7 @@ struct Http2Endpoint::Callbacks {
         nghttp2_submit_trailer(session, id, trailers.data(), trailers.size());
       }
     }
-    stream->framed_bytes = std::min(left, room);
+    stream->framed_bytes = std::min(remaining, room);
     return static_cast<ssize_t>(stream->framed_bytes);
   }
   static constexpr nghttp2_data_provider kBody = {.source = {}, .read_callback = NextData};
@@ -195,14 +195,14 @@ struct Http2Endpoint::Callbacks {
     const size_t prefix_size = body.is_grpc ? kPrefixBytes : 0;
     self.output_->append(Text(head, kFrameHeadBytes));
     size_t skip = stream->sent_bytes;
-    size_t left = size;
+    size_t remaining = size;
     for (const std::string_view part :
          {Text(prefix.data(), prefix_size), std::string_view(*body.message), body.tail}) {
       const size_t skipped = std::min(skip, part.size());
-      const std::string_view piece = part.substr(skipped, left);
+      const std::string_view piece = part.substr(skipped, remaining);
       self.output_->append(piece);
       skip -= skipped;
-      left -= piece.size();
+      remaining -= piece.size();
     }
     const bool message_ends = stream->sent_bytes + size == prefix_size + body.size();
     stream->sent_bytes = message_ends ? 0 : stream->sent_bytes + size;

@@ -51,15 +51,15 @@ int Listen(const sockaddr* address, socklen_t size, std::vector<Descriptor>* soc
 bool IsAbsent(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
 
 absl::Status CannotListen(const Url& url, int error) {
-  const char* advice = "";
+  const char* hint = "";
   if (error == EADDRINUSE) {
-    advice = "; another process has this port: stop it, or choose another port";
+    hint = "; another process has this port: stop it, or choose another port";
   } else if (error == EADDRNOTAVAIL) {
-    advice = "; this machine has no such address";
+    hint = "; this machine has no such address";
   } else if (error == EACCES && !url.is_unix()) {
-    advice = "; ports below 1024 need privileges";
+    hint = "; ports below 1024 need privileges";
   }
-  return Unavailable("cannot listen on {}: {}{}", url.Text(), std::strerror(error), advice);
+  return Unavailable("cannot listen on {}: {}{}", url.Text(), std::strerror(error), hint);
 }
 
 absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
@@ -125,14 +125,14 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   // As in etcd, both 0.0.0.0 and :: mean IPv4 and IPv6, because a pod may have either.
   const bool is_wildcard = url.host == "0.0.0.0" || url.host == "::";
   const char* host = is_wildcard ? nullptr : url.host.c_str();
-  if (const int error = getaddrinfo(host, is_wildcard ? "0" : nullptr, &hints, &found);
-      error != 0) {
+  const char* service = is_wildcard ? "0" : nullptr;
+  if (const int error = getaddrinfo(host, service, &hints, &found); error != 0) {
     return InvalidArgument("cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
                            gai_strerror(error));
   }
   const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
   Listeners listeners{.sockets = {}, .port = url.port};
-  int absent = EADDRNOTAVAIL;
+  int absent_error = EADDRNOTAVAIL;
   std::set<std::string> seen;  // The hosts file may list an address twice.
   for (addrinfo* address = found; address != nullptr; address = address->ai_next) {
     const auto* bytes = reinterpret_cast<const char*>(address->ai_addr);
@@ -142,12 +142,12 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
     if (error == 0) {
       listeners.port = PortOf(listeners.sockets.back().get());
     } else if (IsAbsent(error)) {
-      absent = error;
+      absent_error = error;
     } else {
       return CannotListen(url, error);
     }
   }
-  if (listeners.sockets.empty()) return CannotListen(url, absent);
+  if (listeners.sockets.empty()) return CannotListen(url, absent_error);
   return listeners;
 }
 

@@ -191,7 +191,8 @@ CertificateError Stream::VerifyOtherEnd(const Context& context, std::optional<ab
   if (result.fault) return result.fault;
   // As in etcd, reject if any presented certificate is revoked, even one outside the verified path.
   if (context.AnyIsRevoked(result.path) || context.AnyIsRevoked(presented_)) {
-    return {X509_V_ERR_CERT_REVOKED, !context.AnyIsRevoked(std::span(presented_).first(1))};
+    const bool leaf_is_revoked = context.AnyIsRevoked(std::span(presented_).first(1));
+    return {X509_V_ERR_CERT_REVOKED, !leaf_is_revoked};
   }
   if (!context.AllowsNameOf(*presented_.front())) return {X509_V_ERR_CERT_REJECTED};
   path_ = std::move(result.path);

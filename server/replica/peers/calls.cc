@@ -95,8 +95,8 @@ void CallLink::OnRoom() {
 
 void CallLink::SendQueued() {
   const absl::Duration now = port_->runtime()->Uptime();
-  auto it = calls_.upper_bound(last_sent_);
-  for (; it != calls_.end() && connection_->has_room(); ++it) {
+  for (auto it = calls_.upper_bound(last_sent_); it != calls_.end(); ++it) {
+    if (!connection_->has_room()) break;
     Pending& next = it->second;
     pb::Call call;
     call.set_id(it->first);

@@ -117,7 +117,7 @@ void PeerNetwork::Send(std::vector<raft::Envelope> envelopes) {
 
 void PeerNetwork::SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) {
   const std::shared_ptr<PeerLink> link = Link(offer.to);
-  if (link == nullptr) return std::move(done)(false);
+  if (link == nullptr) return std::move(done)(/*delivered=*/false);
   kv::SendSnapshot(port_, link->peer(), link->url(), offer, std::move(snapshot), std::move(done));
 }
 

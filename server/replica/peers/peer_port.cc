@@ -291,8 +291,8 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
   const bool same_cluster = theirs.cluster_id() == own.cluster_id;
   const bool trusted = same_cluster && dialed.IsTrustedAt(url) && theirs.member_id() == dialed.id &&
                        theirs.node_uuid() == dialed.node_uuid;
-  if (const auto callbacks = handlers();
-      trusted && callbacks && callbacks->last_index && callbacks->on_stale_disk) {
+  const auto callbacks = handlers();
+  if (trusted && callbacks && callbacks->last_index && callbacks->on_stale_disk) {
     const PeerObservation observed{.by = theirs.member_id(),
                                    .acknowledged = answer.acknowledged_index(),
                                    .newest_boot_epoch = answer.newest_boot_epoch()};

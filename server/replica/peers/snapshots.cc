@@ -185,7 +185,9 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     if (!why.ok()) return Reject(std::string(Message(why)));
     absl::StatusOr<Snapshot> snapshot = receiver_->Finish();
     if (!snapshot.ok()) return Reject(std::string(Message(snapshot.status())));
-    if (auto to = port().handlers()) to->receive_snapshot(*std::move(offer_), *std::move(snapshot));
+    if (const auto handlers = port().handlers()) {
+      handlers->receive_snapshot(*std::move(offer_), *std::move(snapshot));
+    }
     Answer({});
   }
 

@@ -47,10 +47,10 @@ class TcpPipe final : public Pipe {
     socket_.SetOption(IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
   }
 
-  bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) override {
+  bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> on_event) override {
     return loop->With([&](Loop& open) {
       watch_.reset();
-      watch_ = AsEventLoop(open).Watch(socket_.fd(), std::move(ready));
+      watch_ = AsEventLoop(open).Watch(socket_.fd(), std::move(on_event));
     });
   }
   void Unwatch() override { watch_.reset(); }
@@ -217,8 +217,8 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (lookups_ == 0) return;        // The other lookup has found addresses.
     lookups_ = status == ARES_SUCCESS ? 0 : lookups_ - 1;
     if (lookups_ > 0) return;
-    for (const ares_addrinfo_node* node = found == nullptr ? nullptr : found->nodes;
-         node != nullptr; node = node->ai_next) {
+    const ares_addrinfo_node* const first = found == nullptr ? nullptr : found->nodes;
+    for (const ares_addrinfo_node* node = first; node != nullptr; node = node->ai_next) {
       AddAddress(node->ai_addr, node->ai_addrlen);
     }
     // Continue in a new task, because the c-ares channel must not be destroyed in its own callback.

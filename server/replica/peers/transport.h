@@ -23,10 +23,10 @@ class Pipe {
  public:
   virtual ~Pipe() = default;
 
-  // Calls `ready` on `loop` once initially, and then whenever the pipe becomes readable, becomes
+  // Calls `on_event` on `loop` once initially, and then whenever the pipe becomes readable, becomes
   // writable after a short Write, or is closed. Replaces any earlier watch, even on another loop.
   // Returns false and does nothing if the loop has stopped.
-  virtual bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) = 0;
+  virtual bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> on_event) = 0;
   virtual void Unwatch() = 0;
 
   // Read and Write never block. They return the number of bytes transferred, possibly 0, or nullopt
@@ -35,7 +35,7 @@ class Pipe {
   virtual std::optional<size_t> Read(char* to, size_t room) = 0;
   virtual std::optional<size_t> Write(std::string_view bytes) = 0;
 
-  // Closes the connection. The callback `ready` then runs at both ends.
+  // Closes the connection. The callback `on_event` then runs at both ends.
   virtual void Shut() = 0;
 
   // Fails if the other end is no longer trusted. Call it about once a second.

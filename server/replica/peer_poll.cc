@@ -9,12 +9,18 @@ namespace {
 
 struct PollState {
   PeerAnswers answers;
-  size_t pending = 0;
+  std::map<uint64_t, size_t> pending_calls;  // Only has the peers whose answer is still open.
   absl::AnyInvocable<void(PeerAnswers) &&> done;
 
-  void CountDown() {
-    if (--pending == 0) std::move(done)(std::move(answers));
+  void OnAnswer(uint64_t peer, const absl::StatusOr<std::string>& answer) {
+    const auto pending = pending_calls.find(peer);
+    if (pending == pending_calls.end()) return;
+    answers.at(peer) = answer;
+    --pending->second;
+    if (answer.ok() || pending->second == 0) pending_calls.erase(pending);
+    if (pending_calls.empty()) Finish();
   }
+  void Finish() { std::move(done)(std::move(answers)); }
 };
 
 }  // namespace
@@ -24,21 +30,21 @@ void PollPeers(Network* network, const std::shared_ptr<LoopHandle>& loop, const 
                absl::AnyInvocable<void(PeerAnswers) &&> done) {
   const auto state = std::make_shared<PollState>();
   state->done = std::move(done);
-  state->pending = 1;  // The Post below counts too, so that a poll without calls completes.
   for (const auto& [key, request] : requests) {
-    state->pending += request.urls.size();
+    if (!request.urls.empty()) state->pending_calls[key] = request.urls.size();
     state->answers.emplace(key, absl::UnavailableError("it has no address"));
+  }
+  if (state->pending_calls.empty()) {
+    loop->Post([state] { state->Finish(); });
+    return;
   }
   for (const auto& [key, request] : requests) {
     const auto answered = [state, peer = key](const absl::StatusOr<std::string>& answer) {
-      absl::StatusOr<std::string>& stored = state->answers.at(peer);
-      if (!stored.ok()) stored = answer;
-      state->CountDown();
+      state->OnAnswer(peer, answer);
     };
     for (const std::string& url : request.urls)
       network->Call(url, method, request.body, timeout, OnLoop(loop, answered));
   }
-  loop->Post([state] { state->CountDown(); });
 }
 
 }  // namespace kv

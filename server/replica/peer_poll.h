@@ -28,8 +28,8 @@ using PeerAnswers = std::map<uint64_t, absl::StatusOr<std::string>>;
 // Sends each request to all of its URLs. A peer's answer is the first response from any of them, or
 // else the last error.
 //
-// `done` runs on `loop` once all calls have ended, which takes at most `timeout`, and is dropped if
-// the loop closes first. `network` may be null if there are no requests.
+// `done` runs on `loop` once every peer has responded or failed, which takes at most `timeout`, and
+// is dropped if the loop closes first. `network` may be null if there are no requests.
 void PollPeers(Network* network, const std::shared_ptr<LoopHandle>& loop, const std::string& method,
                const PeerRequests& requests, absl::Duration timeout,
                absl::AnyInvocable<void(PeerAnswers) &&> done);

@@ -3,6 +3,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <set>
 #include <tuple>
 #include <utility>
 
@@ -78,8 +79,10 @@ struct EndpointFindings {
 EndpointFindings AskForFindings(const Session& session, const std::string& endpoint,
                                 absl::Duration timeout) {
   const auto old = session.CallAt(endpoint, client::kRecoverPlan, {}, timeout);
-  if (!absl::IsFailedPrecondition(old.status))
-    return {.endpoint = endpoint, .status = old.status, .old_plan = old.response};
+  // 0.3.0 uses this code for other errors too, and only the text tells them apart.
+  const bool upgraded = absl::IsFailedPrecondition(old.status) &&
+                        Text(old.status).find("too old") != std::string::npos;
+  if (!upgraded) return {.endpoint = endpoint, .status = old.status, .old_plan = old.response};
   const auto answer = session.CallAt(endpoint, client::kRecoveryFacts, {}, timeout);
   return {.endpoint = endpoint, .status = answer.status, .facts = answer.response};
 }
@@ -176,6 +179,41 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
   return output;
 }
 
+// Upgraded members also report the 0.3.0 processes that they reach, so `facts` usually cover
+// everything. But an old endpoint may reach another disk or backup, and reports its details in a
+// format that only 0.3.0 reads. A plan that ignored it could discard the newest data.
+absl::Status CheckOldEndpointsSeeNoMore(const std::vector<EndpointFindings>& all,
+                                        const recovery::Facts& facts) {
+  std::set<std::string> disks;
+  for (const recovery::Process& process : facts.processes())
+    disks.insert(process.node_status().node_uuid());
+  std::set<std::pair<std::string, uint64_t>> backups;
+  for (const recovery::Backup& backup : facts.backups()) {
+    if (backup.has_log()) backups.emplace(backup.url(), backup.cluster_id());
+  }
+
+  std::vector<std::string> old_endpoints;
+  std::set<std::string> missing;
+  for (const EndpointFindings& findings : all) {
+    if (!findings.old_plan.processes().empty()) old_endpoints.push_back(findings.endpoint);
+    for (const auto& process : findings.old_plan.processes()) {
+      const kvd::v1::NodeStatusResponse& status = process.node_status();
+      if (status.has_log() && !disks.contains(status.node_uuid()))
+        missing.insert("the disk of " + process.name());
+    }
+    for (const auto& backup : findings.old_plan.backups()) {
+      if (backup.has_log() && !backups.contains({backup.url(), backup.cluster_id()}))
+        missing.insert("the backup at " + backup.url());
+    }
+  }
+  if (missing.empty()) return absl::OkStatus();
+  return FailedPrecondition(
+      "cannot combine the findings of both releases: only endpoints that still run kvd 0.3.0 can "
+      "reach {}. Run \"kvctl --endpoints {} recover plan\", then the same with the other "
+      "endpoints, and follow the plan whose table shows the newest data",
+      fmt::join(missing, " and "), fmt::join(old_endpoints, ","));
+}
+
 // Asks all endpoints, because each may reach different processes and backups.
 absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
                                                       absl::Duration timeout) {
@@ -185,24 +223,8 @@ absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
   if (BestEndpoint(all, &EndpointFindings::facts).facts.processes().empty())
     return PlanOnOldServer(session, all, timeout);
   const recovery::Facts facts = WithoutDuplicates(MergeFindings(all, &EndpointFindings::facts));
-  RecoveryPlan plan = PlanRecovery(facts);
-
-  // The plan covers the 0.3.0 processes that upgraded members can reach. But a 0.3.0 endpoint may
-  // reach other processes or backups, and only 0.3.0 can read its findings, so tell the operator to
-  // ask those endpoints for a plan too.
-  std::vector<std::string> old_endpoints;
-  for (const EndpointFindings& findings : all) {
-    if (!findings.old_plan.processes().empty()) old_endpoints.push_back(findings.endpoint);
-  }
-  if (!old_endpoints.empty()) {
-    plan.steps.insert(
-        plan.steps.begin(),
-        fmt::format(
-            "first run \"kvctl --endpoints {} recover plan\", because this plan lacks the "
-            "findings of endpoints that still run kvd 0.3.0. If that plan shows a disk or a "
-            "backup with newer data than the table above, follow that plan instead",
-            fmt::join(old_endpoints, ",")));
-  }
+  const RecoveryPlan plan = PlanRecovery(facts);
+  if (!plan.steps.empty()) RETURN_IF_ERROR(CheckOldEndpointsSeeNoMore(all, facts));
   return PlanOutput(facts, plan);
 }
 

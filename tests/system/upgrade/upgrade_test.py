@@ -375,12 +375,32 @@ def test_a_recovery_can_be_planned_at_each_step_of_an_upgrade(new_cluster):
     cluster = new_cluster(3)
     cluster.program = OLD
     m1, m2, m3 = cluster.start().members
-    assert "first run" not in await_plan(m1, m2, m3)
+    await_plan(m1, m2, m3)
     replace(cluster, m1, NEW)
-    assert "first run" not in await_plan(m1)
-    assert f"--endpoints {m2.endpoint},{m3.endpoint} recover plan" in await_plan(m1, m2, m3)
+    await_plan(m1)
+    await_plan(m1, m2, m3)
     refused = run(OLD_KVCTL, f"--endpoints={m1.endpoint}", "recover", "plan", check=False)
     assert refused.returncode != 0 and "kvctl 0.4.0" in refused.stderr
+
+
+def test_no_recovery_plan_ignores_a_backup_that_only_an_old_member_can_read(new_cluster):
+    cluster = new_cluster(5)
+    cluster.program = OLD
+    backup = f"file://{cluster.folder}/backup"
+    without_backup = list(cluster.flags)
+    cluster.flags += flags(backup)
+    new, old, *lost = cluster.start().members
+    await_condition("a backup", lambda: run(OLD_KVCTL, "backup", "verify", backup, check=False).returncode == 0)
+    cluster.flags = without_backup
+    replace(cluster, new, NEW)
+    for member in lost:
+        member.kill()
+
+    def plan(*members):
+        return cluster.kvctl("recover", "plan", endpoints=",".join(m.endpoint for m in members), check=False)
+
+    await_condition("the warning", lambda: f"--endpoints {old.endpoint} recover plan" in plan(new, old).stderr)
+    assert backup in plan(old).stdout and plan(new).returncode == 0
 
 
 def test_a_member_without_a_quorum_promises_no_rollback(new_cluster):

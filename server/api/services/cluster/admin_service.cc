@@ -73,6 +73,7 @@ void AdminService::RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsR
 // kvctl 0.3.0 prints this error. Later versions recognize its code and call RecoveryFacts instead.
 void AdminService::RecoverPlan(const Call&, const kvd::v1::RecoverPlanRequest&,
                                Done<kvd::v1::RecoverPlanResponse> done) {
+  // kvctl recognizes this error by the words "too old".
   std::move(done)(
       FailedPrecondition("this kvctl is too old to plan a recovery for this server; run \"kvctl "
                          "recover plan\" with kvctl 0.4.0 or later"));

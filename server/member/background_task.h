@@ -41,8 +41,9 @@ class BackgroundTask {
   virtual void Close() = 0;
 
   virtual void Describe(kvd::v1::MemberStatus& status) const = 0;  // Adds the task's own status.
-  // Whether the task still holds a copy of any log entry up to `index`. An erasure waits for all
-  // such copies to be deleted, so the task should not let later entries delay that deletion.
+  // Returns whether the task still holds a copy of any log entry up to `index`. Erasing data
+  // requires all such copies to be deleted, so from this call on the task should store later
+  // entries separately.
   virtual bool KeepsEntriesThrough(Index index) = 0;
 };
 

@@ -84,7 +84,8 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
     Finish(output);
 }
 
-// Closes the driver, because it must not change the disk again, for example after a failed sync.
+// Closes the driver first, so that it can't write to the data directory again, for example after a
+// failed sync.
 void BootstrapDriver::Finish(const Bootstrap::Output& last) {
   Close();
   done_(last);
@@ -101,7 +102,8 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
     const auto answered = [=, this, to = request.to](const absl::StatusOr<std::string>& answer) {
       if (answer.ok()) return CarryOut(input(decode(*answer)));
       if (url_choices_[to] == choice) ++url_choices_[to];
-      // Map all call errors to UNAVAILABLE, because FAILED_PRECONDITION would mean a rejection.
+      // Report every RPC failure as UNAVAILABLE, because Bootstrap takes FAILED_PRECONDITION to
+      // mean that the peer rejected the request.
       CarryOut(input(absl::UnavailableError(answer.status().message())));
     };
     const absl::Duration timeout = request.kind == Kind::kJoin ? kJoinTimeout : kCallTimeout;

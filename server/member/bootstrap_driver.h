@@ -20,8 +20,9 @@ namespace kv {
 class BootstrapDriver {
  public:
   using Bootstrap = cluster::Bootstrap;
-  // Called once, with the final output. The node is now a member, unless the output has an error in
-  // `halt` or asks to start over or restore a backup. With discovery, only disk errors halt.
+  // Called once, with the state machine's final output. The node is now a member, unless that
+  // output sets `halt`, `begin_anew` or `restore`. With discovery, `halt` is set only for disk
+  // errors.
   using Done = std::function<void(const Bootstrap::Output& last)>;
   BootstrapDriver(NodeContext& context, DataDirectory& disk, cluster::BootstrapOptions options,
                   Done done);

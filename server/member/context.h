@@ -35,7 +35,8 @@ namespace kv {
 struct MemberOptions {
   std::string name = "default";
   std::vector<std::string> peer_urls;  // Advertised to the other members.
-  // True if `peer_urls` defaulted to the host name or localhost. Published URLs take precedence.
+  // True if `peer_urls` defaulted to the host name or localhost. In that case, the URLs that the
+  // member published earlier take precedence.
   bool peer_urls_are_guessed = false;
   std::vector<std::string> client_urls;  // Advertised to clients.
   std::string version;                   // The release of this build.
@@ -96,7 +97,8 @@ class NodeContext {
     process.Fatal(Message(error));
   }
 
-  // Runs `task` on the loop after `delay`, unless the node is past the phase `last` by then.
+  // Runs `task` on the loop after `delay`. The task is dropped if by then the node's phase is later
+  // than `last`.
   void After(absl::Duration delay, Loop::Task task, NodePhase last = NodePhase::kRunning) {
     loop->PostAfter(delay, [this, last, task = std::move(task)]() mutable {
       if (phase_ <= last) std::move(task)();

@@ -116,7 +116,8 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
 }
 
 absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) {
-  const std::string next_uuid = identity_.next_uuid;  // A leader may have admitted it already.
+  // Keep it, because a leader may have already accepted this UUID.
+  const std::string next_uuid = identity_.next_uuid;
   identity_ = facts.identity;
   if (plan.step == StartPlan::Step::kRefuse) return absl::OkStatus();
   if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
@@ -150,7 +151,8 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
                     "--initial-advertise-peer-urls is not set: peer-urls={}",
                     fmt::join(peer_urls_, ",")));
   }
-  // An initial member's log has no member list until a membership change or a log compaction.
+  // An initial member's log has no member list until the first membership change or log compaction,
+  // so fall back to the bootstrap record.
   const bool only_initial_members = facts.members.records.empty() && identity_.record;
   UpdateReplacedUrls(config_, peer_urls_,
                      only_initial_members
@@ -308,12 +310,13 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
   cluster::Ancestors ancestors;
   if (before && identity_.supersedes != 0) {
-    // Later members poll the ancestor's addresses without knowing which ones were replaced.
+    // Members that join later will poll the ancestor's addresses without knowing which ones were
+    // replaced, so leave those out.
     *ancestors.add_clusters() =
         cluster::MakeAncestor(restore->options.cluster_id, snapshot.manifest.position,
                               WithoutUrls(*before, identity_.replaced_urls));
-    // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
-    // too, at kBootstrapPosition, because none of its data is kept.
+    // After a fork, the new cluster may replace the old cluster's successor. Record that cluster as
+    // an ancestor too, at kBootstrapPosition, because none of its data is kept.
     if (identity_.supersedes != restore->options.cluster_id) {
       *ancestors.add_clusters() =
           cluster::MakeAncestor(identity_.supersedes, cluster::kBootstrapPosition, {});
@@ -363,7 +366,8 @@ KvStateMachineOptions DataDirectory::MachineOptions() {
       .on_background_error =
           [this](const absl::Status& status) {
             const auto error = Annotate(status, "the state cannot be written: {}", Message(status));
-            // The flush of a clean stop is optional, because the log has all entries.
+            // Only warn if the flush during a clean shutdown fails, because the log still has all
+            // entries.
             context_.phase() == NodePhase::kStopping ? context_.Warn(Message(error))
                                                      : context_.Fail(error);
           },
@@ -386,7 +390,8 @@ void DataDirectory::LoadRepairRecord(const repair::RepairRecord& stored) {
         "damaged disk, found before this start: " +
         (log_corrupt() ? repair_record_.log_corruption : repair_record_.state_corruption).text);
   }
-  // An I/O error may have cleared. If not, the next read of that file reports it again.
+  // Forget a transient I/O error, because it may have cleared. If not, the next read of that file
+  // reports it again.
   if (repair_record_.state_corruption.transient()) return OnStateCorruption();
   if (repair_record_.state_corruption.empty()) return;
   had_state_corruption_ = true;
@@ -415,7 +420,8 @@ void DataDirectory::UpdateRepairRecord(repair::RepairRecord next) {
 }
 
 void DataDirectory::WriteRepairRecord() {
-  // A halted node finds the corruption again at startup. Only `suspect` would expire unless stored.
+  // A halted node need not write the record, because it finds the corruption again at the next
+  // start. The exception is `suspect`, which would expire unless it is stored.
   if (halted_ && !repair_record_.suspect) return;
   const absl::Status written = repair_record_.Write(env_, Path(kRepairRecordFile));
   if (!written.ok()) context_.Warn(Message(written));
@@ -423,7 +429,8 @@ void DataDirectory::WriteRepairRecord() {
 
 void DataDirectory::ConfirmCorruption() {
   corruption_confirmed_ = true;
-  // kvd may now advise deleting this file, which is 0.3.0's only record of the divergence.
+  // kvd may now tell the operator to delete the repair record. If 0.3.0 wrote it, nothing else
+  // records the divergence, so write it again to create the separate `diverged` file.
   if (repair_record_.diverged) WriteRepairRecord();
 }
 
@@ -456,7 +463,7 @@ void DataDirectory::ForgetCorruption() {
   repair::RepairRecord next{.last_repair = repair_record_.last_repair,
                             .previous_repair = repair_record_.previous_repair};
   if (log_corrupt() && !identity_.record)
-    next.CountRepair(config_.now());  // The disk has joined again.
+    next.CountRepair(config_.now());  // Rejoining as a new member counts as a repair.
   UpdateRepairRecord(std::move(next));
 }
 
@@ -482,7 +489,7 @@ void DataDirectory::RemoveCorruptFilesIfLowOnSpace() {
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
-// Retiring this disk's member.
+// Retiring the member.
 
 void DataDirectory::RetireAsRemoved() {
   COVER("node.ends_as_removed");

@@ -46,8 +46,9 @@ class DataDirectory {
   // Returns false if another process holds the lock. Creates nothing but the empty file LOCK.
   absl::StatusOr<bool> TryLock();
   bool locked() const { return lock_ != nullptr; }
-  // Initializes this object from `facts`, and counts this start unless the plan is to exit or halt.
-  // Confirmed corruption makes identity() STALE only in memory, in case the files become readable.
+  // Initializes this object from `facts`, and stores an incremented boot epoch unless the plan is
+  // to exit or halt. Confirmed corruption makes identity() STALE only in memory, in case the files
+  // become readable again.
   absl::Status Load(const DiskFacts& facts, const StartPlan& plan);
   // Downloads the backup of `cluster_id` into restore/, or the --restore-from backup if the ID is
   // 0. Returns false while waiting for kvctl to put the backup there.
@@ -74,9 +75,8 @@ class DataDirectory {
   std::string Path(std::string_view name) const { return storage_.Path(name); }
 
   const repair::RepairRecord& repair_record() const { return repair_record_; }
-  bool log_corrupt() const {
-    return !repair_record_.log_corruption.empty();
-  }  // Includes the identity.
+  // Whether the log or the identity file is corrupt.
+  bool log_corrupt() const { return !repair_record_.log_corruption.empty(); }
   // Whether a recheck has confirmed the findings in repair_record(). Reset whenever they change.
   bool corruption_confirmed() const { return corruption_confirmed_; }
   void ConfirmCorruption();
@@ -131,8 +131,7 @@ class DataDirectory {
   const std::shared_ptr<StateCorruption> state_corruption_;
   repair::RepairRecord repair_record_;
   repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
-  uint64_t state_repairs_ =
-      0;  // The repairs of `state_corruption_` that `repair_record_` has counted.
+  uint64_t state_repairs_ = 0;  // How many state repairs `repair_record_` has already counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;

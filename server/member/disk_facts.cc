@@ -13,7 +13,8 @@
 namespace kv {
 namespace {
 
-// Returns the entries of a corrupt log if it contains the last applied position, otherwise none.
+// Returns what can be kept of a corrupt log. Its entries are kept only if it contains the last
+// applied position.
 raft::StoredState Salvage(LogStore::Contents log, const KvStateMachine& machine) {
   const Position applied = machine.applied();
   if (!log.Holds(applied)) {
@@ -90,7 +91,8 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, storage.Path("member")));
   const auto version = StateDirectory::ReadClusterVersion(env, storage.Path("member"));
-  if (!IsCorruption(version.status())) {  // Opening the state reports the corruption.
+  // Ignore corruption here, because opening the state reports it.
+  if (!IsCorruption(version.status())) {
     ASSIGN_OR_RETURN(facts.cluster_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
@@ -106,7 +108,8 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
                    repair::RepairRecord::Read(env, storage.Path(kRepairRecordFile)));
   const auto orders =
       ReadRecord(env, storage.Path(kRejectedForceRequestsFile), kRejectedForceRequestsKind);
-  // Fail and retry, because the next write would overwrite the requests recorded in this file.
+  // On a transient error, fail so that startup retries. Otherwise the next write would overwrite
+  // the requests recorded in this file.
   if (force.cluster_id != 0 && IsTransientDiskError(orders.status())) {
     return Annotate(orders.status(),
                     "{}; if only this file stays unreadable, remove --force-new-cluster",
@@ -174,8 +177,9 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
     data.stored.entries = std::move(contents.entries);
     return data;
   }
-  // Check only initial members, because a member that joined later may have stopped while replaying
-  // configurations from before it was added.
+  // Check that the state belongs to this member's cluster. This works only for initial members,
+  // because a member that joined later may have stopped while replaying configurations from before
+  // it was added.
   const MemberId id = identity.member_id;
   const raft::Members members = (*machine)->members();
   if (identity.record && data.state_error.ok() && !members.IsMember(id) && !members.IsRemoved(id)) {

@@ -26,7 +26,8 @@ inline constexpr char kRepairRecordFile[] = "repairs";
 inline constexpr char kRejectedForceRequestsFile[] = "refused-orders";
 inline constexpr char kRejectedForceRequestsKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
-inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has fetched it.
+// Exists in restore/ if kvd downloaded the backup itself.
+inline constexpr char kAutomaticFile[] = "/AUTOMATIC";
 inline constexpr char kWatermarkFile[] = "member/log/FLOOR";
 
 // Where a member's data is, and how much memory its databases may use.
@@ -83,19 +84,22 @@ KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& sto
 struct DiskFacts {
   absl::Status error;          // If this is set, the other facts are incomplete.
   bool has_etcd_data = false;  // The directory holds etcd data that is not converted yet.
-  bool lacks_layout = false;   // The etcd layout is wanted, but is missing or incomplete.
-  bool has_member = false;     // member/ exists, which is the only test for a member's data.
-  bool moved_aside = false;    // removed-<id>/ has the data of the identity's member.
-  std::optional<uint32_t> cluster_version;  // Of the state, or else of the restored backup.
+  // --data-dir should have etcd's layout, but that is missing or incomplete.
+  bool lacks_layout = false;
+  bool has_member = false;   // Whether member/ exists. Its contents are not checked.
+  bool moved_aside = false;  // removed-<id>/ has the data of the identity's member.
+  // The state's cluster version or, if there is no state, that of the backup in restore/.
+  std::optional<uint32_t> cluster_version;
 
-  // An empty directory is BLANK with no UUID. A lost identity reads as MEMBER with the log's IDs.
+  // For an empty directory, this is BLANK with no UUID. If the identity file is lost, this is a
+  // MEMBER with the IDs recorded in the log watermark.
   cluster::Identity identity;
   absl::Status identity_error;
   repair::RepairRecord repair_record;
   std::vector<std::string> rejected_force_requests;  // See cluster::ForceOptions::request.
 
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is intact.
-  // Set if kvd chose that backup automatically: the last member list of the backed-up cluster.
+  // If kvd chose that backup automatically, this is the last member list of the backed-up cluster.
   std::optional<raft::Members> automatic_restore;
   std::string restored_from;  // The value of --restore-from, if kvd has fetched the backup for it.
   absl::Status restore_error;
@@ -105,7 +109,9 @@ struct DiskFacts {
   absl::Status log_error;
   absl::Status state_error;
   std::optional<cluster::LogSummary> holds;  // Not set if the state cannot be opened.
-  raft::Members members;  // As in `holds`, or else the newest that the log records, if any.
+  // The newest configuration. Unlike `holds`, it is read from the log even if the state cannot be
+  // opened.
+  raft::Members members;
   cluster::Ancestors ancestors;
   bool was_written = false;  // A client has written data, perhaps only into the log.
 

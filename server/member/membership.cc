@@ -151,7 +151,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
                          kProposalTimeout, OnLoop(context_.handle, done));
 }
 
-// Allows a replaced address (relocation.h) again once the cluster has newly given it to a member.
+// Allows dialing a replaced address (relocation.h) again once the cluster assigns it to a member.
 void Membership::ReuseAddresses(const raft::Members& members) {
   if (disk_.identity().replaced_urls.empty()) return;
   cluster::Identity identity = disk_.identity();
@@ -168,7 +168,7 @@ void Membership::ReuseAddresses(const raft::Members& members) {
   last_members_ = members;
 }
 
-// Looking for proof that the disk of a running single voter was an old copy (lone_voter.h).
+// Checking whether a running sole voter started from an old copy of its data (lone_voter.h).
 
 void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
   if (!context_.config.discovery) return;
@@ -204,7 +204,8 @@ void Membership::AskCaller(const std::string& request) {
   });
 }
 
-// The caller chose the address, so its response can stop this member only if it is configured.
+// The caller supplied the address and could be an attacker, so its response stops this member only
+// if that address is among the configured peers.
 void Membership::OnCallerStatus(const PeerStatuses& seen) {
   const std::string evidence = FindEvidence(seen);
   if (evidence.empty()) return;
@@ -241,11 +242,13 @@ void Membership::OnUnconfirmedStatus(const PeerStatuses& seen) {
 // an empty string and resumes replication to the members that have confirmed the data.
 std::string Membership::FindEvidence(const PeerStatuses& seen) {
   if (!context_.active()) return {};
-  // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
+  // Disable the commit index comparison here, because the log has grown since the start.
+  // `unconfirmed_` does that comparison against the original last index.
   const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
                                  .members = replica_.Status().core.members,
                                  .last_index = std::numeric_limits<Index>::max()};
-  // With a second voter, a later commit or a new member may come from another leader.
+  // Once there is a second voter, another leader may have committed entries or added members, so
+  // those no longer prove anything.
   const bool alone = voter.members.IsSoleVoter(replica_.id());
   std::erase_if(unconfirmed_.members,
                 [&](MemberId id) { return !alone || !voter.members.IsMember(id); });

@@ -85,22 +85,24 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   CO_ASSIGN_OR_RETURN(const cluster::JoinRequest request, cluster::DecodeJoinRequest(bytes));
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
   if (!Leads()) co_return NotLeading();
-  // A new member would halt if the marker still named the cluster that this one replaces.
+  // Delay joins until the marker is written, because a new member would halt if the marker still
+  // named the cluster that this one replaces.
   if (!is_formed_()) co_return cluster::RetryJoin("the leader has yet to write the marker");
   const absl::Duration until = context_.runtime.Uptime() + timeout;
-  // A linearizable read, because the decision must see all membership changes so far.
+  // Do a linearizable read first, because the decision must see all membership changes so far.
   const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
       [&](auto done) { replica_.Read(timeout, std::move(done)); });
   if (read.error != ReplicaError::kNone) co_return Unavailable(Describe(read.error));
-  // Check whether the members that the new disk would replace still answer. They may run although
-  // the leader has no Raft connection to them.
+  // Check whether the members that the joining process would replace still respond. They might be
+  // running even though the leader has no Raft connection to them.
   std::vector<cluster::ListedMember> holders;
   for (const MemberRecord& holder : cluster::MembersToReplace(machine_.members(), request))
     holders.push_back({.name = holder.name, .peer_urls = holder.peer_urls});
   const PeerStatuses seen = co_await Await<PeerStatuses>(
       [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
-  // A corrupt leader rejects joins, because a stale node would drop its data and get no snapshot.
+  // A corrupt leader rejects joins, because it can't send snapshots. A stale member would move its
+  // data aside and get nothing in return.
   if (machine_.health() != raft::Health::kHealthy)
     co_return cluster::RetryJoin("the leader's data is damaged");
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
@@ -133,7 +135,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
                             decision.member_id, QuoteForLog(request.name()),
                             QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
   const absl::Duration left = std::max(until - now, absl::ZeroDuration());
-  // The rest may run on the replica's loop, so it uses only local variables.
+  // The code after this co_await might resume on the replica's loop, so it must use only locals.
   const MembersResult result = co_await Await<MembersResult>(
       [&](auto done) { replica_.ChangeMembers(*decision.change, left, std::move(done)); });
   if (result.error != ReplicaError::kNone) co_return cluster::RetryJoin(DescribeFailure(result));
@@ -285,7 +287,8 @@ void MembershipLeader::ReadCount() {
 // Writes to the log how many committed entries each member has acknowledged, so that every member
 // can detect another member whose disk lost entries: a restored old copy, or a disk that lost
 // synced data. Such a member must not vote, because it could elect a leader that lacks a committed
-// entry. Only the leader knows what was acknowledged after the last record.
+// entry. A loss of entries that were acknowledged since the last such record is detected only by
+// the leader.
 void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
   const std::shared_ptr<const MaintenanceState> state = machine_.store().maintenance();
   std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};

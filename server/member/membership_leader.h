@@ -24,7 +24,7 @@ namespace kv {
 
 struct MembershipOptions {
   cluster::ReconcilerOptions reconciler;
-  bool follows_desired_count = true;  // If false, the desired count applies only to bootstrap.
+  bool follows_desired_count = true;  // If false, the desired count is used only to bootstrap.
   absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
 };
 

@@ -22,7 +22,8 @@ constexpr absl::Duration kSuccessorPoll = absl::Seconds(2);
 constexpr absl::Duration kResponseTime = absl::Seconds(1);
 
 // Returns the cluster version that is safe even if some members are unreachable: the newest one
-// that all initial members support. A member that joined later doesn't know the initial members.
+// that all initial members support. A member that joined later doesn't know the initial members, so
+// it uses the minimum.
 uint32_t BootstrapVersion(const cluster::Identity& identity, uint32_t own) {
   if (!identity.record) return kMinClusterVersion;
   uint32_t version = own;
@@ -90,7 +91,8 @@ void Node::Run(MemberData data) {
   LogStore& log = *data.log;
   const cluster::Unconfirmed unconfirmed = data.unconfirmed;
   MakeReplica(std::move(data));
-  // The lease manager must exist before the replica starts, because replica and machine call it.
+  // The lease manager must exist before the replica starts, because the replica and the state
+  // machine call it.
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, store(), *replica_,
       config_.replica.tick * config_.replica.raft.election_ticks, config_.lease_metrics);
@@ -183,7 +185,8 @@ void Node::Halt(std::string reason, Loop::Task stopped) {
   startup_.Halt(std::move(reason));
 }
 
-// Cluster `by` has replaced ours. Stops the replica, then compares its final log with that of `by`.
+// Called when another cluster has replaced this one. Stops the replica, then checks whether the
+// successor has all writes in the final log.
 void Node::OnSuperseded(uint64_t by) {
   if (!context_.active() || identity().state != cluster::State::kMember) return;
   disk_.SetSupersededBy(by);
@@ -232,7 +235,8 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
         successor != nullptr
             ? "the history has forked: this disk may have writes that the new cluster lacks"
             : "no member of the new cluster confirms that it has all writes of this disk"));
-    // If no successor answers, take its id from the marker, because a restore may have replaced it.
+    // If no successor responds, read its ID from the marker, because the successor itself may have
+    // been replaced by a restore.
     if (successor == nullptr && context_.config.marker != nullptr) {
       const absl::StatusOr<cluster::BootstrapMarker> marker = co_await context_.ReadMarker();
       if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id))
@@ -242,7 +246,8 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
   }
 }
 
-// Makes the disk STALE, and ends the process once the operator has the response.
+// Marks the data directory STALE, and exits after a delay that lets the response reach the
+// operator.
 absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
   if (cluster_id != identity().cluster_id) {
     return FailedPrecondition("this disk belongs to cluster {:x}, not {:x}", identity().cluster_id,

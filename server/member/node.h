@@ -131,7 +131,8 @@ class Node {
   SelfRepair repair_{context_, config_.repair, disk_, [this] { return startup_.node_status(); }};
   const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(config_.restore, context_);
   absl::AnyInvocable<void(absl::Status) &&> started_;
-  // The index of the next entry to apply, and when a status report first saw it in the log.
+  // For detecting a stuck state machine: the index of the next entry to apply, and the time when a
+  // status report first saw that entry in the log.
   mutable std::pair<Index, absl::Duration> awaited_;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvStateMachine> machine_;

@@ -12,17 +12,18 @@
 
 namespace kv {
 
-// Sends a Hello from `self` to all URLs of each of `others`. `done` gets the results in the order
-// of `others` within `timeout`, unless the node is destroyed first.
+// Sends `self` in a Hello to every URL of each peer in `others`. Calls `done` within `timeout`,
+// unless the node is destroyed first. The results are in the same order as `others`.
 using PeerStatuses = std::vector<cluster::PeerStatus>;
 using PeersSurveyed = absl::AnyInvocable<void(PeerStatuses) &&>;
 void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
                  const std::vector<cluster::ListedMember>& others, PeersSurveyed done,
                  absl::Duration timeout = absl::Seconds(2));
 
-// Collects the status of `more`, the configured peers, and the current and former members known to
-// `self`, and then of any members named in their responses. A peer with two addresses may appear
-// twice in the result. `done` is called unless the node is destroyed first.
+// Collects the status of the configured peers, the current and former members that `self` knows,
+// and any additional peers in `more`. It then also queries the members named in their responses. A
+// peer with two addresses may appear twice in the result. `done` is called unless the node is
+// destroyed first.
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<cluster::ListedMember> more, PeersSurveyed done);
 inline auto AwaitSurvey(NodeContext& context, const cluster::NodeStatus& self) {

@@ -15,7 +15,8 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kProbationPeriod = absl::Minutes(1);
-// Peers redial three times a second, and kvctl and etcdctl wait two seconds for a connection.
+// Long enough for former peers, which redial three times a second, and short enough for kvctl and
+// etcdctl, which wait two seconds for a connection.
 constexpr absl::Duration kClientDelay = absl::Seconds(1);
 // These limit the connections that a flood of forged calls can make this member open.
 constexpr int kOpenChecksMax = 8;
@@ -44,7 +45,7 @@ MemberId FindClaimedMember(const raft::Members& members, const std::string& name
 void Probation::Start() {
   started_ = context_.runtime.Uptime();
   const cluster::Identity& identity = disk_.identity();
-  if (identity.claimed_by != 0) {  // Only the operator's override gets a claimed disk this far.
+  if (identity.claimed_by != 0) {  // Startup allows this only with --force-new-cluster.
     context_.Warn(fmt::format(
         "keeping the new cluster although cluster {:x} has contacted this member as one of its "
         "own, because --force-new-cluster says so; you can remove that flag now",
@@ -82,7 +83,8 @@ void Probation::OnCallerStatus(const PeerStatuses& seen) {
   if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->has_holds()) return;
   const uint64_t other = caller->cluster_id();
   if (other == 0 || other == identity.cluster_id || other == ignored_cluster_) return;
-  // The caller may also be dialing a member that it has removed, to tell it so.
+  // Check that the caller still counts this process as a member. It might only be dialing a removed
+  // member to notify it of the removal.
   const raft::Members members = cluster::MembersOf(*caller);
   const MemberId claimed = FindClaimedMember(members, context_.config.name, disk_.peer_urls());
   if (claimed == 0 || claimed == caller->member_id()) return;

@@ -48,7 +48,7 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
   return restore;
 }
 
-// Makes this disk the only initial member of a new cluster. Writing the identity is the commit
+// Makes this process the only initial member of a new cluster. Writing the identity is the commit
 // point: a crash before it changes nothing, and after it the next start finishes the restore.
 absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
                            const cluster::ForceFacts& facts, const RestoreOptions& restore) {
@@ -60,7 +60,8 @@ absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
   record.set_token_hash(facts.self.token_hash());
   cluster::InitialMember& initial_member = *record.add_initial_members();
   initial_member = cluster::InitialMemberOf(facts.self, disk.peer_urls());
-  initial_member.set_node_uuid(disk.identity().node_uuid);  // A stale disk reports its next uuid.
+  // If the member is stale, `facts.self` has `next_uuid` instead.
+  initial_member.set_node_uuid(disk.identity().node_uuid);
   initial_member.set_member_id(draw());
   cluster::Identity blank;
   blank.node_uuid = disk.identity().node_uuid;

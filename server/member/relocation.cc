@@ -20,7 +20,8 @@ std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
                                                const std::vector<cluster::ListedMember>& members) {
   if (!config.discovery) return config.initial_cluster;
   if (!config.discovery->in_stateful_set()) return config.discovery->join_list;
-  std::vector<cluster::ListedMember> pods;  // Their namespace may have changed.
+  // Derive the URLs from the pod names, because the namespace may have changed.
+  std::vector<cluster::ListedMember> pods;
   for (const cluster::ListedMember& member : members) {
     if (cluster::PodOrdinal(config.discovery->pod_prefix, member.name))
       pods.push_back(config.discovery->Pod(member.name));
@@ -40,7 +41,8 @@ void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::stri
   };
   const bool has_moved = !std::ranges::all_of(identity.published_urls, is_own);
   if (has_moved && std::ranges::any_of(listed, is_new)) {
-    // After a forced recovery, the original members usually still have their ancestor's addresses.
+    // Include the ancestors' addresses, because after a forced recovery the original cluster's
+    // members usually still use them.
     for (const cluster::Ancestor& ancestor : ancestors.clusters()) {
       std::ranges::copy(PeerUrlsOf(cluster::OthersOf(cluster::MembersIn(ancestor), 0)),
                         std::back_inserter(recorded));

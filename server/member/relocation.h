@@ -19,9 +19,10 @@ namespace kv {
 std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
                                                const std::vector<cluster::ListedMember>& members);
 
-// Updates Identity::listed_urls and replaced_urls for a start at `own_urls`, on a disk that records
-// `members` and `ancestors`. An address stays replaced until the settings list it again, or until
-// the cluster gives it to a member anew (Membership::ReuseAddresses).
+// Updates Identity::listed_urls and replaced_urls at startup. `own_urls` are this member's current
+// peer URLs; `members` and `ancestors` come from its data directory. An address stays replaced
+// until it is configured again, or until the cluster assigns it to a member
+// (Membership::ReuseAddresses).
 void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::string>& own_urls,
                         const raft::Members& members, const cluster::Ancestors& ancestors,
                         cluster::Identity& identity);

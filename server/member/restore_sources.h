@@ -26,7 +26,8 @@ class BackupSurvey {
   static constexpr absl::Duration kTimeout = absl::Seconds(10);
 
   struct Found {
-    // An entry for each cluster under the URL, or one with an error, or none without --backup-url.
+    // One entry per cluster under --backup-url, or a single entry with the error. Empty if
+    // --backup-url is not set.
     std::vector<cluster::BackupEnd> ends{};
     Revision highest = 0;  // The highest revision found, even in a backup that cannot be restored.
   };
@@ -35,7 +36,8 @@ class BackupSurvey {
   virtual ~BackupSurvey() = default;
 
   // Calls `done` once, within `timeout`, unless the node is destroyed first. The backup of
-  // `cluster_id`, which may be 0, is read first. Timelines that diverge from `own` are foreign.
+  // `cluster_id`, which may be 0, is read first. Timelines that diverge from the lineage in `own`
+  // are marked BackupEnd::foreign.
   virtual void Read(uint64_t cluster_id, absl::Duration timeout, Lineage own, Done done) = 0;
 };
 
@@ -54,16 +56,16 @@ class BackupSource {
 };
 
 // A --data-dir with etcd's layout, in which kvd's own data directory is a subdirectory. It may
-// still hold the data of etcd. The functions block on the disk.
+// still hold etcd's data. The functions block on the disk.
 class EtcdLayout {
  public:
   virtual ~EtcdLayout() = default;
 
   virtual const std::string& path() const = 0;
-  // Whether the directory has files of etcd that are not converted, or only in part.
+  // Whether the directory has etcd files that are not fully converted yet.
   virtual absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env) const = 0;
   virtual absl::StatusOr<bool> IsPrepared(rocksdb::Env* env) const = 0;
-  // Creates the layout, and turns any data of etcd into a backup in restore/. After a crash or an
+  // Creates the layout, and turns any etcd data into a backup in restore/. After a crash or an
   // error, the next call completes the work. Returns warnings for the operator.
   virtual absl::StatusOr<std::vector<std::string>> Prepare(rocksdb::Env* env) const = 0;
 };

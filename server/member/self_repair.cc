@@ -117,7 +117,8 @@ void SelfRepair::RecheckFiles() {
       state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
                      machine_->backend().database()->Recheck(finding.text).ok();
     }
-    // A value may have been wrong before its file got a checksum.
+    // Also check the values themselves, because one may have been corrupted before its file was
+    // checksummed.
     if (state_intact && !finding.transient()) {
       const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
       state_intact = view.CheckValues(View::Values::kAll).ok();
@@ -148,7 +149,8 @@ bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
     StartScrubber();
     return true;
   }
-  // A stalled machine has dropped entries. A start replays them, so it needs an intact log.
+  // A stalled state machine has skipped entries. A restart replays them, so restart only if the log
+  // is intact.
   if (disk_.log_corrupt() && !log_intact) return false;
   COVER("repair.stall_has_passed");
   context_.process.Restart("repair: the state can be read again; kvd restarts");
@@ -160,7 +162,8 @@ void SelfRepair::Confirm() {
   replica_->AllowRepair(!repair_record.state_corruption.empty() && !repair_record.suspect);
   if (disk_.corruption_confirmed()) return;
   disk_.ConfirmCorruption();
-  // Skip the flush if member/ is gone: it would stall a state whose keys can still be exported.
+  // Skip the flush if member/ is gone, because the failed write would stall a state machine whose
+  // keys can still be exported.
   if (!FileExists(context_.env, disk_.Path("member")).value_or(true)) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();

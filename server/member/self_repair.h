@@ -17,7 +17,7 @@
 
 namespace kv {
 
-// How often a member looks for corruption, and what it can advise once it has found some.
+// How often a member checks for corruption, and which backup its operator instructions mention.
 struct RepairOptions {
   absl::Duration scrub_interval = absl::Hours(24);         // Zero disables the scrubber.
   absl::Duration state_check_interval = absl::Minutes(1);  // See state_check.h.

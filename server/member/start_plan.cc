@@ -23,14 +23,14 @@ StartPlan RefusePermanently(std::string reason) {
   return {.step = Step::kRefuse, .reason = std::move(reason), .exit_status = 2};
 }
 
-// The plan for a disk that cannot be read, or that contradicts itself or the settings. Under
-// discovery an exit would only cause a restart loop.
+// Returns the plan for a data directory that is unreadable, inconsistent or at odds with the
+// settings. With discovery the process halts, because exiting would only cause a restart loop.
 StartPlan CannotUse(const absl::Status& error, const StartOptions& config) {
   const std::string text(Message(error));
   if (!IsTransientDiskError(error)) {
     return {.step = config.member.discovery ? Step::kHalt : Step::kRefuse,
             .reason = text,
-            .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // A call has failed.
+            .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // An I/O call failed.
   }
   return {.step = Step::kHalt,
           .reason = text + "; kvd reads the disk again, and goes on by itself if the error passes",
@@ -45,7 +45,8 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
   const auto& list =
       config.member.discovery ? config.member.discovery->join_list : config.member.initial_cluster;
   const bool listed = std::ranges::count(list, identity.name, &cluster::ListedMember::name) > 0;
-  // Allow a rename if the old name is no longer listed: with --join, names default to the host.
+  // Allow a rename if the old name is no longer listed. With --join, the name defaults to the host
+  // name, so it changes when the member moves.
   const bool has_moved = identity.initialized && !list.empty() && !listed;
   if (config.member.discovery && renamed && !has_moved) {
     return FailedPrecondition(
@@ -93,8 +94,8 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
   return absl::OkStatus();
 }
 
-// The command moves the files, not `dir`, which may be a mount point or impossible for kvd to
-// create again.
+// Returns a command that moves the contents of `dir` and leaves the directory itself, because it
+// may be a mount point or kvd may be unable to recreate it.
 std::string MoveFilesCommand(const std::string& dir, const std::string& aside) {
   return fmt::format("mkdir -m 700 {1} && mv {0}/* {1}", ShellQuoted(dir), ShellQuoted(aside));
 }
@@ -144,8 +145,9 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
   const auto listed = std::ranges::find(config.member.initial_cluster, initial_member.name(),
                                         &cluster::ListedMember::name);
   if (listed == config.member.initial_cluster.end()) return true;
-  if (renamed) return false;  // CheckIdentity refuses the disk of another listed member.
-  // Return false after a restore on a correctly listed member: the others may be added later.
+  if (renamed) return false;  // CheckIdentity rejects another listed member's data.
+  // Accept a cluster that was restored from a backup on a correctly listed member, because the
+  // operator may add the other members later.
   return initial_member.backup().empty() ||
          !std::ranges::equal(listed->peer_urls, initial_member.peer_urls());
 }
@@ -157,7 +159,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
       fmt::format("giving up the cluster of one on this disk, because it was never written to and "
                   "the settings name other members: cluster={:x} data-dir={}",
                   identity.cluster_id, config.storage.data_dir)};
-  // A crash has interrupted this step.
+  // If a crash interrupted an earlier kGiveUp, finish it.
   if (identity.state == State::kMember && !facts.has_member && facts.moved_aside) return give_up;
   if (!BootstrappedAloneButListsOthers(config, identity)) return std::nullopt;
   if (IsTransientDiskError(facts.state_error)) return CannotUse(facts.state_error, config);
@@ -178,7 +180,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   return RefusePermanently(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
 }
 
-// A disk that has no log and no state yet.
+// A data directory that has no log and no state yet.
 
 // Fails if `backup`, the content of restore/, contradicts the settings or the bootstrap record.
 absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& facts,
@@ -220,7 +222,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
 }
 
 StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) {
-  // kvd repeats a restore that it has begun itself. kvctl refuses a directory with an identity.
+  // kvd retries only an interrupted restore that it began itself. If the directory has an identity,
+  // the restore can't be kvctl's, because kvctl rejects such directories.
   const bool retries_restore =
       !config.restore.from.empty() ||
       (config.restore.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
@@ -236,7 +239,8 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   const std::string backup = facts.restore ? facts.restore->Describe() : "";
   if (const absl::Status fits = CheckRestoredBackup(backup, facts, config); !fits.ok())
     return CannotUse(fits, config);
-  // 0.3.0 became a member before it fetched the backup. Such a member has sent no Raft message.
+  // 0.3.0 became a member before it fetched the backup, and may have crashed in between. Such a
+  // member has sent no Raft message, so it is safe to start over.
   const std::optional<cluster::BootstrapRecord>& record = facts.identity.record;
   if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
       record && record->initial_members_size() == 1) {
@@ -258,10 +262,11 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   return {.step = Step::kBootstrap, .reason = reason, .removes_restore = facts.restore_interrupted};
 }
 
-// A disk that has, or had, the data of a member.
+// A data directory that has, or had, a member's data.
 
-// A crash can leave restore/ behind before the member's first run, or during a forced recovery,
-// whose backup has no SHA-256. Any other backup came from an operator, who expects it to be used.
+// Whether restore/ is merely left over from a crash. That can happen before the member's first run,
+// or during a forced recovery, whose backup has no SHA-256. Any other backup came from an operator,
+// who expects it to be used.
 bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
   if (restore.sha256.empty()) return true;
   return facts.voting_error().ok() && facts.holds &&
@@ -307,7 +312,7 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   repair::RepairRecord repair_record = facts.repair_record;
   if (!error.ok()) repair_record.log_corruption = DiskErrorReport::Of(error);
   repair_record.UpdateSuspect(config.member.now());
-  // After a fork, only an operator may give up the writes of this disk.
+  // After a fork, only an operator may discard this member's writes.
   const bool needs_operator = !config.member.discovery ||
                               (repair_record.suspect && !repair_record.log_corruption.empty()) ||
                               (forked && identity.state == State::kMember);
@@ -366,8 +371,9 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
   const bool has_only_source = ends.size() == 1 && config.restore.from_cluster_id == 0 &&
                                absl::StripSuffix(config.restore.from, "/") ==
                                    absl::StripSuffix(config.restore.backup_url, "/");
-  // A leftover --restore-to-* names a state before that backup, so the restore fails. Without a
-  // bump, however, the backup begins at exactly that revision.
+  // If the source is the only backup, it is safe to go ahead: a leftover --restore-to-* names a
+  // state from before that backup began, so the restore would fail. This requires a revision bump,
+  // because otherwise the backup begins at exactly the restored revision.
   if (has_only_source && config.restore.options.bump > 0) return {};
   for (const cluster::BackupEnd& end : ends) {
     if (!end.used_restore_setting || end.cluster_id == config.restore.from_cluster_id) continue;
@@ -389,8 +395,9 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
 
 }  // namespace
 
-// The first rule that applies decides. CompleteConfig has refused a directory of etcd that kvd
-// cannot convert, because it needs that directory's list of members (storage/etcd/directory.h).
+// The first rule that applies decides. An etcd directory that kvd cannot convert never gets here,
+// because CompleteConfig has already read its member list and rejected it
+// (storage/etcd/directory.h).
 StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                       absl::Duration failing_for) {
   if (config.storage.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
@@ -493,7 +500,8 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
   const std::vector<cluster::BackupEnd>& ends = seen.backups;
   if (ends.front().absent && !facts.automatic_restore) return {};
   for (const cluster::BackupEnd& end : ends) {
-    // --restore-from needs only the `head` objects, which can be read without their keys.
+    // With --restore-from, ignore errors in a single cluster's backup. Only its `head` object is
+    // needed, and that can be read without the encryption key.
     if (end.error.empty() || (config.restore.fetches_backup() && end.cluster_id != 0)) continue;
     return WaitBesideBackup(
         "the backup cannot be read: " + end.error,
@@ -534,7 +542,8 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
         "an operator, because the backup has changed since kvd restored it. Next: check the "
         "mounts; to restore it again, move the files of all members away"};
   }
-  // A cluster that is cut off from this process may still upload.
+  // Wait until the backup has stopped growing, because a cluster that is partitioned from this
+  // process might still be uploading.
   const absl::Duration quiet = std::max(3 * config.restore.backup_interval, absl::Seconds(5));
   return {
       .wait = fmt::format("{}; kvd restores it when it has not grown for {} s, and all founders "

@@ -47,14 +47,15 @@ struct StartPlan {
   int exit_status = 1;                // See main.cc.
   bool corruption_confirmed = false;  // Treat the directory as STALE, in memory only.
   bool unreadable = false;            // The content of the disk is unknown.
-  bool removes_restore = false;       // Delete kvd's leftovers in restore/ and restore.part/.
+  bool removes_restore = false;       // Delete leftover restore/ and restore.part/ directories.
 
-  bool acts() const { return step > Step::kAwaitSpace; }  // Otherwise no data may change.
+  bool acts() const { return step > Step::kAwaitSpace; }  // If false, no data may change.
   friend bool operator==(const StartPlan&, const StartPlan&) = default;
 };
 std::string_view ToString(StartPlan::Step step);
 
-// `failing_for` is how long every inspection has found this kind of DiskFacts::voting_error.
+// `failing_for` is how long the current kind of DiskFacts::voting_error has persisted across
+// inspections.
 StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                       absl::Duration failing_for);
 // Returns the instructions for the operator of a STALE data directory.
@@ -66,7 +67,8 @@ std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions
 
 // Whether empty nodes must check the continuous backup before they bootstrap a cluster.
 bool MustCheckBackup(const RestoreSettings& restore);
-// Decides what an empty node may do, given that `seen.backups` is unchanged for `unchanged_for`.
+// Decides what an empty node may do, based on the continuous backup. `unchanged_for` is how long
+// `seen.backups` has stayed the same.
 cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::RecoveryFacts& seen,
                                         const StartOptions& config, absl::Duration unchanged_for);
 

@@ -48,7 +48,8 @@ void Startup::Start() {
   const absl::Duration failing_for =
       disk_.recheck().Record(DiskErrorReport::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, options_, failing_for);
-  // The settings, the lock and the TLS keys also depend on the directory, so restart the process.
+  // The cause of the halt is gone. Restart the process instead of continuing, because the settings,
+  // the lock and the TLS keys also depend on the directory's contents.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
@@ -88,7 +89,8 @@ void Startup::Execute() {
     return PrepareDirectory(plan);
   if (plan.acts()) context_.Info("start: " + plan.reason);
   absl::Status status = disk_.Load(facts_, plan);
-  // Opening the peer port may store its keys, so that needs the lock.
+  // Open the peer port only while holding the lock, because doing so may write TLS keys to the
+  // directory.
   const bool listens =
       status.ok() && disk_.locked() && plan.step != kRefuse && plan.step != kGiveUp;
   if (listens && !ports_open_) {
@@ -114,7 +116,8 @@ void Startup::Execute() {
     case kForce:
       return Force();
     case kRejoin:
-      // A stale disk may be the last copy, so a recovery plan needs its revision.
+      // A stale directory may be the last copy of the data, so replay its log to report the right
+      // revision to `kvctl recover plan`.
       if (disk_.identity().state == cluster::State::kStale && !plan.unreadable)
         disk_.ReplayLog().IgnoreError();
       return BecomeMember();
@@ -152,13 +155,15 @@ void Startup::Fail(const absl::Status& error) {
   if (!absl::IsDataLoss(error) || !IsTransientDiskError(error)) return done_(error);
   plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
   Halt(plan_->reason);
-  // An inspection can't tell whether new files are readable, so retry without a restart.
+  // Inspect can't tell whether newly created files will be readable, so clear the plan to make
+  // Start retry without restarting the process.
   if (!disk_.identity().initialized) plan_.reset();
   disk_.recheck().Schedule([this] { Start(); });
 }
 
 void Startup::AwaitSpace(absl::Duration earliest) {
-  // Unfinished snapshots may be what fills the disk. Each start deletes them anyway.
+  // Delete unfinished snapshots, because they may be what fills the disk. Every start deletes them
+  // anyway.
   for (const char* folder : {"member/incoming", "member/outgoing"}) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
   }
@@ -283,8 +288,8 @@ void Startup::PollBackup() {
   });
 }
 
-// Fills restore/, and then plans again, so that the disk bootstraps like one that kvctl has
-// restored. See Bootstrap::Output::restore for `cluster_id`.
+// Fills restore/, and then plans again, so that the node bootstraps as if kvctl had restored the
+// backup. See Bootstrap::Output::restore for `cluster_id`.
 void Startup::StageBackup(uint64_t cluster_id) {
   const absl::Duration begun = context_.runtime.Uptime();
   const absl::StatusOr<bool> staged = disk_.StageBackup(options_.restore, cluster_id);

@@ -84,12 +84,14 @@ class Startup {
   bool ports_open_ = false;
   // Posts peer RPCs to the loop. After Close, they fail with "the member is stopping".
   const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();
-  std::string halt_reason_;                      // Empty unless the process is halted.
-  std::vector<cluster::BackupEnd> backup_ends_;  // Unchanged since `backup_since_`.
+  std::string halt_reason_;  // Empty unless the process is halted.
+  // The last backup survey. It has not changed since `backup_since_`.
+  std::vector<cluster::BackupEnd> backup_ends_;
   absl::Duration backup_since_;
-  std::map<std::string, cluster::PeerStatus> last_answers_;  // From the backup's members, by name.
+  // The last response of each member that the backup lists, by name.
+  std::map<std::string, cluster::PeerStatus> last_answers_;
   const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(options_.restore, context_);
-  std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the disk is becoming a member.
+  std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the node is bootstrapping or joining.
   std::optional<MemberData> unchecked_data_;    // Set while CheckSoleVoter runs.
 };
 

@@ -67,7 +67,8 @@ std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& mem
                                        const std::map<MemberId, StateHash>& answers) {
   const StateHash& own = answers.at(leader);
   std::map<MemberId, StateHash> deciding = WithoutStandbys(members, answers);
-  deciding.emplace(leader, own);  // It may not have applied its promotion yet.
+  // Always include the leader, which might not have applied its own promotion yet.
+  deciding.emplace(leader, own);
   std::map<MemberId, bool> divergent;
   for (const MemberId id : DivergentMembers(leader, deciding))
     divergent[id] = IsOutvoted(id, members, deciding);
@@ -168,7 +169,8 @@ void StateCheck::Hash(Revision revision, Index index,
     hash.set_hash(of_keys + of_rest);
     hash.set_version(version);
     hash.set_index(index);
-    // The hash covers the compacted revision, so a wrong one must not exempt a member.
+    // Members that report different compacted revisions are not compared. So report it only if it
+    // changed after `index`; otherwise a member with a wrong one would escape the check.
     const Revision compacted = view->applied_state().compacted;
     if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");
@@ -207,7 +209,8 @@ Task<> StateCheck::Run() {
 
 Task<absl::Duration> StateCheck::Compare() {
   while (replica_.leading() && machine_.health() == raft::Health::kHealthy) {
-    // An idle cluster needs no command: its members are at the same index, and its log stays idle.
+    // Propose a STATE_CHECK entry only if the cluster is busy. In an idle cluster all members are
+    // already at the same index, and the check should not make the log grow.
     Index index = machine_.applied().index;
     if (busy_) {
       const ProposalResult result = co_await Await<ProposalResult>(
@@ -248,7 +251,8 @@ Task<absl::Duration> StateCheck::Compare() {
         if (const auto hash = ParseAnswer<StateHash>(answer)) round.answers[id] = *hash;
       }
     }
-    // If the log grew during a round without a command, decisive hashes may be missing.
+    // If the log grew during a round that had no STATE_CHECK entry, some members' hashes may be
+    // missing, so repeat the round with one.
     const bool was_busy = busy_;
     busy_ = replica_.Status().last.index != index;
     if (busy_ && !was_busy) continue;
@@ -338,7 +342,8 @@ void StateCheck::VerifyVerdict(const std::string& claimed) {
   const std::optional<MemberRecord> record = RecordOf(replica_.Status().core.members, leader);
   if (!record || leader == replica_.id()) return;
   const auto answered = [this, claimed](const absl::StatusOr<std::string>& answer) {
-    // A leader that runs 0.3.0 can't be asked, so its verdicts count as they did in that release.
+    // A 0.3.0 leader doesn't serve this RPC, so below kVerdictCallVersion trust the claimed verdict
+    // if the call fails.
     if (!answer.ok() && machine_.cluster_version() >= kVerdictCallVersion) return;
     kvd::internal::StateHashRequest verdict;
     if (!ParseFromPeer(answer.value_or(claimed), verdict)) return;

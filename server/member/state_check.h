@@ -3,15 +3,15 @@
 // marked corrupt and repaired; any other repeated mismatch raises the CORRUPT alarm. Standbys don't
 // vote or raise alarms, but a standby is outvoted if it differs while the others agree.
 //
-// A snapshot inherits its sender's errors, so a hash is *witnessed* only if two members agree on it
-// whose states have no source in common. A state's sources are cleared when its hash is witnessed
-// or when all members agree; without the latter, a cluster grown from one member could never
-// repair.
+// A snapshot inherits its sender's errors, so each state records its *sources*: the members that it
+// was copied from. A hash is *witnessed* only if two members agree on it and their states have no
+// source in common. A state's sources are cleared when its hash is witnessed or when all members
+// agree. Without the latter rule, a cluster that grew from one member could never repair anyone.
 //
-// Checks are at least one interval apart, and further if needed to keep hashing below 5% of a
-// thread. Members hash one at a time so that a quorum is always unaffected, and are skipped if they
-// lag, are corrupt or have compacted in the meantime. It runs on the node's loop, and reads the
-// keys on the node's thread pool.
+// Checks are at least one interval apart, or more if needed to keep hashing below 5% of a thread.
+// Members hash one at a time so that hashing never slows down a quorum. A member is skipped if it
+// lags, is corrupt or has compacted in the meantime. StateCheck runs on the node's loop, and reads
+// the keys on the node's thread pool.
 #pragma once
 
 #include <cstdint>
@@ -35,9 +35,9 @@ inline constexpr char kStateHashCall[] = "state-hash";
 // in which `to_member_id` identifies the member.
 inline constexpr char kStateVerdictCall[] = "state-verdict";
 
-// One member's hash over its keys and their history up to `revision`. If `index` is not 0, it also
-// covers the leases, users and quotas at that index, and `compacted` is 0 unless a compaction has
-// followed that entry.
+// One member's hash of its keys and their history up to `revision`. If `index` is not 0, the hash
+// also covers the leases, users and quotas at that index. In that case, `compacted` is set only if
+// the history was compacted after that entry.
 using StateHash = kvd::internal::StateHashResponse;
 
 // Returns the members that differ from the best hash, which is a witnessed hash, or else the most
@@ -46,8 +46,9 @@ using StateHash = kvd::internal::StateHashResponse;
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
 
-// Whether a quorum of voters agrees on a witnessed hash that `member` lacks. Returns false if the
-// answers come from different releases, because the majority's release may have the bug.
+// Whether a quorum of voters agrees on a witnessed hash that differs from this member's. Returns
+// false if the answers come from different releases, because the majority's release may have the
+// bug.
 bool IsOutvoted(MemberId member, const raft::Members& members,
                 const std::map<MemberId, StateHash>& answers);
 
@@ -87,7 +88,8 @@ class StateCheck {
   KvStateMachine& machine_;
   absl::Duration interval_;
   absl::Duration retry_pause_;
-  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Value checks stop once it dies.
+  // Running value checks are cancelled when this is destroyed.
+  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();
   std::optional<std::string> last_hash_;  // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_state_;  // The state from which `last_hash_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.

@@ -426,8 +426,8 @@ bool Core::NeedsBacklog(MemberId id, const Progress& follower, Index index) cons
   if ((follower.catching_up || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
-  // A new leader doesn't know the match index of a voter that is down, so assume replicated_. That
-  // doesn't hold for a learner, which may never have started.
+  // A new leader doesn't know the match index of a voter that is down, so assume that it is
+  // replicated_. Don't assume that for a learner, which may never have started.
   const Index match = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const Index oldest_available = backlog_.value_or(log_.base()).index;
   const uint64_t catch_up_bytes = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
@@ -502,7 +502,8 @@ void Core::ExtendBacklog(Index through, Output& output) {
       BacklogEntries{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
-// A pending AppendReply does not count, because the caller sends Write::after_sync itself.
+// A pending AppendReply is no reason to return true, because the caller sends Write::after_sync
+// itself.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || installing_) return true;
   return commit_ > std::min(applying_, log_.stable()) ||

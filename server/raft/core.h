@@ -52,8 +52,8 @@ struct Options {
   // After a restart, a member listens for a leader for this many ticks before it campaigns (RULE
   // 90). With 0, it waits for an ordinary election timeout.
   int startup_ticks = 0;
-  // Whether the member also declines to vote during startup_ticks. Only the lease reads of a 0.3.0
-  // leader depend on this (RULE 89).
+  // Whether the member also declines to vote during startup_ticks. This is needed only to keep a
+  // 0.3.0 leader's lease reads safe (RULE 89).
   bool withhold_votes_at_startup = false;
   // How long the leader waits for an append to piggyback a new commit index on. It doesn't wait if
   // a follower forwarded the command or a read, because that follower has a client waiting.
@@ -307,7 +307,7 @@ class Core {
   };
   struct PreCandidate {
     std::map<MemberId, Vote> votes;
-    std::optional<Candidate> timed_out;  // Its timed-out election; late votes may still win it.
+    std::optional<Candidate> timed_out;  // The previous election, which late votes may still win.
   };
   // A request for a read index. `number` is the ReadId if the request comes from Core::Read, and
   // ReadRequest::number if it is from a follower.
@@ -462,7 +462,7 @@ class Core {
   // Invariant: base <= applied_ <= applying_ <= commit_ <= last index.
   Index commit_ = 0;
   Index leader_commit_ = 0;   // The highest Heartbeat::leader_commit. It may exceed the last index.
-  bool apply_ahead_ = false;  // If false, applying_ <= log_.stable().
+  bool apply_ahead_ = false;  // Set by AllowApplyAhead. If false, applying_ <= log_.stable().
   Index applying_ = 0;        // The last index returned in Output::committed.
   Index applied_ = 0;
   // The state machine is flushed through this index. It may be ahead of applied_, because
@@ -482,7 +482,8 @@ class Core {
   bool wants_repair_ = false;
   RepairOffer repair_offer_ = RepairOffer::kLater;  // The offer in the leader's last heartbeat.
   int leaderless_timeouts_ = 0;                     // Elections skipped because of corruption.
-  std::optional<SnapshotOffer> replacing_;          // A repair snapshot; the log is kept.
+  // A repair snapshot, which replaces the state but keeps the log.
+  std::optional<SnapshotOffer> replacing_;
 
   // If there is a backlog, it holds the entries after this position up to the log's base.
   std::optional<Position> backlog_;

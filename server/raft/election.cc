@@ -22,8 +22,9 @@ void Core::PeerDown(MemberId peer) {
   RefreshStatus();
 }
 
-// RULE 109. Suppose the quorum needs a member whose fsync takes longer than the election timeout.
-// If elections kept timing out, its vote would always arrive a term too late and no one would win.
+// While this is true, the member's election timer is paused and it ignores pre-vote requests (RULE
+// 109). Otherwise, if the quorum needed a member whose fsync takes longer than the election
+// timeout, its vote would always arrive a term too late and no one would win.
 bool Core::IsSyncingVote() const {
   return leader_ == 0 && hard_state_.vote != 0 && hard_state_durable_ != hard_state_;
 }
@@ -177,7 +178,7 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
       request.proposed > hard_state_.term && !HasLiveLeader() && IsUpToDate(request.last);
   // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
   // to a higher-ranked member, and then stop campaigning. A member that is still starting up does
-  // not compete yet, so it must not block a lower rank.
+  // not compete yet, so it grants the pre-vote regardless of rank.
   const bool competing = early_election_ticks_ > 0 && !IsStartingUp();
   const bool grants = eligible && !(competing && Outranks(from, request.last));
   if (grants && early_election_ticks_ > 0) {

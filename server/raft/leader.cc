@@ -201,7 +201,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
   if (follower.state() == Progress::State::kSnapshot) return;
   if (follower.next() <= log_.base().index) {
     if (backlog_ && follower.next() > backlog_->index) return FetchFor(to, follower);
-    // Don't create a snapshot for a follower that isn't responding.
+    // Don't create a snapshot for a follower that isn't responding or has a probe outstanding.
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
     // A corrupt leader sends no snapshots, and a corrupt follower must wait its turn (RULE 102).

@@ -132,8 +132,8 @@ enum class ChangeRefusal {
   kNotCaughtUp,    // The MemberGuard failed, because a target's log is too far behind.
 };
 
-// PlanChange computes the configuration that applying `change` to `from` appends to the log. `from`
-// must not be joint; `next` is joint if the voters change.
+// PlanChange returns the configuration that results from applying a change. The current
+// configuration (`from`) must not be joint. The result (`next`) is joint if the voters change.
 struct ChangeOutcome {
   ChangeRefusal refusal = ChangeRefusal::kNone;
   Members next;

@@ -36,8 +36,8 @@ class Progress {
   void Sent(Index last, uint64_t bytes);
   // Handles an acknowledgement and returns whether match() advanced. It never decreases.
   bool Accepted(Index match);
-  // Handles the rejection of the append whose prev.index was `rejected` by probing at `next`.
-  // Returns false and changes nothing if the rejection is stale.
+  // Handles a rejected append by probing at `next`. `rejected` is that append's prev.index. Returns
+  // false and changes nothing if the rejection is stale.
   bool Rejected(Index rejected, Index next);
   void BecomeProbe();
   void BecomeSnapshot(Index min_index);
@@ -52,8 +52,9 @@ class Progress {
   bool was_active = false;  // The follower sent a message between the last two quorum checks.
   bool responsive = false;  // The follower sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
-  ReadRound round = 0;       // The latest read round that the follower acknowledged.
-  bool fast_voter = false;   // Its read heartbeats skip Options::read_round_delay.
+  ReadRound round = 0;  // The latest read round that the follower acknowledged.
+  // It confirmed the last read round, so it is asked without waiting for Options::read_round_delay.
+  bool fast_voter = false;
   Index commit_sent = 0;     // The latest commit index that was sent to the follower.
   bool append_due = false;   // The follower must get an append, even an empty one.
   bool fetching = false;     // Entries for the follower are being read from the backlog.

@@ -35,7 +35,8 @@ void Core::StateReplaced(Position at, Members members) {
   KV_CHECK(snapshot_submitted_ && replacing_->at == at, "the core did not request this adoption");
   replacing_.reset();
   applying_ = applied_ = flushed_ = at.index;
-  // If the base's configuration was lost, use the snapshot's. That is safe because it is committed.
+  // If the configuration at the log's base was lost, use the snapshot's, which is safe because it
+  // is committed.
   if (log_.MembersAt(log_.base().index).voters.empty()) log_.SetBaseMembers(std::move(members));
   RefreshStatus();
 }

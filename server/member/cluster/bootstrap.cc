@@ -30,12 +30,14 @@ bool SameInitialMembers(const InitialMembers& left, const InitialMembers& right)
   });
 }
 
-// Extends the advice "empty the data directory" if that would delete a restored backup.
+// Returns a suffix for the instruction to empty the data directory, telling the operator to restore
+// the backup again if there is one.
 std::string_view RestoreAgain(std::string_view backup) {
   return backup.empty() ? "" : " and restore the backup there again";
 }
 
-// Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
+// Selects the first `count` processes, plus any others that have a backup. At most `count` of them
+// become voters, and if there is a backup, only processes that have it do.
 InitialMembers ChooseInitialMembers(InitialMembers disks, size_t count) {
   const bool restores = HoldsBackup(disks);
   InitialMembers initial_members;
@@ -131,8 +133,8 @@ std::string_view Bootstrap::Source() const {
   return discovery_->in_stateful_set() ? "the names of the peer Service" : "--join";
 }
 
-// Returns false for a disk that was admitted, but crashed before creating its log and state. That
-// disk has lost the member list, so it must ask to join again.
+// Returns false if the process joined but crashed before creating its log and state. It has then
+// lost the member list, so it must ask to join again.
 bool Bootstrap::IsMember() const {
   return identity_.state == State::kMember &&
          (identity_.record || identity_.initialized || joined_);
@@ -232,7 +234,8 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     return output;
   }
   if (identity_.state == State::kStale) {
-    // The leader has accepted this disk as `next_uuid`. Reset the data directory and join again.
+    // The leader has accepted this process under `next_uuid`. Reset the data directory and join
+    // again.
     output.begin_anew = true;
     return output;
   }
@@ -390,7 +393,8 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
 }
 
 std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
-  // A Hello leaves out the backup of an admitted disk, and the present uuid of a stale one.
+  // StatusOf omits the backup once the process has joined, and reports `next_uuid` if it is stale,
+  // so set both fields explicitly.
   NodeStatus self = StatusOf(options_, identity_);
   self.set_node_uuid(identity_.node_uuid);
   self.set_backup(options_.backup);
@@ -432,7 +436,8 @@ Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   return output;
 }
 
-// Requires a backup on this disk.
+// Whether that member's cluster was bootstrapped from the same backup as this process holds.
+// Requires `options_.backup` to be set.
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
   return std::ranges::count(member.promise().initial_members(), options_.backup,
                             &InitialMember::backup) > 0;
@@ -520,7 +525,8 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
     return;
   }
   if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;
-  // Reuse the record that this disk has stored, for example before a crash, if it still applies.
+  // If a record is already stored, for example from before a crash, reuse it as long as it still
+  // applies.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash() == options_.token_hash &&
                      SameInitialMembers(identity_.record->initial_members(), *initial_members) &&
@@ -657,7 +663,8 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   return absl::OkStatus();
 }
 
-// Whether `record` includes this process, and matches the local result of ChooseInitialMembers.
+// Whether `record` includes this process and has the initial members that this process would have
+// chosen itself.
 bool Bootstrap::HasExpectedInitialMembers(const BootstrapRecord& record) const {
   InitialMembers disks;
   for (const ListedMember& listed : required_) {

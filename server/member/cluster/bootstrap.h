@@ -19,9 +19,9 @@
 // F and sends a Hello to the others, which become members as soon as they see any member of F.
 //
 // Invariant: at most one F ever gains a member, unless all of its initial members lose their data.
-// The coordinator is always the first durable member of F, so while its disk still says PROMISED, F
-// has no member and the coordinator may safely propose another record with a higher attempt number.
-// A process that promised F therefore accepts a different record only from F's proposer.
+// The coordinator is always the first durable member of F, so while its identity is still PROMISED,
+// F has no member and the coordinator may safely propose another record with a higher attempt
+// number. A process that promised F therefore accepts a different record only from F's proposer.
 //
 // Processes with a restored backup take part in the same agreement, with these additional rules:
 // - All backups must be identical, or no cluster is created.
@@ -64,7 +64,8 @@ struct Discovery {
   bool has_marker = false;
   // Lets a single process bootstrap without a bootstrap marker (--initial-cluster-state=new).
   bool may_bootstrap_alone = false;
-  // Lets a new cluster replace a lost one automatically, if BootstrapMarker::ephemeral is also set.
+  // Whether a lost cluster is automatically replaced by a new, empty one. This applies only if the
+  // pods have no persistent volumes (BootstrapMarker::ephemeral).
   bool replaces_ephemeral = false;
   VoterLimit limit{};  // Sent with each request to join.
 
@@ -84,23 +85,26 @@ struct BootstrapOptions {
   std::string config_hash;  // The result of HashConfiguration. Empty under discovery.
   std::string version;
   uint32_t max_cluster_version = 1;
-  bool cluster_exists = false;     // --initial-cluster-state=existing
-  std::string backup{};            // See NodeStatus.backup. Overrides `cluster_exists`.
-  bool log_corrupt = false;        // The disk is stale, but may have writes that no other disk has.
-  bool asks_backup = false;        // Wait for OnBackup before creating an empty cluster.
-  bool automatic_restore = false;  // `backup` may be used only while OnBackup says to restore.
-  bool needs_backup = false;       // --restore-from: never create an empty cluster.
+  bool cluster_exists = false;  // --initial-cluster-state=existing
+  std::string backup{};         // See NodeStatus.backup. Overrides `cluster_exists`.
+  bool log_corrupt = false;     // The log is corrupt, but may hold writes that no other member has.
+  bool asks_backup = false;     // Wait for OnBackup before creating an empty cluster.
+  // kvd chose `backup` itself, and may use it only while BackupVerdict::restore is set.
+  bool automatic_restore = false;
+  bool needs_backup = false;  // --restore-from: never create an empty cluster.
 };
 
 // What a process without data may do, given the contents of the continuous backup.
 struct BackupVerdict {
-  std::string wait{};    // Why it must not create an empty cluster. Empty if it may.
-  uint64_t restore = 0;  // The cluster that the coordinator restores once all have answered, or 0.
+  std::string wait{};  // Why it must not create an empty cluster. Empty if it may.
+  // The ID of the cluster to restore, or 0. The coordinator restores it once all peers have
+  // responded.
+  uint64_t restore = 0;
 };
 
 // Returns the part of a process's status that follows from its settings and its identity.
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
-// Describes the process of `status` as an initial member at `peer_urls`, without a member ID.
+// Builds a process's entry for the bootstrap record from its status. The member ID is left unset.
 InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
 
 class Bootstrap {
@@ -166,7 +170,7 @@ class Bootstrap {
   const absl::Status& halt_error() const { return halt_error_; }
   // Fails while a restored backup conflicts with another backup or with a running cluster.
   absl::Status CheckRestore() const;
-  // The member list from the join response. Set only if the disk has joined since this start.
+  // The member list from the join response. Set only if this process joined after its last restart.
   const std::optional<raft::Members>& joined() const { return joined_; }
   JoinRequest MakeJoinRequest() const;
   // The other processes that may appear in Request::to.
@@ -182,8 +186,8 @@ class Bootstrap {
  private:
   struct Peer {
     ListedMember listed;
-    bool required = false;  // Listed or within the desired count, so it must respond.
-    bool named = false;     // Has a DNS record, so it must respond.
+    bool required = false;  // It is listed or within the desired count, so it must respond.
+    bool named = false;     // It has a DNS record, so it must respond.
     std::map<uint64_t, NodeStatus> answers;  // The usable responses of recent rounds, by round.
     std::optional<NodeStatus> member;        // Set if the peer was a member in `member_round`.
     uint64_t member_round = 0;
@@ -205,10 +209,11 @@ class Bootstrap {
 
   // Called when this process, not yet a member, hears from a member of some cluster.
   void OnMemberMet(const NodeStatus& member, Output& output);
-  bool JoinsAsAdded() const;  // Whether this disk joins as a member that an operator has added.
+  bool JoinsAsAdded() const;  // Whether this process joins as a member that `member add` created.
   void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
-  // Whether this disk must not join the cluster of `member`, because it would lose its backup.
+  // Whether this process must stay out of that member's cluster, because joining would discard its
+  // restored backup.
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Replaces the peers with `candidates`. Bootstrapping needs a response from all of `required`,
   // whose first `initial_members` entries become the initial members.
@@ -230,16 +235,17 @@ class Bootstrap {
   // Fails if this process cannot bootstrap a cluster together with the peer.
   absl::Status CheckPeer(const Peer& peer, const NodeStatus& node_status) const;
   absl::Status CheckPeerConfig(const NodeStatus& node_status) const;
-  // Fails if this disk must not promise `record`.
+  // Fails if this process must not promise `record`.
   absl::Status CheckRecord(const BootstrapRecord& record) const;
   bool HasExpectedInitialMembers(const BootstrapRecord& record) const;
   absl::Status BackupBesideCluster(const NodeStatus& member) const;
-  // Maps each distinct backup on this disk and the required ones to the disks that hold it.
+  // Maps each backup to the names of the processes that have it, among this one and the required
+  // peers.
   std::map<std::string, std::vector<std::string>> RequiredBackups() const;
   absl::Status CheckNoUnlistedBackup() const;
   absl::Status CheckBackupsEqual() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;
-  // Fails if an earlier promise binds this disk to another proposer.
+  // Fails if this process has already promised a record from another proposer.
   absl::Status CheckNotBound(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);
   BootstrapRecord MakeRecord(InitialMembers initial_members);
@@ -257,7 +263,7 @@ class Bootstrap {
   // Asks a member to add this process, or halts. Returns false if no member has responded.
   bool JoinMembers(Output& output);
   absl::Status CheckMembersAgree(const std::vector<const NodeStatus*>& members) const;
-  // Fails if this disk must not ask to join the cluster of `member` now.
+  // Fails if this process must not ask to join that member's cluster yet.
   absl::Status CheckMayJoin(const NodeStatus& member) const;
   // Whether the coordinator may propose a record once all processes have answered.
   bool MayPropose(const InitialMembers& initial_members);
@@ -288,7 +294,7 @@ class Bootstrap {
   std::string join_wait_;             // Why the join request has not been granted yet.
   BackupVerdict backup_{options_.asks_backup ? "an answer from the store of --backup-url" : ""};
   absl::Status halt_error_;
-  bool lost_ = false;  // `halt_error_` reports total data loss. Reset if a member appears.
+  bool lost_ = false;  // Whether `halt_error_` reports total data loss. Reset if a member appears.
   raft::SplitMix64 random_;
   std::string config_hash_;
   uint64_t join_requests_ = 0;
@@ -296,8 +302,9 @@ class Bootstrap {
   // The last Hello from an unlisted process that holds a backup, and the round in which it came.
   std::optional<NodeStatus> unlisted_;
   uint64_t unlisted_round_ = 0;
-  std::optional<std::vector<std::string>> names_;  // Set if the last read was usable.
-  std::optional<BootstrapMarker> marker_;          // Set while its content is known.
+  // The pod names from DNS, if the last read was usable.
+  std::optional<std::vector<std::string>> names_;
+  std::optional<BootstrapMarker> marker_;          // Empty while the marker's content is unknown.
   std::optional<BootstrapMarker> writing_marker_;  // Set while a write is outstanding.
   Waits waits_;
 };

@@ -24,7 +24,7 @@
 namespace kv::cluster {
 namespace {
 
-// The marker, the names and the desired count are read once in this many rounds.
+// The marker, the pod names and the desired count are read every kPlatformRounds rounds.
 constexpr uint64_t kPlatformRounds = 5;
 // A desired count above this limit must be a mistake.
 constexpr uint64_t kDesiredCountMax = raft::kMembersMax;
@@ -88,7 +88,8 @@ void Bootstrap::SetDiscoveryPeers(std::vector<ListedMember> required,
 void Bootstrap::TickDiscovery(Output& output) {
   ReadPlatform(output);
   if (identity_.state == State::kRemoved) {
-    // Reset and rejoin if the StatefulSet wants this pod again. --join needs an operator.
+    // Reset and rejoin if the StatefulSet wants this pod again. With --join, an operator has to
+    // empty the data directory instead.
     output.begin_anew = discovery_->in_stateful_set() && IsRequired(options_.name);
     return;
   }
@@ -352,7 +353,8 @@ absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
         "answered and none has data",
         marker_->cluster_id);
   }
-  // Also accept a backup timeline's id, because the recovery plan may know no other id.
+  // Also accept the ID of one of the cluster's backup timelines, because that may be the only ID
+  // that `kvctl recover plan` can print.
   if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
     return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
                               cluster_id);

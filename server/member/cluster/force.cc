@@ -67,7 +67,8 @@ ForceDecision DecideByData(const ForceFacts& facts) {
   if (const recovery::Backup* backup = recovery::NewerBackup(others, self)) {
     return refuse("the backup " + backup->url(), recovery::LastOf(*backup));
   }
-  // If the backup has forked, refuse if any timeline is newer: each may continue this disk's log.
+  // If the backup has several timelines, any of them might continue this member's log, so reject
+  // the request if one of them is newer.
   for (const recovery::Backup& backup : others.backups()) {
     if (recovery::IsNewerTimeline(others, backup, self)) {
       return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id()),

@@ -4,10 +4,10 @@
 // The flag names the cluster to abandon. The new cluster gets a different ID, so the flag is
 // harmless if it stays set. The request is rejected if the other members have a leader or could
 // elect one, or if another disk or the backup has newer data. It is ignored if the cluster has
-// already been replaced, because this disk is then an outdated copy.
+// already been replaced, because this member's data is then outdated.
 //
-// After a fork (fork.h), the operator may instead name the successor of this disk's cluster, which
-// replaces the successor even if it is running.
+// After a fork (fork.h), the operator may instead name the successor cluster. This member's data
+// then replaces the successor, even if that is still running.
 #pragma once
 
 #include <cstdint>
@@ -24,8 +24,8 @@ using recovery::kDiscardNewer;
 
 // The value of --force-new-cluster.
 struct ForceOptions {
-  // The lost cluster, or 0 if the flag does not name this member. It is ignored unless it is the
-  // disk's cluster or, after a fork, the successor.
+  // The ID of the lost cluster, or 0 if the flag does not name this member. The flag is ignored
+  // unless this is the member's own cluster or, after a fork, that cluster's successor.
   uint64_t cluster_id = 0;
   bool discards_newer = false;  // The flag has the suffix kDiscardNewer.
   std::string request;          // The flag's whole text.

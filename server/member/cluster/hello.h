@@ -14,7 +14,8 @@ namespace kv::cluster {
 inline constexpr char kHelloCall[] = "hello";
 inline constexpr char kPrepareCall[] = "prepare";
 
-// A process not named `to_name` returns an error. The response is a Hello without `to_name`.
+// The receiver returns an error unless its name is `to_name`. The response is also a Hello, with an
+// empty `to_name`.
 using Hello = kvd::internal::HelloRequest;
 std::string EncodeHello(const NodeStatus& from, const std::string& to_name = "");
 absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
@@ -29,7 +30,8 @@ absl::Status DecodeVerdict(std::string_view bytes);
 // Formats a list in the syntax of --join. Different lists have different texts.
 std::string ListText(const std::vector<ListedMember>& list);
 
-// HMAC-SHA256 with the token as the key, because the token itself is never sent.
+// Returns an HMAC-SHA256 keyed with the token, so that peers can compare tokens without sending
+// them.
 std::string HashToken(std::string_view token);
 // Hashes what all initial members must share: the token, protocol version and --initial-cluster.
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);

@@ -30,7 +30,7 @@ class Env;
 }
 
 namespace kvd::internal {
-// Messages without maps are equal if their encodings are.
+// Compares messages by their encoding, which is correct only if they have no map fields.
 template <std::derived_from<google::protobuf::Message> Message>
 bool operator==(const Message& left, const Message& right) {
   return left.SerializeAsString() == right.SerializeAsString();
@@ -75,17 +75,17 @@ struct Identity {
   uint64_t boot_epoch = 0;  // The number of process starts on this disk.
   uint64_t cluster_id = 0;  // Both ids are 0 while the disk is BLANK or PROMISED.
   MemberId member_id = 0;
-  std::string name;  // The name under which the disk has promised or is a member.
+  std::string name;  // The member's name. Set once it has promised or joined.
   // Whether the log and the state were created. If so, a missing log means lost data. If not, the
   // member has sent no Raft message, and the next start creates them.
   bool initialized = false;
-  std::optional<BootstrapRecord> record;  // Set if the disk took part in a bootstrap.
+  std::optional<BootstrapRecord> record;  // Set if this member took part in a bootstrap.
   // Whether the bootstrap marker has confirmed this cluster, so that clients may be served.
   bool formed = false;
   // The lost cluster that this member's cluster replaces (force.h), or 0.
   uint64_t supersedes = 0;
-  // The cluster that has replaced this disk's cluster, or 0. If the disk is still a MEMBER, it may
-  // have writes that the successor lacks (fork.h).
+  // The cluster that has replaced this member's cluster, or 0. If the state is still MEMBER, the
+  // log may have writes that the successor lacks (fork.h).
   uint64_t superseded_by = 0;
   // The UUID that a REMOVED or STALE disk will have after its reset. It is stored before any data
   // is moved, so that a restart after a crash uses the same UUID.
@@ -93,20 +93,21 @@ struct Identity {
   // The peer URLs that this member has last published. It publishes again only if its settings
   // change, so that it does not undo a `member update`.
   std::vector<std::string> published_urls{};
-  // The peer URLs that the settings listed at the last start, and those that the settings have
-  // replaced, which this member does not dial (server/member/relocation.h).
+  // `listed_urls` are the peer URLs that were configured at the last start. `replaced_urls` are
+  // former addresses that this member must no longer dial (server/member/relocation.h).
   std::vector<std::string> listed_urls{};
   std::vector<std::string> replaced_urls{};
   // The member recently bootstrapped an empty cluster alone, so it might really be a member of
   // another cluster whose data directory was lost (server/member/probation.h).
   bool on_probation = false;
-  // The cluster that contacted this process as its own member during probation (or 0), and the
-  // member ID that it expected. `claimed_as` is 0 if that member was added but never started.
+  // Set if, during probation, another cluster contacted this process as one of its members: that
+  // cluster's ID, and the member ID that it expected. `claimed_as` is 0 if that member was added
+  // but never started.
   uint64_t claimed_by = 0;
   MemberId claimed_as = 0;
   friend bool operator==(const Identity&, const Identity&) = default;
 
-  // The UUID that other processes see. A stale disk already uses its next UUID.
+  // The UUID that other processes see. A STALE member already reports `next_uuid`.
   const std::string& uuid() const { return state == State::kStale ? next_uuid : node_uuid; }
 
   // The transitions of the diagram above. Each returns the next identity for the owner to store.

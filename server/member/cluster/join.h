@@ -33,10 +33,10 @@ enum class StopReason {
 };
 
 absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes);
-// A grant is valid only if its members include the granted id.
+// Rejects a GRANTED response whose member list lacks the granted ID.
 absl::StatusOr<JoinAnswer> DecodeJoinAnswer(std::string_view bytes);
 std::string RetryJoin(std::string_view reason);  // Returns an encoded JoinAnswer.
-// The record of the member that the sender would become under discovery.
+// Builds the member record for a process that joins through discovery.
 MemberRecord ManagedRecord(const JoinRequest& request);
 
 }  // namespace kv::cluster

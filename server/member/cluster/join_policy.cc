@@ -70,8 +70,8 @@ JoinDecision RetryBesideConnected(const raft::Members& members, MemberId id) {
       NameOf(members, id)));
 }
 
-// Grants `id` again to a process that repeats its join request. Rejects it if that member is a
-// voter or has acknowledged entries, because the process must then have lost data.
+// Grants the same ID to a process that retries its join request. If that member is already a voter
+// or has acknowledged entries, the process must have lost data, so it is rejected.
 JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
                         const JoinFacts& facts) {
   const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
@@ -160,7 +160,8 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
   const std::vector<MemberId> holders = ManagedMembersNamed(members, record.name);
   const VoterLimit limit = LimitFor(options, members, record);
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
-  // Future standbys may be slow, and must not delay the replacement of a lost voter.
+  // Learners that will only become standbys may catch up slowly, so the replacement for a lost
+  // voter doesn't wait for them.
   const bool urgent =
       limit.standbys &&
       std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
@@ -204,7 +205,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
   return Granted(id, std::move(change));
 }
 
-// Binds the disk to the record that `member add` created for one of its peer URLs.
+// Assigns the process to the record that `member add` created for one of its peer URLs.
 JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
   const std::string urls = fmt::format("{}", fmt::join(request.peer_urls(), ","));

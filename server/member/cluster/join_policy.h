@@ -29,7 +29,7 @@ struct JoinFacts {
   bool counted = false;                 // Whether the platform defines a desired member count.
   std::optional<DesiredCount> desired;  // The last known count.
   MemberActivities activities;
-  std::set<std::string> answering;  // UUIDs of the disks that just answered a Hello.
+  std::set<std::string> answering;  // Node UUIDs of the processes that just answered a Hello.
   MemberId fresh_id = 0;            // A random id for the new member.
   bool discovers = false;           // The leader runs with --join, or in a StatefulSet.
 };

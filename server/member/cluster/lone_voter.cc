@@ -17,7 +17,8 @@ using LoneKind = LoneDecision::Kind;
 constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // Timeout for Others::doubtful.
 constexpr VoterLimit kOneVoter{.max_voters = 1, .standbys = true};
 
-// With standbys, the wait limit also covers pods that are not standbys yet or were removed offline.
+// Whether the cluster has standbys or is configured for one voter plus standbys. The latter covers
+// pods that are not standbys yet or were removed while offline.
 bool RunsWithStandbys(const raft::Members& members) {
   return std::ranges::any_of(members.All(), [&members](MemberId id) {
     const VoterLimit limit = RecordOf(members, id).value_or(MemberRecord()).limit;
@@ -31,7 +32,7 @@ LoneDecision DecideFromResponse(const LoneVoter& self, const NodeStatus& other) 
   if (other.cluster_id() != self.cluster_id || gone) return {};
   const bool known = self.members.IsMember(other.member_id());
   if (StateOf(other) != State::kMember) {
-    // Do not wait for a halted member that this disk knows, because it may be waiting for us.
+    // Don't wait for a halted process that is in our member list, because it may be waiting for us.
     if (known) return {};
     return {.kind = LoneKind::kWaits, .reason = "is HALTED; its log has the reason"};
   }
@@ -115,7 +116,8 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
         return heard;
       }
       reason = std::move(heard.reason);
-      // A halted member that this disk doesn't know suggests an old copy, unlike mere silence.
+      // A response from a member that is not in our member list suggests an old copy, so wait
+      // without a time limit.
       if (!reason.empty() && !self.members.IsMember(node_status->member_id())) bounded = false;
     } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());

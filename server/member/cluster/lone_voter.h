@@ -1,10 +1,10 @@
 // Pure functions that decide whether the only voter of a cluster may become leader after a restart.
 //
-// Its disk might be an old copy from before other members joined. Those members would have their
-// own leader by now, and nothing on the disk would show it. With discovery, the voter therefore
-// first asks every potential member: those within the desired count and those with a DNS record.
-// The disk is an old copy if one of them belongs to the same cluster but is unknown to the disk, or
-// has a later commit index.
+// Its data directory might be an old copy from before other members joined. Those members would
+// have their own leader by now, and nothing in the copy would show it. With discovery, the voter
+// therefore first asks every potential member: those within the desired count and those with a DNS
+// record. The directory is an old copy if one of them belongs to the same cluster but is missing
+// from the voter's member list, or has a higher commit index than the voter's last entry.
 //
 // The voter waits indefinitely for a silent process that the platform says exists, and two minutes
 // for any other. It also waits two minutes if the desired count is unknown, because a restarting
@@ -40,12 +40,12 @@ struct LoneVoter {
 // The processes that could be other members.
 struct Others {
   std::vector<ListedMember> listed;
-  std::set<std::string> doubtful;  // The names in `listed` that may have no process.
-  std::string unknown;             // The reason if neither count nor names are known.
-  std::string uncounted;           // The reason if only the names are known.
+  std::set<std::string> doubtful;  // The names in `listed` whose process might not exist.
+  std::string unknown;             // Set to the reason if both the count and the names are unknown.
+  std::string uncounted;           // Set to the reason if only the count is unknown.
 };
-// Returns the possible peers of the process `name`. With --join, `desired` and `names` are ignored.
-// `desired` is empty if the platform provides no count.
+// Returns the potential peers of the process called `name`. With --join, `desired` and `names` are
+// ignored. `desired` is empty if the platform provides no count.
 Others FindOthers(const Discovery& discovery, const std::string& name,
                   const std::optional<DesiredCount>& desired,
                   const absl::StatusOr<std::vector<std::string>>& names);

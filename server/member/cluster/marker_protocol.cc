@@ -56,7 +56,8 @@ BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerRead(
   return {.write = marker->Naming(cluster_id_, BootstrapMarker::Phase::kFormed)};
 }
 
-// Whether `marker` names another cluster that replaced `cluster_id_` or its predecessor.
+// Whether the marker shows that another cluster has replaced this one, or has replaced the lost
+// cluster that this one was meant to replace.
 bool BootstrapMarkerProtocol::IsSupersededIn(const BootstrapMarker& marker) const {
   return marker.phase != BootstrapMarker::Phase::kNone && marker.cluster_id != cluster_id_ &&
          (marker.Supersedes(cluster_id_) || (supersedes_ != 0 && marker.Supersedes(supersedes_)));

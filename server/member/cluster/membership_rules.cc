@@ -59,8 +59,9 @@ VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& membe
   if (limits.empty()) limits.push_back(options.limit());
   std::ranges::sort(limits, {}, &VoterLimit::max_voters);
   size_t own = learner.limit.max_voters;
-  // A standby that runs 0.3.0 publishes no limit, but its role shows that there were enough voters.
-  // So it only fills the gap when their number has become even.
+  // A standby that runs 0.3.0 publishes no limit, but being a standby shows that there were enough
+  // voters. Round the voter count up to an odd number, so that it is promoted only if the count has
+  // become even.
   if (own == 0) own = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
   const auto with_standbys = std::ranges::count_if(limits, &VoterLimit::standbys);
   return {.max_voters = std::min(own, limits[limits.size() / 2].max_voters),

@@ -49,7 +49,7 @@ struct MemberActivity {
   bool acknowledged = false;  // It acknowledged log entries to this leader.
   bool caught_up = false;     // It has kept up with the leader for a few seconds.
   bool stopping = false;      // It holds the restart lock, so it may stop at any moment.
-  bool leaving = false;       // It asked to leave, and votes until it is removed.
+  bool leaving = false;       // It asked to leave, but still votes until it is removed.
   // Time since it was last active, or since this leader was elected.
   absl::Duration silent_for = absl::ZeroDuration();
 };
@@ -63,17 +63,17 @@ std::string NameOf(const raft::Members& members, MemberId id);  // Like "kvd-3 (
 // Returns the managed members with this name: usually one, or two while one replaces the other.
 std::vector<MemberId> ManagedMembersNamed(const raft::Members& members, std::string_view name);
 
-// Returns the limit that decides whether a learner with this record gets a vote or becomes a
+// Returns the voter limit that decides whether a learner with this record gets a vote or becomes a
 // standby. It comes from the flags that the members have published, so it doesn't depend on who
-// leads. `options` only fills in for voters that have published nothing.
+// leads. `options` is only the default for voters that have not published a limit.
 //
 // - `max_voters` is the highest limit that both the learner and at least half of the voters allow.
 // - `standbys` is set if the learner or at least half of the voters have --standby-learners.
 VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& members,
                     const MemberRecord& learner);
 
-// The change that gives member `id` another record. It fails if the members have changed meanwhile,
-// so it cannot revert a promotion.
+// Returns a change that replaces a member's record. The change fails if the configuration has
+// changed in the meantime, so it cannot revert a promotion.
 raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
                                 const MemberRecord& record);
 

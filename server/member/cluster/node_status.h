@@ -23,7 +23,7 @@ Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& m
 // Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
 Ancestors DecodeAncestors(std::string_view bytes);
 
-// Decodes the `members` of a Holding, an Ancestor or a JoinAnswer. Empty if they are not known.
+// Decodes the `members` of a LogSummary, an Ancestor or a JoinAnswer. Empty if they are not known.
 template <typename Message>
 raft::Members MembersIn(const Message& message) {
   return raft::DecodeMembers(message.members()).value_or(raft::Members());
@@ -35,7 +35,7 @@ inline std::vector<std::string> ToVector(
 }
 
 inline State StateOf(const NodeStatus& status) { return static_cast<State>(status.state() - 1); }
-// The last entry and the newest configuration in the log of a process that has `holds`.
+// The last entry and the newest configuration in a process's log. Both require has_holds().
 inline Position LastOf(const NodeStatus& disk) { return ToPosition(disk.holds().last()); }
 inline raft::Members MembersOf(const NodeStatus& disk) { return MembersIn(disk.holds()); }
 
@@ -56,12 +56,12 @@ struct PeerStatus {
   ListedMember who;
   absl::StatusOr<NodeStatus> node_status;  // An error if the process has not responded.
 };
-// Whether the disk's data was discarded in favor of the cluster that has replaced its own.
+// Whether the process has abandoned its data in order to join the successor cluster.
 inline bool IsGivenUp(const NodeStatus& disk) {
   return disk.holds().stale() && disk.superseded_by() != 0;
 }
-// Returns the responses that describe a log (`holds`), from running or halted processes. Stale
-// disks of a superseded cluster are left out, unless there are no other disks.
+// Returns the responses that describe a log (`holds`), from running or halted processes. Processes
+// that have abandoned their data (IsGivenUp) are left out, unless there are no others.
 std::vector<const NodeStatus*> ResponsesWithLog(const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

@@ -26,14 +26,14 @@ struct DesiredCount {
     kDenied,   // The platform refuses access (401, 403). Before the first successful read this is a
                // misconfiguration, later perhaps an uninstall. `reason` has details.
     kCount,    // Ordinals start at `first`. A count of 0 suspends the cluster but removes nobody.
-    kEnding,   // The platform deletes all members, or has done so.
+    kEnding,   // The platform is deleting all members, or has done so.
   };
   Kind kind = Kind::kUnknown;
   uint64_t count = 0;
   uint64_t first = 0;
   std::string reason{};
-  // Set if a rolling update is stuck because no pod is ready: the command that replaces the
-  // remaining old pods.
+  // If a rolling update is stuck because no pod is ready, this is the kubectl command that replaces
+  // the remaining old pods.
   std::string finish_update{};
   // Whether `ordinal` is in [first, first + count). Requires `kind == kCount`.
   bool Wants(uint64_t ordinal) const { return ordinal >= first && ordinal - first < count; }
@@ -98,7 +98,7 @@ class BootstrapMarkerStore {
  public:
   virtual ~BootstrapMarkerStore() = default;
   virtual void Read(absl::AnyInvocable<void(absl::StatusOr<BootstrapMarker>) &&> done) = 0;
-  // Like Read, but also determines Marker::ephemeral, which may take another request.
+  // Like Read, but also determines BootstrapMarker::ephemeral, which may take another request.
   virtual void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<BootstrapMarker>) &&> done) {
     Read(std::move(done));
   }

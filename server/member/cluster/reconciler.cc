@@ -151,7 +151,7 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
     record->joins_as_voter = false;
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
-  // A standby has caught up before, so a new leader need not watch it first.
+  // A standby has caught up before, so a new leader can promote it without waiting for kKeepsUpFor.
   const bool caught_up = activity.caught_up || record->standby;
   if (!record->managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
   Candidate candidate{.id = id,
@@ -208,7 +208,8 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   return chosen;
 }
 
-// Whether to wait for another learner that soon catches up and makes the number of voters odd.
+// Whether to delay the promotion for another learner that is about to catch up and would make the
+// number of voters odd.
 bool Reconciler::ExpectsMoreLearners(const Facts& facts,
                                      const std::vector<Candidate>& chosen) const {
   size_t voters = facts.members.voters.size();
@@ -268,8 +269,8 @@ void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& remova
     output.description += fmt::format(", replacing {}", Names(facts.members, lost));
 }
 
-// A learner that replaces a voter never becomes a standby. Its pod would be ready, and would hide
-// that a voter is missing.
+// Turns a surplus learner into a standby. A learner that is replacing a voter is skipped, because
+// as a standby its pod would report ready and hide that a voter is missing.
 void Reconciler::AddStandby(const Facts& facts, Output& output) const {
   const raft::Members& members = facts.members;
   if (!IsMajority(CountActive(members.voters, activities_), members.voters)) return;
@@ -287,8 +288,9 @@ void Reconciler::AddStandby(const Facts& facts, Output& output) const {
   }
 }
 
-// Turns voters into standbys if every managed member has --standby-learners and a --max-voters
-// below their number. Voters that an operator added neither count nor lose their vote.
+// Demotes surplus voters to standbys if every managed member has set --standby-learners and a
+// --max-voters below the current number of voters. Voters that an operator added are neither
+// counted nor demoted.
 void Reconciler::DemoteSurplus(const Facts& facts, Output& output) const {
   const raft::Members& members = facts.members;
   size_t limit = 1;
@@ -332,8 +334,9 @@ bool Reconciler::IsCountStable() const {
          reading_->last - reading_->first >= options_.removal_timeout();
 }
 
-// Whether the desired count excludes member `id`, and either the member asked to leave before that
-// count was read, or it has long been unreachable and the count is stable.
+// Whether a member can be removed. The desired count must exclude it. In addition, either the
+// member asked to leave before that count was read, or it has been unreachable for a long time
+// while the count was stable.
 bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const auto request = leave_requests_.find(id);
@@ -425,7 +428,9 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
 }
 
-// A stale disk that was granted a new ID never uses it if its files turn out to be intact.
+// Removes a learner that was added to replace a voter but never started. This happens if a member
+// asks to rejoin because of corruption, and then finds its files intact and resumes under its old
+// ID.
 void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
   const auto votes = [&](MemberId id) {
     return facts.members.IsVoter(id) && ActivityOf(activities_, id).active;

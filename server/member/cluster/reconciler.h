@@ -9,7 +9,7 @@
 // - A change never lowers the number of voters that may fail, unless the desired count fell or
 //   every managed member has published a lower voter limit.
 // - The published limits decide how many members vote (LimitFor in membership_rules.h), not the
-// leader's own.
+//   leader's own flag.
 // - Nobody is scaled down while the desired count is unknown or 0, or during an uninstall.
 // - A change leaves an active majority.
 // - A member that an operator added is never replaced or removed. It is promoted only if it was
@@ -40,13 +40,14 @@ class Reconciler {
     std::vector<raft::FollowerStatus> followers;
     MemberId restart_lock_holder = 0;  // The holder of the restart lock (restart_lock.h), or 0.
     std::set<MemberId> unfit = {};     // Members that should not vote, such as corrupt ones.
-    std::set<MemberId> weak = {};      // Slow or low on space, so chosen last as voters.
+    std::set<MemberId> weak = {};      // Members that are slow or low on space; promoted last.
   };
   struct Output {
     std::optional<raft::MemberChange> change;
     std::string description;            // Log line for the change.
     std::vector<std::string> messages;  // Log lines about problems and delays.
-    // If the leader itself must leave, the voters that may succeed it (Replica::AnnounceRemoval).
+    // Set if the leader itself must leave: the voters that can take over
+    // (Replica::AnnounceRemoval).
     std::set<MemberId> successors;
   };
 

@@ -21,14 +21,16 @@ struct BackupEnd {
   Position last{};          // The last entry. Its term is 0 if it is unknown.
   int64_t revision = 0;
   int64_t time_ms = 0;
-  bool complete = false;  // If objects are missing, a restore must name the revision.
+  // False if objects are missing, in which case a restore must name the revision.
+  bool complete = false;
   Ancestors ancestors{};
   bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
   bool absent = false;   // The store is reachable but has no backup. `error` is also set.
   // The next three fields come from the backup's `head` object, so they may be set despite `error`.
-  uint64_t continued_by = 0;          // See backup::FindSuccessor.
-  SourceCluster restored_from{};      // The revision is 0 if the cluster has recorded no restore.
-  bool used_restore_setting = false;  // It may have run with this process's --restore-from.
+  uint64_t continued_by = 0;      // See backup::FindSuccessor.
+  SourceCluster restored_from{};  // The revision is 0 if the cluster has recorded no restore.
+  // That cluster might have been started with the same --restore-from value as this process.
+  bool used_restore_setting = false;
   friend bool operator==(const BackupEnd&, const BackupEnd&) = default;
 };
 

@@ -24,7 +24,8 @@ class ShutdownDriver {
  public:
   // Gets the leader's response, as ShutdownPolicy::OnLeaderResponse describes it.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
-  // Dependencies, which must outlive the driver. Called on its loop; may respond on any thread.
+  // Dependencies, which must outlive the driver. The driver calls them on its loop, and they may
+  // respond on any thread.
   struct Parts {
     Runtime* runtime = nullptr;
     DesiredCountSource* desired = nullptr;  // Null if ShutdownOptions::ordinal is unset.

@@ -4,8 +4,8 @@
 // An orchestrator does not say why it stops a process, so the policy infers the reason from the
 // desired member count. If the count excludes this member's ordinal, the member asks to be removed
 // and keeps voting until it is. Otherwise, or if the count is unknown, it assumes a restart, and
-// the leader removes any surplus member later. The count is polled until exit, as it may change
-// late.
+// the leader removes any surplus member later. The count is polled until exit, because it may
+// change after the signal arrives.
 //
 // It is a pure state machine. Every input carries the time since SIGTERM, and the owner executes
 // the outputs.
@@ -30,7 +30,7 @@ struct ShutdownOptions {
   absl::Duration delay{};
   absl::Duration guard_max_wait{};  // Timeout for the restart lock. Zero skips the lock.
   absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
-  absl::Duration leaderless_max{};  // Stop at once after this long without a leader.
+  absl::Duration leaderless_max{};  // Skip all waits after this long without a leader.
   // Whether the member has to wait for anything before it stops.
   bool waits() const {
     return ordinal || guard_max_wait > absl::ZeroDuration() || delay > absl::ZeroDuration();

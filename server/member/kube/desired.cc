@@ -22,7 +22,7 @@ DesiredCount Unknown(std::string reason) {
 
 // Returns the command that unblocks a stuck rolling update. The update waits for each pod to become
 // ready, but initial members become ready only when all are running, so an old pod that can't start
-// causes a deadlock. Members may not delete pods, so the operator has to.
+// causes a deadlock. kvd has no permission to delete pods, so the operator has to.
 std::string FinishUpdateCommand(const nlohmann::json& set) {
   const auto at = [&set](const char* pointer, auto absent) {
     return set.value(nlohmann::json::json_pointer(pointer), absent);

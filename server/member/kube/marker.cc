@@ -53,7 +53,8 @@ absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& 
   return marker;
 }
 
-// Returns the normalized path with a trailing slash, so that a prefix is a parent directory.
+// Returns the normalized path with a trailing slash, so that starts_with matches only whole path
+// components.
 std::string AsDirectory(const std::string& path) {
   return (std::filesystem::path(path) / "").lexically_normal();
 }
@@ -70,7 +71,8 @@ bool KeepsDataInEmptyDir(const std::string& statefulset, const std::string& data
     for (const nlohmann::json& volume : pod.at("volumes")) {
       if (volume.contains("emptyDir")) empty_dirs.insert(Text(volume, "/name"));
     }
-    // kvd doesn't know which container it runs in, so every mount above or below the data counts.
+    // kvd doesn't know which container it runs in, so check all containers. Every mount that
+    // contains the data directory or lies inside it must be an emptyDir.
     bool mounted = false;
     for (const nlohmann::json& container : pod.at("containers")) {
       for (const nlohmann::json& mount : container.value("volumeMounts", nlohmann::json())) {
@@ -160,7 +162,8 @@ void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage,
     data["clusterId"] = fmt::format("{:x}", marker.cluster_id);
     data["phase"] = marker.phase == BootstrapMarker::Phase::kFormed ? "formed" : "forming";
   }
-  // An ID instead of a flag, because 0.3.0 leaves the key in place when it names another cluster.
+  // Store the cluster ID instead of a flag, because 0.3.0 leaves this key unchanged when it writes
+  // another cluster into the marker.
   if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
   if (!marker.superseded.empty()) {
     data["superseded"] = fmt::format("{:x}", fmt::join(marker.superseded, ","));

@@ -1,4 +1,4 @@
-// Stores the cluster marker (cluster::BootstrapMarkerStore) in a ConfigMap: data.clusterId
+// Stores the bootstrap marker (cluster::BootstrapMarkerStore) in a ConfigMap: data.clusterId
 // (hexadecimal), data.phase ("forming" or "formed") and data.superseded (ids separated by commas).
 //
 // The Helm chart creates the ConfigMap without these keys, so that applying the chart again does
@@ -24,8 +24,8 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
   // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, Options options);
   void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
-  // A cluster counts as persistent if it was formed on persistent volumes, whatever the StatefulSet
-  // says now, and also if the StatefulSet cannot be read.
+  // Leaves `ephemeral` false if the cluster was formed on persistent volumes, whatever the
+  // StatefulSet says now, or if the StatefulSet cannot be read.
   void ReadForBootstrap(
       absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
   void Write(cluster::BootstrapMarker marker,

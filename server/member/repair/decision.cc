@@ -67,7 +67,8 @@ std::string HowToReplace(const Facts& facts) {
       fmt::join(facts.self.peer_urls(), ","));
 }
 
-// Returns advice on rescuing data. It omits --cluster-id, so that kvctl asks if there are several.
+// Returns instructions for rescuing the data. The restore command omits --cluster-id, so that kvctl
+// asks for it if the backup has several clusters.
 std::string HowToSaveData(const Facts& facts) {
   std::string text;
   if (facts.readable) {

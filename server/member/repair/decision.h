@@ -1,7 +1,8 @@
-// A pure function that decides what a corrupt member does next and what it advises the operator.
+// A pure function that decides what a corrupt member does next and which instructions the operator
+// gets.
 //
-// The Raft core repairs a corrupt state by itself (server/raft/repair.cc), so only a corrupt log or
-// identity leads to an action here.
+// The Raft core repairs a corrupt state automatically (server/raft/repair.cc), so only a corrupt
+// log or identity leads to an action here.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +18,7 @@ struct Facts {
   cluster::NodeStatus self;
   std::vector<cluster::PeerStatus> others;  // Responses received since reporting the corruption.
   RepairRecord repair_record;
-  bool votes = false;          // The member's replica runs.
+  bool votes = false;          // The member's replica is running.
   bool readable = false;       // The member can serve serializable reads.
   bool discovers = false;      // The member runs with --join, or in Kubernetes.
   uint64_t missing_bytes = 0;  // Roughly how much more disk space a snapshot needs.
@@ -36,7 +37,7 @@ struct Decision {
   };
   Action action = Action::kWait;
   bool needs_operator = false;
-  std::string next_step;  // Advice in whole sentences, with commands in backticks.
+  std::string next_step;  // Instructions for the operator, with commands in backticks.
 };
 
 Decision DecideRepair(const Facts& facts);

@@ -13,8 +13,8 @@
 namespace kv::repair {
 namespace {
 
-// The probe is named like a table, so that a filter between kvd and the disk treats it like one.
-// RocksDB ignores it, because the name has no number.
+// The probe file is named like an SST file, so that any filter between kvd and the disk treats it
+// like one. RocksDB ignores it, because the name has no number.
 constexpr char kProbeFile[] = "probe.sst";
 constexpr size_t kProbeBytes = 4096;
 

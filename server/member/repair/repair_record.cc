@@ -12,8 +12,9 @@ constexpr char kHistoryKind[] = "kvd repairs";
 // This format appends the types of the findings. 0.3.0 ignores them, so it can still read the file.
 constexpr uint32_t kTypedHistoryFormat = 2;
 
-// This file is a second record of History::diverged, for when the first one is deleted or corrupt.
-// Only its existence counts. An intact history overrides it, because 0.3.0 does not remove it.
+// This file duplicates RepairRecord::diverged, in case the repair record is deleted or corrupt.
+// Only its existence matters. An intact repair record overrides it, because 0.3.0 does not remove
+// this file after a repair.
 std::string DivergedFileBeside(const std::string& path) {
   return ParentDirectory(path) + "/diverged";
 }

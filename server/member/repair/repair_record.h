@@ -18,9 +18,10 @@ namespace kv::repair {
 
 struct RepairRecord {
   DiskErrorReport state_corruption = {};
-  DiskErrorReport log_corruption = {};  // Of the log or the identity.
+  DiskErrorReport log_corruption = {};  // Covers the identity file too.
   bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
-  bool suspect = false;   // Corrupt again after two repairs in a day, so not repaired.
+  // Corruption recurred after two repairs in a day, so automatic repair is suspended.
+  bool suspect = false;
   absl::Time last_repair = absl::UnixEpoch();
   absl::Time previous_repair = absl::UnixEpoch();
 

@@ -21,7 +21,7 @@ class Scrubber {
  public:
   // Returns the current databases. The scrubber holds them only briefly.
   using Databases = std::function<std::vector<std::shared_ptr<const Database>>()>;
-  // Gets the first error of each pass, or OK, on the scrubber's sequence.
+  // Called on the scrubber's sequence after each pass, with the first error or OK.
   using PassEnded = std::function<void(const absl::Status&)>;
 
   static constexpr absl::Duration kStartDelay = absl::Seconds(1);

@@ -128,7 +128,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   if (leaves && identity_.next_uuid.empty())
     identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;
   unreadable_ = plan.unreadable;
-  holding_ = unreadable_ ? std::nullopt : facts.holds;
+  log_summary_ = unreadable_ ? std::nullopt : facts.holds;
   ancestors_ = facts.ancestors;
   rejected_force_requests_ = facts.rejected_force_requests;
   restores_automatically_ = facts.automatic_restore.has_value();
@@ -171,9 +171,9 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   return plan.acts() && !plan.corruption_confirmed ? Write(identity_) : absl::OkStatus();
 }
 
-absl::Status DataDirectory::RejectForceRequest(const std::string& order) {
-  if (std::ranges::count(rejected_force_requests_, order) == 0)
-    rejected_force_requests_.push_back(order);
+absl::Status DataDirectory::RejectForceRequest(const std::string& request) {
+  if (std::ranges::count(rejected_force_requests_, request) == 0)
+    rejected_force_requests_.push_back(request);
   const std::string lines = fmt::format("{}", fmt::join(rejected_force_requests_, "\n"));
   return WriteRecord(env_, Path(kRejectedForceRequestsFile),
                      {.kind = kRejectedForceRequestsKind, .body = lines});
@@ -187,14 +187,16 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   log.read_only = access == LogAccess::kReadOnly;
   MemberData data = OpenMemberData(identity_, log, MachineOptions());
   OnStateCorruption();
-  const bool is_known = log.read_only && log_corrupt() && !IsTransientDiskError(data.log_error);
-  if (!is_known || !IsCorruption(data.log_error)) RETURN_IF_ERROR(data.log_error);
+  const bool is_known_corruption = log.read_only && log_corrupt() &&
+                                   !IsTransientDiskError(data.log_error) &&
+                                   IsCorruption(data.log_error);
+  if (!is_known_corruption) RETURN_IF_ERROR(data.log_error);
   if (data.machine == nullptr) return data.state_error;
-  holding_ = data.Summary();
+  log_summary_ = data.Summary();
   ancestors_ = cluster::DecodeAncestors(data.machine->store().Ancestors());
   data.stored.first_start = identity_.boot_epoch == 1;
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms",
-                            holding_->last().index(), holding_->term(), data.stored.applied,
+                            log_summary_->last().index(), log_summary_->term(), data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
 }
@@ -206,11 +208,12 @@ absl::Status DataDirectory::ReplayLog() {
     if (entry->index > data.stored.applied && entry->index <= data.stored.commit)
       committed.push_back({entry});
   }
-  for (std::span<const Committed> run = committed;
-       !run.empty() && data.machine->health() != raft::Health::kStalled;) {
-    run = run.subspan(data.machine->Apply(run).size());
+  std::span<const Committed> unapplied = committed;
+  while (!unapplied.empty() && data.machine->health() != raft::Health::kStalled) {
+    const size_t applied_count = data.machine->Apply(unapplied).size();
+    unapplied = unapplied.subspan(applied_count);
   }
-  holding_ = data.Summary();
+  log_summary_ = data.Summary();
   return absl::OkStatus();
 }
 
@@ -222,8 +225,8 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   if (!identity_.initialized) return;
   if (!status.has_holds()) {
     *status.mutable_ancestors() = ancestors_;
-    if (!holding_) return;
-    *status.mutable_holds() = *holding_;
+    if (!log_summary_) return;
+    *status.mutable_holds() = *log_summary_;
     status.mutable_holds()->set_stale(identity_.state == cluster::State::kStale);
   }
   status.mutable_holds()->set_state_corrupt(state_corruption_->kind() !=

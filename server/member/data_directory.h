@@ -61,7 +61,7 @@ class DataDirectory {
   // Applies the committed entries so that Describe knows the revision. The replica must be stopped.
   absl::Status ReplayLog();
   // Durably records that this --force-new-cluster value must never take effect.
-  absl::Status RejectForceRequest(const std::string& order);
+  absl::Status RejectForceRequest(const std::string& request);
 
   const cluster::Identity& identity() const { return identity_; }
   // Stores the identity durably. After an error, identity() is unchanged.
@@ -141,7 +141,7 @@ class DataDirectory {
   bool had_state_corruption_ = false;
   bool halted_ = false;      // The plan passed to Load forbids changing data.
   bool unreadable_ = false;  // See StartPlan.
-  std::optional<cluster::LogSummary> holding_;
+  std::optional<cluster::LogSummary> log_summary_;
   cluster::Ancestors ancestors_;
   bool restores_automatically_ = false;
   bool copies_removed_ = false;

@@ -106,17 +106,18 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
   ASSIGN_OR_RETURN(facts.repair_record,
                    repair::RepairRecord::Read(env, storage.Path(kRepairRecordFile)));
-  const auto orders =
+  const auto rejected_requests =
       ReadRecord(env, storage.Path(kRejectedForceRequestsFile), kRejectedForceRequestsKind);
   // On a transient error, fail so that startup retries. Otherwise the next write would overwrite
   // the requests recorded in this file.
-  if (force.cluster_id != 0 && IsTransientDiskError(orders.status())) {
-    return Annotate(orders.status(),
+  if (force.cluster_id != 0 && IsTransientDiskError(rejected_requests.status())) {
+    return Annotate(rejected_requests.status(),
                     "{}; if only this file stays unreadable, remove --force-new-cluster",
-                    Message(orders.status()));
+                    Message(rejected_requests.status()));
   }
   // A corrupt file may have listed the current request, so assume that it did.
-  const std::string lines = orders.ok() ? orders->value_or(Record()).body : force.request;
+  const std::string lines =
+      rejected_requests.ok() ? rejected_requests->value_or(Record()).body : force.request;
   facts.rejected_force_requests = absl::StrSplit(lines, '\n', absl::SkipEmpty());
   return absl::OkStatus();
 }
@@ -125,14 +126,14 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
 
 cluster::LogSummary MemberData::Summary() const {
   const Position last = stored.entries.empty() ? stored.base : stored.entries.back()->position();
-  cluster::LogSummary holding = cluster::MakeLogSummary(
+  cluster::LogSummary summary = cluster::MakeLogSummary(
       stored.hard_state.term, last, std::max(stored.applied, stored.commit), NewestMembers(stored));
   if (const AppliedState state = machine->store().applied_state();
       state.applied.index >= stored.commit) {
-    holding.set_revision(state.revision);
-    holding.set_time_ms(state.time_ms);
+    summary.set_revision(state.revision);
+    summary.set_time_ms(state.time_ms);
   }
-  return holding;
+  return summary;
 }
 
 absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,

@@ -282,7 +282,8 @@ void Membership::AskWhetherRemoved(MemberId other) {
     if (!answer || !answer->done()) return;
     removed_ = true;
     const uint64_t by = answer->cluster_id();
-    by == 0 || by == replica_.cluster_id() ? disk_.RetireAsRemoved() : superseded_(by);
+    if (by == 0 || by == replica_.cluster_id()) return disk_.RetireAsRemoved();
+    superseded_(by);
   };
   // Pick a random URL. The call is periodic, so it eventually uses a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;
@@ -305,18 +306,18 @@ void Membership::RequestRestartLock(cluster::StopReason reason, Answered done) {
 // Releases the restart lock that this member acquired before it restarted, after a linearizable
 // read has shown that the member has caught up.
 void Membership::ReleaseOwnRestartLock() {
-  const std::optional<RestartLock> permit = HeldRestartLock(*machine_.store().maintenance());
-  if (!permit || permit->member_id() != replica_.id() ||
-      permit->boot_epoch() >= request_.boot_epoch())
+  const std::optional<RestartLock> held_lock = HeldRestartLock(*machine_.store().maintenance());
+  if (!held_lock || held_lock->member_id() != replica_.id() ||
+      held_lock->boot_epoch() >= request_.boot_epoch())
     return;
-  if (returning_permit_) return;
-  returning_permit_ = true;
-  const auto caught_up = [this, permit](ReadResult read) {
-    returning_permit_ = read.error == ReplicaError::kNone;
-    if (!returning_permit_) return;
+  if (releasing_lock_) return;
+  releasing_lock_ = true;
+  const auto caught_up = [this, held_lock](ReadResult read) {
+    releasing_lock_ = read.error == ReplicaError::kNone;
+    if (!releasing_lock_) return;
     replica_.Propose(
-        RestartLockCommand(*permit, true), kProposalTimeout,
-        OnLoop(context_.handle, [this](const ProposalResult&) { returning_permit_ = false; }));
+        RestartLockCommand(*held_lock, /*given_back=*/true), kProposalTimeout,
+        OnLoop(context_.handle, [this](const ProposalResult&) { releasing_lock_ = false; }));
   };
   replica_.Read(kProposalTimeout, OnLoop(context_.handle, caught_up));
 }

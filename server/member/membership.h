@@ -67,7 +67,7 @@ class Membership {
   kvd::internal::MemberRequest request_;  // Identifies this process in its requests.
   raft::Members last_members_;            // The member list at the last call of ReuseAddresses.
   bool publishing_ = false;
-  bool returning_permit_ = false;
+  bool releasing_lock_ = false;
   bool removed_ = false;  // Another member has reported the removal.
   size_t asked_ = 0;      // The number of periodic calls of AskWhetherRemoved.
   absl::Duration asked_at_;

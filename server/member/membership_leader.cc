@@ -95,11 +95,13 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   if (read.error != ReplicaError::kNone) co_return Unavailable(Describe(read.error));
   // Check whether the members that the joining process would replace still respond. They might be
   // running even though the leader has no Raft connection to them.
-  std::vector<cluster::ListedMember> holders;
-  for (const MemberRecord& holder : cluster::MembersToReplace(machine_.members(), request))
-    holders.push_back({.name = holder.name, .peer_urls = holder.peer_urls});
+  std::vector<cluster::ListedMember> to_replace;
+  for (const MemberRecord& member_to_replace :
+       cluster::MembersToReplace(machine_.members(), request))
+    to_replace.push_back(
+        {.name = member_to_replace.name, .peer_urls = member_to_replace.peer_urls});
   const PeerStatuses seen = co_await Await<PeerStatuses>(
-      [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
+      [&](auto done) { SurveyPeers(context_, self_, to_replace, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
   // A corrupt leader rejects joins, because it can't send snapshots. A stale member would move its
   // data aside and get nothing in return.
@@ -113,8 +115,9 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
                            .answering = {},
                            .fresh_id = context_.runtime.Random(),
                            .discovers = context_.config.discovery.has_value()};
-  for (const cluster::PeerStatus& holder : seen) {
-    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
+  for (const cluster::PeerStatus& member_to_replace : seen) {
+    if (member_to_replace.node_status.ok())
+      facts.answering.insert(member_to_replace.node_status->node_uuid());
   }
   const raft::Members members = machine_.members();
   const auto decision = cluster::DecideJoin(options_.reconciler, members, request, facts);
@@ -134,10 +137,10 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
                             decision.member_id, QuoteForLog(request.name()),
                             QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
-  const absl::Duration left = std::max(until - now, absl::ZeroDuration());
+  const absl::Duration time_left = std::max(until - now, absl::ZeroDuration());
   // The code after this co_await might resume on the replica's loop, so it must use only locals.
   const MembersResult result = co_await Await<MembersResult>(
-      [&](auto done) { replica_.ChangeMembers(*decision.change, left, std::move(done)); });
+      [&](auto done) { replica_.ChangeMembers(*decision.change, time_left, std::move(done)); });
   if (result.error != ReplicaError::kNone) co_return cluster::RetryJoin(DescribeFailure(result));
   if (!result.members.IsMember(answer.member_id()))
     co_return cluster::RetryJoin("the new member was removed again");
@@ -150,15 +153,15 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
 void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion caller) {
   const raft::Members members = machine_.members();
   const MemberId id = request.member_id();
-  if (members.IsRemoved(id)) return caller.Answer(MemberAnswer(true));
+  if (members.IsRemoved(id)) return caller.Answer(MemberAnswer(/*done=*/true));
   if (!Leads()) return caller.Answer(NotLeading());
   const std::optional<MemberRecord> record = RecordOf(members, id);
   if (!record || record->node_uuid != request.node_uuid()) {
-    return caller.Answer(MemberAnswer(false, "no member has this disk"));
+    return caller.Answer(MemberAnswer(/*done=*/false, "no member has this disk"));
   }
   leadership_->reconciler.RequestLeave(context_.runtime.Uptime(), id);
   ReadCount();
-  caller.Answer(MemberAnswer(false, leadership_->reconciler.WhyNotRemoved(id)));
+  caller.Answer(MemberAnswer(/*done=*/false, leadership_->reconciler.WhyNotRemoved(id)));
 }
 
 void MembershipLeader::OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,
@@ -176,7 +179,7 @@ void MembershipLeader::OnRestartLockRequest(const MemberRequest& request, absl::
   }
   caller.SetDefaultResult(OutcomeUnknown());
   replica_.Propose(
-      RestartLockCommand(wanted, false), timeout,
+      RestartLockCommand(wanted, /*given_back=*/false), timeout,
       [caller = std::move(caller)](ProposalResult result) mutable {
         if (result.error != ReplicaError::kNone)
           return caller.Answer(Unavailable(Describe(result.error)));
@@ -197,7 +200,7 @@ void MembershipLeader::RevokeOverdueRestartLock() {
   if (!overdue || revoking_) return;
   revoking_ = true;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member_id()));
-  replica_.Propose(RestartLockCommand(*overdue, true), kLeaderTimeout,
+  replica_.Propose(RestartLockCommand(*overdue, /*given_back=*/true), kLeaderTimeout,
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
                    Replica::Route::kThisLeader);
 }

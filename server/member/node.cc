@@ -54,7 +54,8 @@ Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, ProcessHooks& 
           context_, config_, config_.membership.reconciler.limit(), disk_,
           [this](cluster::NodeStatus& status) { AddRunningStatus(status); },
           [this](absl::StatusOr<MemberData> data) {
-            data.ok() ? Run(*std::move(data)) : OnStarted(data.status());
+            if (!data.ok()) return OnStarted(data.status());
+            Run(*std::move(data));
           }) {}
 
 Node::~Node() {
@@ -109,7 +110,8 @@ void Node::Run(MemberData data) {
   membership_ =
       std::make_unique<Membership>(context_, config_.membership, disk_, *replica_, *machine_, self);
   const auto formed = [this](const absl::Status& marker) {
-    marker.ok() ? OnStarted(marker) : Halt(std::string(Message(marker)));
+    if (!marker.ok()) return Halt(std::string(Message(marker)));
+    OnStarted(marker);
   };
   membership_->Start(formed, std::bind_front(&Node::OnSuperseded, this));
   membership_->Confirm(unconfirmed);
@@ -199,7 +201,8 @@ void Node::OnSuperseded(uint64_t by) {
          machine_->Flush().IgnoreError();  // Later starts then report the right revision.
          const raft::Log& log = replica_->core().log();
          std::vector<EntryPtr> entries;
-         for (Index at = log.base().index; at < log.last_index();) entries.push_back(log.At(++at));
+         for (Index index = log.base().index + 1; index <= log.last_index(); ++index)
+           entries.push_back(log.At(index));
          AwaitSuccessor(log.base(), std::move(entries)).Start([](const absl::Status&) {});
        });
   context_.process.OnSuperseded();

@@ -22,12 +22,12 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
                                                const cluster::ForceFacts& facts,
                                                Revision highest_in_backups) {
   ASSIGN_OR_RETURN(const MemberData data, disk.Open(DataDirectory::LogAccess::kReadOnly));
-  std::vector<EntryPtr> rest;
+  std::vector<EntryPtr> unapplied;
   std::ranges::copy_if(
-      data.stored.entries, std::back_inserter(rest),
+      data.stored.entries, std::back_inserter(unapplied),
       [&data](const EntryPtr& entry) { return entry->index > data.stored.applied; });
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context.env, disk.storage().data_dir));
-  ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy copied, data.machine->CopyWith(rest, path));
+  ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy copied, data.machine->CopyWith(unapplied, path));
   RETURN_IF_ERROR(VerifySnapshot(context.env, path).status());
   RestoreOptions restore{.cluster_id = facts.self.cluster_id(),
                          .revision = copied.head.revision,
@@ -53,16 +53,16 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
 absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
                            const cluster::ForceFacts& facts, const RestoreOptions& restore) {
   RETURN_IF_ERROR(FinishRestore(context.env, disk.storage().data_dir, restore));
-  const auto draw = [&] { return std::max<uint64_t>(context.runtime.Random(), 1); };
+  const auto random_id = [&] { return std::max<uint64_t>(context.runtime.Random(), 1); };
   cluster::BootstrapRecord record;
-  record.set_cluster_id(draw());
+  record.set_cluster_id(random_id());
   record.set_attempt(1);
   record.set_token_hash(facts.self.token_hash());
   cluster::InitialMember& initial_member = *record.add_initial_members();
   initial_member = cluster::InitialMemberOf(facts.self, disk.peer_urls());
   // If the member is stale, `facts.self` has `next_uuid` instead.
   initial_member.set_node_uuid(disk.identity().node_uuid);
-  initial_member.set_member_id(draw());
+  initial_member.set_member_id(random_id());
   cluster::Identity blank;
   blank.node_uuid = disk.identity().node_uuid;
   blank.boot_epoch = facts.self.boot_epoch();

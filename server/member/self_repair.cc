@@ -74,7 +74,7 @@ void SelfRepair::OnChange() {
   const bool log_corrupt = !repair_record.log_corruption.empty();
   rewritten_ = rewritten_ && log_corrupt;
   if (IsRunning()) {
-    replica_->AllowRepair(false);
+    replica_->AllowRepair(/*allowed=*/false);
     replica_->SetLogCorrupt(log_corrupt);
     disk_.recheck().Restart(repair_record.least_certain());
   }

@@ -197,7 +197,8 @@ void Startup::Force() {
           return Start();
         }
         const bool stays_up = context_.config.discovery.has_value();
-        stays_up ? Halt(std::string(Message(outcome))) : done_(outcome);
+        if (stays_up) return Halt(std::string(Message(outcome)));
+        done_(outcome);
       });
 }
 
@@ -316,12 +317,12 @@ void Startup::OpenData(const std::optional<raft::Members>& joined) {
                             identity.cluster_id, identity.member_id, identity.name));
   const bool may_be_old =
       context_.config.discovery && identity.initialized && identity.superseded_by == 0;
-  absl::Status ready = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
+  absl::Status prepared = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
   // A --force-new-cluster value that predates this membership must not take effect later.
   if (options_.force.cluster_id == identity.cluster_id)
-    ready.Update(disk_.RejectForceRequest(options_.force.request));
+    prepared.Update(disk_.RejectForceRequest(options_.force.request));
   absl::StatusOr<MemberData> data =
-      ready.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : ready;
+      prepared.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : prepared;
   if (!data.ok()) return Fail(data.status());
   if (!may_be_old) return done_(std::move(data));
   const cluster::LoneVoter voter{.cluster_id = identity.cluster_id,

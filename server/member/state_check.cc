@@ -47,11 +47,11 @@ Support SupportOf(const StateHash& hash, const std::map<MemberId, StateHash>& an
   std::vector<std::vector<MemberId>> seen;
   for (const auto& [member, answer] : answers) {
     if (!Agree(answer, hash)) continue;
-    std::vector<MemberId> holders(answer.sources().begin(), answer.sources().end());
-    holders.push_back(member);
+    std::vector<MemberId> origins(answer.sources().begin(), answer.sources().end());
+    origins.push_back(member);
     for (const auto& other : seen)
-      witnessed |= std::ranges::find_first_of(holders, other) == holders.end();
-    seen.push_back(std::move(holders));
+      witnessed |= std::ranges::find_first_of(origins, other) == origins.end();
+    seen.push_back(std::move(origins));
   }
   return {witnessed, seen.size()};
 }
@@ -87,14 +87,14 @@ std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& mem
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers) {
   const StateHash& own = answers.at(leader);
-  StateHash right = own;
+  StateHash best = own;
   for (const auto& [member, answer] : answers) {
     if (!AreComparable(answer, own)) continue;
-    if (SupportOf(answer, answers) > SupportOf(right, answers)) right = answer;
+    if (SupportOf(answer, answers) > SupportOf(best, answers)) best = answer;
   }
   std::vector<MemberId> differing;
   for (const auto& [member, answer] : answers) {
-    if (AreComparable(answer, own) && answer.hash() != right.hash()) differing.push_back(member);
+    if (AreComparable(answer, own) && answer.hash() != best.hash()) differing.push_back(member);
   }
   return differing;
 }
@@ -161,12 +161,12 @@ void StateCheck::Hash(Revision revision, Index index,
   if (!view.ok()) return std::move(done)(view.status());
   // The view keeps its data alive, even if the machine is destroyed meanwhile.
   const auto compute = [=, version = context_.config.version]() -> absl::StatusOr<StateHash> {
-    ASSIGN_OR_RETURN(const uint32_t of_keys, view->Hash());
-    ASSIGN_OR_RETURN(const uint32_t of_rest, rest->hash());
+    ASSIGN_OR_RETURN(const uint32_t keys_hash, view->Hash());
+    ASSIGN_OR_RETURN(const uint32_t rest_hash, rest->hash());
     ASSIGN_OR_RETURN(const auto row, view->GetMetadata(kSourcesRow));
     StateHash hash;
     hash.set_revision(view->revision());
-    hash.set_hash(of_keys + of_rest);
+    hash.set_hash(keys_hash + rest_hash);
     hash.set_version(version);
     hash.set_index(index);
     // Members that report different compacted revisions are not compared. So report it only if it

@@ -58,11 +58,11 @@ ListedMember Discovery::Pod(const std::string& name) const {
 }
 
 std::vector<ListedMember> Discovery::Pods(uint64_t first, uint64_t count) const {
-  std::vector<ListedMember> counted;
+  std::vector<ListedMember> pods;
   for (uint64_t ordinal = first; ordinal < first + count; ++ordinal) {
-    counted.push_back(Pod(fmt::format("{}-{}", pod_prefix, ordinal)));
+    pods.push_back(Pod(fmt::format("{}-{}", pod_prefix, ordinal)));
   }
-  return counted;
+  return pods;
 }
 
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
@@ -112,11 +112,12 @@ void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t initial_m
   initial_members_ = initial_members;
   config_hash_ = std::move(config_hash);
   // Rebuild `peers_`. Keep Peer::member, but drop responses that were checked against the old list.
-  std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
+  std::map<std::string, Peer, std::less<>> old_peers = std::exchange(peers_, {});
   for (const ListedMember& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
     Peer& peer = peers_[listed.name];
-    if (const auto at = known.find(listed.name); at != known.end()) peer = std::move(at->second);
+    if (const auto at = old_peers.find(listed.name); at != old_peers.end())
+      peer = std::move(at->second);
     peer.answers.clear();
     peer.listed = listed;
     peer.required = IsRequired(listed.name);
@@ -185,9 +186,11 @@ void Bootstrap::SayHello(Output& output) {
 
 // Sends a join request to one of `names`, round-robin, unless a request is outstanding.
 void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output) {
-  if (std::exchange(joining_, true)) return;
-  output.requests.push_back(
-      {.kind = Request::Kind::kJoin, .to = names[join_requests_++ % names.size()]});
+  if (joining_) return;
+  joining_ = true;
+  const std::string& target = names[join_requests_ % names.size()];
+  ++join_requests_;
+  output.requests.push_back({.kind = Request::Kind::kJoin, .to = target});
 }
 
 JoinRequest Bootstrap::MakeJoinRequest() const {
@@ -399,7 +402,7 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
   self.set_node_uuid(identity_.node_uuid);
   self.set_backup(options_.backup);
   for (const uint64_t round : {round_, round_ - 1}) {
-    const bool good = std::ranges::all_of(peers_, [round](const auto& entry) {
+    const bool all_answered = std::ranges::all_of(peers_, [round](const auto& entry) {
       const Peer& peer = entry.second;
       if (!peer.required && !peer.named) return true;
       const auto now = peer.answers.find(round);
@@ -407,7 +410,7 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
       return now != peer.answers.end() && before != peer.answers.end() &&
              now->second.node_uuid() == before->second.node_uuid();
     });
-    if (!good || required_.empty()) continue;
+    if (!all_answered || required_.empty()) continue;
     InitialMembers initial_members;
     std::set<std::string> uuids;
     std::set<std::string> backups;
@@ -515,8 +518,9 @@ void Bootstrap::ContinueBootstrap(Output& output) {
 }
 
 void Bootstrap::ProposeIfAllAnswered(Output& output) {
-  const bool may_found = identity_.state == State::kBlank || identity_.state == State::kPromised;
-  if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
+  const bool may_bootstrap =
+      identity_.state == State::kBlank || identity_.state == State::kPromised;
+  if (!may_bootstrap || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
   std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
   if (!initial_members || !MayPropose(*initial_members) || !CheckNoUnlistedBackup().ok()) return;
   if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*initial_members)) {
@@ -527,29 +531,31 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;
   // If a record is already stored, for example from before a crash, reuse it as long as it still
   // applies.
-  const bool again = identity_.state == State::kPromised &&
-                     identity_.record->token_hash() == options_.token_hash &&
-                     SameInitialMembers(identity_.record->initial_members(), *initial_members) &&
-                     !IsMarkedAsFormed();
-  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(initial_members))};
-  if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
+  const bool reuses_record =
+      identity_.state == State::kPromised &&
+      identity_.record->token_hash() == options_.token_hash &&
+      SameInitialMembers(identity_.record->initial_members(), *initial_members) &&
+      !IsMarkedAsFormed();
+  proposal_ = {.record =
+                   reuses_record ? *identity_.record : MakeRecord(*std::move(initial_members))};
+  if (!reuses_record) output.persist = identity_.Promised(options_.name, proposal_->record);
   AskPromises(output);
   BootstrapIfAllPromised(output);
 }
 
 BootstrapRecord Bootstrap::MakeRecord(InitialMembers initial_members) {
-  const auto draw = [this](const std::set<uint64_t>& taken) {
+  const auto random_id = [this](const std::set<uint64_t>& taken) {
     uint64_t id = random_.Next();
     while (id == 0 || taken.contains(id)) id = random_.Next();
     return id;
   };
   BootstrapRecord record;
-  record.set_cluster_id(draw({}));
+  record.set_cluster_id(random_id({}));
   record.set_attempt(identity_.record ? identity_.record->attempt() + 1 : 1);
   record.set_token_hash(options_.token_hash);
   std::set<uint64_t> taken;
   for (InitialMember& initial_member : initial_members) {
-    initial_member.set_member_id(draw(taken));
+    initial_member.set_member_id(random_id(taken));
     taken.insert(initial_member.member_id());
   }
   *record.mutable_initial_members() = std::move(initial_members);

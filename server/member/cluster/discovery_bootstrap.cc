@@ -110,15 +110,15 @@ void Bootstrap::ReadPlatform(Output& output) {
 
 Bootstrap::Output Bootstrap::OnDesiredCount(const DesiredCount& desired) {
   if (IsMember() || !discovery_ || !discovery_->in_stateful_set()) return {};
-  const absl::Status counted = CheckCount(desired);
-  waits_.desired = Message(counted);
+  const absl::Status count_status = CheckCount(desired);
+  waits_.desired = Message(count_status);
   waits_.finish_update = desired.finish_update;
   std::vector<ListedMember> required;
-  if (counted.ok()) required = discovery_->Pods(desired.first, desired.count);
+  if (count_status.ok()) required = discovery_->Pods(desired.first, desired.count);
   if (required == required_) return {};
-  const uint64_t asked = std::max<uint64_t>(desired.count, discovery_->max_initial_members);
+  const uint64_t pods_to_ask = std::max<uint64_t>(desired.count, discovery_->max_initial_members);
   SetDiscoveryPeers(std::move(required),
-                    counted.ok() ? discovery_->Pods(desired.first, asked) : peers());
+                    count_status.ok() ? discovery_->Pods(desired.first, pods_to_ask) : peers());
   return {};
 }
 
@@ -213,9 +213,9 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
   // This process has promised to bootstrap a different cluster. It may join only if that cluster's
   // proposer is among `members`, because the promised cluster can then never form.
   const std::string& proposer = identity_.record->initial_members(0).node_uuid();
-  const bool is_void = std::ranges::any_of(
+  const bool promise_is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid() == proposer; });
-  return is_void ? absl::OkStatus() : ContradictionWith(first);
+  return promise_is_void ? absl::OkStatus() : ContradictionWith(first);
 }
 
 absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
@@ -292,10 +292,11 @@ void Bootstrap::OnAllPromised(Output& output) {
   const BootstrapRecord& record = proposal_->record;
   if (!HasMarker()) return BecomeInitialMember(record, output);
   if (writing_marker_ || !marker_) return;
-  const bool is_named = marker_->cluster_id == record.cluster_id();
-  if (is_named && marker_->phase == BootstrapMarker::Phase::kForming)
+  const bool marker_has_record = marker_->cluster_id == record.cluster_id();
+  if (marker_has_record && marker_->phase == BootstrapMarker::Phase::kForming)
     return BecomeInitialMember(record, output);
-  if (!MarkerAllowsBootstrap() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
+  if (!MarkerAllowsBootstrap() || (marker_has_record && IsMarkedAsFormed()))
+    return proposal_.reset();
   if (IsMarkedAsFormed() && !HoldsBackup(record.initial_members())) {
     output.warning = fmt::format(
         "all pods have lost their data, so a new cluster replaces cluster {:x}; to keep the "

@@ -23,7 +23,7 @@ void PutUrls(std::string& body, const std::vector<std::string>& urls) {
 
 std::vector<std::string> GetUrls(ByteReader& reader) {
   std::vector<std::string> urls;
-  for (uint32_t left = reader.U32(); left > 0 && reader.ok(); --left)
+  for (uint32_t remaining = reader.U32(); remaining > 0 && reader.ok(); --remaining)
     urls.emplace_back(reader.Bytes());
   return urls;
 }
@@ -44,8 +44,8 @@ absl::Status CheckFields(const Identity& identity) {
     return absl::DataLossError("a record without founders");
   if (identity.formed && identity.state != State::kMember)
     return absl::DataLossError("only a member's cluster is formed");
-  const bool begins_anew = identity.state == State::kRemoved || identity.state == State::kStale;
-  if (!identity.next_uuid.empty() && (!begins_anew || !IsUuid(identity.next_uuid))) {
+  const bool is_retired = identity.state == State::kRemoved || identity.state == State::kStale;
+  if (!identity.next_uuid.empty() && (!is_retired || !IsUuid(identity.next_uuid))) {
     return absl::DataLossError("a next uuid that cannot be");
   }
   switch (identity.state) {

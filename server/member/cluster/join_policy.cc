@@ -118,30 +118,30 @@ absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& requ
   return absl::OkStatus();
 }
 
-// Fails unless `holder`, the current member with this name, is lost and can be replaced now.
+// Fails unless `existing`, the current member with this name, is lost and can be replaced now.
 absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Members& members,
-                              MemberId holder, const JoinFacts& facts) {
-  const MemberActivity& activity = ActivityOf(facts.activities, holder);
-  const std::optional<MemberRecord> record = RecordOf(members, holder);
+                              MemberId existing, const JoinFacts& facts) {
+  const MemberActivity& activity = ActivityOf(facts.activities, existing);
+  const std::optional<MemberRecord> record = RecordOf(members, existing);
   const bool answers = record && facts.answering.contains(record->node_uuid);
   if (activity.active || answers) {
     return FailedPrecondition("SLOT_IN_USE: {} still runs with another disk; stop that process",
-                              NameOf(members, holder));
+                              NameOf(members, existing));
   }
   if (activity.silent_for < options.membership_timeout) {
     return FailedPrecondition("waiting until {} has been unreachable for {}",
-                              NameOf(members, holder),
+                              NameOf(members, existing),
                               absl::FormatDuration(options.membership_timeout));
   }
-  if (!members.IsVoter(holder)) return absl::OkStatus();
+  if (!members.IsVoter(existing)) return absl::OkStatus();
   std::vector<MemberId> rest = members.voters;
-  std::erase(rest, holder);
+  std::erase(rest, existing);
   const size_t reachable = CountActive(rest, facts.activities);
   if (IsMajority(reachable, members.voters)) return absl::OkStatus();
   return FailedPrecondition(
       "{} is lost, but only {} of {} voters are reachable, and a replacement needs a majority; "
       "start the others, or run \"kvctl recover plan\"",
-      NameOf(members, holder), reachable, members.voters.size());
+      NameOf(members, existing), reachable, members.voters.size());
 }
 
 size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& members,
@@ -157,19 +157,19 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
 
 absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Members& members,
                                const MemberRecord& record, const JoinFacts& facts) {
-  const std::vector<MemberId> holders = ManagedMembersNamed(members, record.name);
+  const std::vector<MemberId> same_name_ids = ManagedMembersNamed(members, record.name);
   const VoterLimit limit = LimitFor(options, members, record);
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
   // Learners that will only become standbys may catch up slowly, so the replacement for a lost
   // voter doesn't wait for them.
-  const bool urgent =
+  const bool replaces_voter =
       limit.standbys &&
-      std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
-  if (catching_up >= kCatchingUpMax && !urgent) {
+      std::ranges::any_of(same_name_ids, std::bind_front(&raft::Members::IsVoter, &members));
+  if (catching_up >= kCatchingUpMax && !replaces_voter) {
     return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
   }
   const size_t others = members.voters.size() + catching_up;
-  if (holders.empty() && others >= limit.max_voters && !limit.standbys) {
+  if (same_name_ids.empty() && others >= limit.max_voters && !limit.standbys) {
     return FailedPrecondition(
         "the cluster has {} voters, and --max-voters is {} on the new member or on most voters; "
         "raise it, set --standby-learners, or scale down",
@@ -181,12 +181,12 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
 // With discovery, adds the process as a learner with a new ID, or tells it to retry.
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
-  const std::vector<MemberId> holders = ManagedMembersNamed(members, request.name());
+  const std::vector<MemberId> same_name_ids = ManagedMembersNamed(members, request.name());
   const MemberRecord record = ManagedRecord(request);
   absl::Status status = CheckPodDesired(options, request, facts);
   if (status.ok()) status = CheckNotTaken(members, request, facts);
-  for (const MemberId holder : holders) {
-    if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
+  for (const MemberId existing : same_name_ids) {
+    if (status.ok()) status = CheckReplaceable(options, members, existing, facts);
   }
   if (status.ok()) status = CheckMemberLimits(options, members, record, facts);
   if (!status.ok()) return Retry(std::string(Message(status)));
@@ -197,9 +197,9 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
   change.targets.push_back(
       {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
   // A lost learner is removed at once, a lost voter only when its replacement can vote.
-  for (const MemberId holder : holders) {
-    if (members.IsVoter(holder)) continue;
-    change.targets.push_back({.id = holder, .role = raft::TargetRole::kRemoved, .record = {}});
+  for (const MemberId existing : same_name_ids) {
+    if (members.IsVoter(existing)) continue;
+    change.targets.push_back({.id = existing, .role = raft::TargetRole::kRemoved, .record = {}});
   }
   change.from = members;
   return Granted(id, std::move(change));

@@ -74,7 +74,7 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     if (!exists) others.doubtful.insert(listed.name);
   };
   if (!discovery.in_stateful_set()) {
-    for (const ListedMember& candidate : discovery.join_list) add(candidate, false);
+    for (const ListedMember& candidate : discovery.join_list) add(candidate, /*exists=*/false);
     return others;
   }
   // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
@@ -82,11 +82,11 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
   const bool counted = desired && desired->kind == DesiredCount::Kind::kCount &&
                        desired->count > 0 && desired->count <= raft::kMembersMax;
   if (names.ok()) {
-    for (const std::string& each : *names) add(discovery.Pod(each), true);
+    for (const std::string& each : *names) add(discovery.Pod(each), /*exists=*/true);
   }
   if (counted) {
     for (const ListedMember& candidate : discovery.Pods(desired->first, desired->count))
-      add(candidate, !named);
+      add(candidate, /*exists=*/!named);
   }
   if (counted) return others;
   const std::string reason = desired && !desired->reason.empty() ? ": " + desired->reason : "";
@@ -100,47 +100,50 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
 
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
                                 const std::vector<PeerStatus>& seen, absl::Duration waited) {
-  std::vector<std::string> open;
-  bool bounded = RunsWithStandbys(self.members);
+  std::vector<std::string> wait_reasons;
+  bool has_time_limit = RunsWithStandbys(self.members);
   bool lost = false;  // A known process does not answer; its machine may be lost.
-  if (!others.unknown.empty()) open.push_back(others.unknown);
-  if (!others.uncounted.empty() && waited < kDoubtfulWaitMax) open.push_back(others.uncounted);
+  if (!others.unknown.empty()) wait_reasons.push_back(others.unknown);
+  if (!others.uncounted.empty() && waited < kDoubtfulWaitMax)
+    wait_reasons.push_back(others.uncounted);
   for (const auto& [who, node_status] : seen) {
     std::string reason;
     if (node_status.ok() && node_status->unreadable() && node_status->cluster_id() == 0) {
       reason = "its disk cannot be read";
     } else if (node_status.ok()) {
-      LoneDecision heard = DecideFromResponse(self, *node_status);
-      if (heard.kind == LoneKind::kStale) {
+      LoneDecision decision = DecideFromResponse(self, *node_status);
+      if (decision.kind == LoneKind::kStale) {
         COVER("lone_voter.is_told");
-        return heard;
+        return decision;
       }
-      reason = std::move(heard.reason);
+      reason = std::move(decision.reason);
       // A response from a member that is not in our member list suggests an old copy, so wait
       // without a time limit.
-      if (!reason.empty() && !self.members.IsMember(node_status->member_id())) bounded = false;
+      if (!reason.empty() && !self.members.IsMember(node_status->member_id()))
+        has_time_limit = false;
     } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());
       lost |= !others.doubtful.contains(who.name);
     }
     if (reason.empty()) continue;
-    open.push_back(fmt::format("{} ({}): {}", who.name, fmt::join(who.peer_urls, ","), reason));
+    wait_reasons.push_back(
+        fmt::format("{} ({}): {}", who.name, fmt::join(who.peer_urls, ","), reason));
   }
   Unconfirmed unconfirmed{.members = {self.members.learners.begin(), self.members.learners.end()},
                           .last_index = self.last_index};
   if (std::string evidence = unconfirmed.Check(seen); !evidence.empty())
     return {.kind = LoneKind::kStale, .reason = std::move(evidence)};
-  if (open.empty() || (bounded && waited >= kDoubtfulWaitMax))
+  if (wait_reasons.empty() || (has_time_limit && waited >= kDoubtfulWaitMax))
     return {.unconfirmed = std::move(unconfirmed)};
   COVER("lone_voter.waits");
   const char* outlook = lost ? "; if a machine is permanently lost, delete its pod" : "";
-  if (bounded) outlook = "; it stops waiting two minutes after its start";
+  if (has_time_limit) outlook = "; it stops waiting two minutes after its start";
   return {
       .kind = LoneKind::kWaits,
       .reason = fmt::format(
           "to confirm that cluster {:x} has no other leader: its member is the only voter on this "
           "disk, which may be an old copy; no answer yet: {}{}",
-          self.cluster_id, fmt::join(open, "; "), outlook)};
+          self.cluster_id, fmt::join(wait_reasons, "; "), outlook)};
 }
 
 }  // namespace kv::cluster

@@ -40,12 +40,12 @@ std::string NameOf(const raft::Members& members, MemberId id) {
 }
 
 std::vector<MemberId> ManagedMembersNamed(const raft::Members& members, std::string_view name) {
-  std::vector<MemberId> holders;
+  std::vector<MemberId> ids;
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (record && record->managed && record->name == name) holders.push_back(id);
+    if (record && record->managed && record->name == name) ids.push_back(id);
   }
-  return holders;
+  return ids;
 }
 
 VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& members,
@@ -58,13 +58,14 @@ VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& membe
   }
   if (limits.empty()) limits.push_back(options.limit());
   std::ranges::sort(limits, {}, &VoterLimit::max_voters);
-  size_t own = learner.limit.max_voters;
+  size_t learner_limit = learner.limit.max_voters;
   // A standby that runs 0.3.0 publishes no limit, but being a standby shows that there were enough
   // voters. Round the voter count up to an odd number, so that it is promoted only if the count has
   // become even.
-  if (own == 0) own = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
+  if (learner_limit == 0)
+    learner_limit = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
   const auto with_standbys = std::ranges::count_if(limits, &VoterLimit::standbys);
-  return {.max_voters = std::min(own, limits[limits.size() / 2].max_voters),
+  return {.max_voters = std::min(learner_limit, limits[limits.size() / 2].max_voters),
           .standbys = learner.limit.standbys || 2 * with_standbys >= std::ssize(limits)};
 }
 

@@ -32,12 +32,12 @@ NodeStatus BlankStatus() {
 }
 
 LogSummary MakeLogSummary(Term term, Position last, Index commit, const raft::Members& members) {
-  LogSummary holding;
-  holding.set_term(term);
-  *holding.mutable_last() = ToMessage(last);
-  holding.set_commit(commit);
-  holding.set_members(raft::Encode(members));
-  return holding;
+  LogSummary summary;
+  summary.set_term(term);
+  *summary.mutable_last() = ToMessage(last);
+  summary.set_commit(commit);
+  summary.set_members(raft::Encode(members));
+  return summary;
 }
 
 Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members) {

@@ -157,17 +157,18 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   Candidate candidate{.id = id,
                       .ready_since = *keeps_up_since + kKeepsUpFor,
                       .limit = LimitFor(options_, facts.members, *record)};
-  for (const MemberId holder : ManagedMembersNamed(facts.members, record->name)) {
-    if (!facts.members.IsVoter(holder)) continue;
-    const MemberActivity& held = ActivityOf(activities_, holder);
-    const bool is_lost = !held.active && held.silent_for >= options_.membership_timeout;
+  for (const MemberId same_name_id : ManagedMembersNamed(facts.members, record->name)) {
+    if (!facts.members.IsVoter(same_name_id)) continue;
+    const MemberActivity& same_name_activity = ActivityOf(activities_, same_name_id);
+    const bool is_lost =
+        !same_name_activity.active && same_name_activity.silent_for >= options_.membership_timeout;
     if (candidate.lost != 0 || !is_lost) {
       output.messages.push_back(fmt::format(
           "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
-          NameOf(facts.members, id), NameOf(facts.members, holder)));
+          NameOf(facts.members, id), NameOf(facts.members, same_name_id)));
       return std::nullopt;
     }
-    candidate.lost = holder;
+    candidate.lost = same_name_id;
   }
   return candidate;
 }
@@ -373,9 +374,9 @@ std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
     if (!leave_requests_.contains(id)) continue;
     // Also remove the lost voter that this member was to replace. If it stayed, the remaining
     // voters could tolerate fewer failures.
-    for (const MemberId holder :
+    for (const MemberId same_name_id :
          ManagedMembersNamed(facts.members, RecordOf(facts.members, id)->name)) {
-      removable.insert(holder);
+      removable.insert(same_name_id);
     }
   }
   return {removable.begin(), removable.end()};

@@ -44,9 +44,9 @@ RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock
   // A learner may always stop, because it does not count for the quorum.
   if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted};
   requests_[id] = {.unknown_reason = wanted.unknown_reason(), .at = facts.now};
-  const bool has_it = facts.held && facts.held->member_id() == id &&
-                      facts.held->boot_epoch() == wanted.boot_epoch();
-  if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted};
+  const bool holds_lock = facts.held && facts.held->member_id() == id &&
+                          facts.held->boot_epoch() == wanted.boot_epoch();
+  if (holds_lock || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted};
   if (facts.held && facts.held->member_id() != id) {
     return {.verdict = Verdict::kWait,
             .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
@@ -61,8 +61,8 @@ RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock
                 [&facts](MemberId other) { return ActivityOf(facts.activities, other).leaving; });
   const size_t active = CountActive(rest, facts.activities);
   // With one or two voters, skip the quorum check, because it could never pass.
-  const bool few = facts.members.voters.size() <= 2;
-  if (few || IsMajority(active, facts.members.voters)) {
+  const bool too_few_voters = facts.members.voters.size() <= 2;
+  if (too_few_voters || IsMajority(active, facts.members.voters)) {
     return {.verdict = Verdict::kRecord};
   }
   return {

@@ -18,11 +18,12 @@ constexpr size_t kAnswerBytesMax = size_t{4} << 20;
 }  // namespace
 
 std::string Describe(const ApiResponse& answer) {
-  const nlohmann::json status = nlohmann::json::parse(answer.body, nullptr, false);
-  const bool has =
+  const nlohmann::json status =
+      nlohmann::json::parse(answer.body, nullptr, /*allow_exceptions=*/false);
+  const bool has_message =
       status.is_object() && status.contains("message") && status["message"].is_string();
   return fmt::format("HTTP {}{}", answer.code,
-                     has ? fmt::format(": {}", status["message"].get<std::string>()) : "");
+                     has_message ? fmt::format(": {}", status["message"].get<std::string>()) : "");
 }
 
 std::optional<std::string> ReadPlatformFile(const std::string& path) {

@@ -45,7 +45,7 @@ std::string FinishUpdateCommand(const nlohmann::json& set) {
 }
 
 DesiredCount ReadSpec(const std::string& body) {
-  const nlohmann::json object = nlohmann::json::parse(body, nullptr, false);
+  const nlohmann::json object = nlohmann::json::parse(body, nullptr, /*allow_exceptions=*/false);
   const auto number = [&object](const char* pointer) -> std::optional<uint64_t> {
     const nlohmann::json::json_pointer at(pointer);
     if (!object.contains(at) || !object[at].is_number_integer() || object[at] < 0) return {};

@@ -26,7 +26,7 @@ std::string Text(const nlohmann::json& object, const char* pointer) {
 uint64_t ReadId(std::string_view text) { return ParseNumber<uint64_t>(text, 16).value_or(0); }
 
 absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& body) {
-  const nlohmann::json object = nlohmann::json::parse(body, nullptr, false);
+  const nlohmann::json object = nlohmann::json::parse(body, nullptr, /*allow_exceptions=*/false);
   BootstrapMarker marker;
   if (object.is_object()) marker.version = Text(object, "/metadata/resourceVersion");
   if (marker.version.empty()) {
@@ -39,9 +39,9 @@ absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& 
   marker.cluster_id = ReadId(id);
   for (const std::string& each : SplitAtCommas(superseded))
     marker.superseded.push_back(ReadId(each));
-  const bool sound =
+  const bool valid =
       !named || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
-  if (!sound || std::ranges::count(marker.superseded, 0U) > 0) {
+  if (!valid || std::ranges::count(marker.superseded, 0U) > 0) {
     return DataLoss(
         "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" superseded=\"{}\"; "
         "somebody edited it, so restore the old values",
@@ -134,7 +134,8 @@ void ConfigMapMarker::ReadForBootstrap(
     if (!marker.ok() || marker->phase != BootstrapMarker::Phase::kFormed)
       return std::move(done)(marker);
     // The cluster's volumes may still exist, even if today's StatefulSet no longer mounts them.
-    const nlohmann::json object = nlohmann::json::parse(answer->body, nullptr, false);
+    const nlohmann::json object =
+        nlohmann::json::parse(answer->body, nullptr, /*allow_exceptions=*/false);
     if (ReadId(Text(object, "/data/persistentCluster")) == marker->cluster_id) {
       return std::move(done)(marker);
     }

@@ -60,14 +60,16 @@ void Secret::Publish(const std::string& key, const std::string& value,
   client_->Get(config_map_path_, [this, key, value, report = std::move(report)](
                                      const absl::StatusOr<ApiResponse>& answer) mutable {
     if (!answer.ok() || answer->code != 200) return report(answer);
-    const nlohmann::json stored = nlohmann::json::parse(answer->body, nullptr, false);
+    const nlohmann::json stored =
+        nlohmann::json::parse(answer->body, nullptr, /*allow_exceptions=*/false);
     const auto entry = nlohmann::json::json_pointer("/data") / key;
     if (stored.contains(entry) && stored[entry] == value) return report(answer);
     nlohmann::json patch;
     patch[entry] = value;
-    client_->Patch(config_map_path_,
-                   patch.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace),
-                   std::move(report));
+    client_->Patch(
+        config_map_path_,
+        patch.dump(-1, ' ', /*ensure_ascii=*/false, nlohmann::json::error_handler_t::replace),
+        std::move(report));
   });
 }
 

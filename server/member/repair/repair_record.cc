@@ -8,9 +8,9 @@
 namespace kv::repair {
 namespace {
 
-constexpr char kHistoryKind[] = "kvd repairs";
+constexpr char kRepairRecordKind[] = "kvd repairs";
 // This format appends the types of the findings. 0.3.0 ignores them, so it can still read the file.
-constexpr uint32_t kTypedHistoryFormat = 2;
+constexpr uint32_t kTypedRepairFormat = 2;
 
 // This file duplicates RepairRecord::diverged, in case the repair record is deleted or corrupt.
 // Only its existence matters. An intact repair record overrides it, because 0.3.0 does not remove
@@ -35,7 +35,7 @@ void RepairRecord::UpdateSuspect(absl::Time now) {
 }
 
 absl::StatusOr<RepairRecord> RepairRecord::Read(rocksdb::Env* env, const std::string& path) {
-  const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
+  const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kRepairRecordKind);
   if (IsTransientDiskError(record.status())) {
     return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
                     Message(record.status()));
@@ -47,25 +47,26 @@ absl::StatusOr<RepairRecord> RepairRecord::Read(rocksdb::Env* env, const std::st
                         .diverged = true};
   }
   ByteReader reader((*record)->body);
-  RepairRecord history{
+  RepairRecord repair_record{
       .state_corruption = {std::string(reader.Bytes())},
       .log_corruption = {std::string(reader.Bytes())},
       .diverged = reader.U8() != 0,
       .suspect = reader.U8() != 0,
       .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
       .previous_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
-  for (DiskErrorReport* finding : {&history.state_corruption, &history.log_corruption}) {
-    if ((*record)->format >= kTypedHistoryFormat) {
+  for (DiskErrorReport* finding :
+       {&repair_record.state_corruption, &repair_record.log_corruption}) {
+    if ((*record)->format >= kTypedRepairFormat) {
       finding->type = static_cast<DiskErrorType>(reader.U8());
     } else if (!finding->empty()) {
       finding->type = TypeOfLegacyMessage(finding->text);
     }
   }
-  return history;
+  return repair_record;
 }
 
 absl::Status RepairRecord::Write(rocksdb::Env* env, const std::string& path) const {
-  Record record{.kind = kHistoryKind, .format = kTypedHistoryFormat};
+  Record record{.kind = kRepairRecordKind, .format = kTypedRepairFormat};
   PutBytes(record.body, state_corruption.text);
   PutBytes(record.body, log_corruption.text);
   for (const bool flag : {diverged, suspect}) PutU8(record.body, flag ? 1 : 0);

@@ -34,7 +34,9 @@ void Scrubber::Begin(bool first) {
   for (const std::shared_ptr<const Database>& database : databases_()) {
     absl::StatusOr<std::unique_ptr<ScrubPass>> part = database->Scrub();
     result_.Update(part.status());
-    if (part.ok()) bytes += parts_.emplace_back(*std::move(part))->bytes_left();
+    if (!part.ok()) continue;
+    parts_.push_back(*std::move(part));
+    bytes += parts_.back()->bytes_left();
   }
   seconds_per_byte_ = absl::ToDoubleSeconds(interval_) / static_cast<double>(bytes);
   if (first) seconds_per_byte_ = std::min(seconds_per_byte_, 1.0 / kFirstPassBytesPerSecond);

@@ -20,8 +20,8 @@ __attribute__((target("avx"))) void ZeroUpperHalves() { _mm256_zeroupper(); }
 }  // namespace
 
 uint32_t Crc32c(std::string_view bytes, uint32_t seed) {
-  // crc32_iscsi takes and returns the inverted checksum. Its length is an int; values here are far
-  // smaller. It takes a mutable pointer but does not write.
+  // crc32_iscsi takes and returns the inverted checksum. Both casts are safe: inputs are far
+  // smaller than INT_MAX, and the function doesn't write through its pointer.
   auto* data = reinterpret_cast<unsigned char*>(const_cast<char*>(bytes.data()));
   const uint32_t crc = ~crc32_iscsi(data, static_cast<int>(bytes.size()), ~seed);
 #ifdef __x86_64__

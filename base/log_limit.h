@@ -24,7 +24,7 @@ struct LogLimit {
 
   absl::Duration interval = absl::Seconds(10);
   int burst = 1;
-  absl::Duration paid_until = -absl::InfiniteDuration();
+  absl::Duration paid_until = -absl::InfiniteDuration();  // When the bucket will be full again.
 };
 
 // Quotes and truncates untrusted text. The result is printable ASCII, so it cannot forge a log line

@@ -1,4 +1,4 @@
-// bcrypt password hashing, and the format of a password file that holds a hash instead.
+// Password hashing with bcrypt, and the format of a file that holds a hash instead of a password.
 #pragma once
 
 #include <string>

@@ -24,8 +24,7 @@ std::unique_ptr<addrinfo, void (*)(addrinfo*)> ParseNumericHost(const std::strin
   return {getaddrinfo(ip.c_str(), "9", &hints, &found) == 0 ? found : nullptr, freeaddrinfo};
 }
 
-// Formats `address` as text. Returns an empty string if its address family differs from that of
-// `like`.
+// Formats `address` as text. Returns "" unless it has the same address family as `like`.
 std::string NumericHost(const sockaddr* address, const addrinfo& like) {
   std::array<char, NI_MAXHOST> text{};
   if (address == nullptr || address->sa_family != like.ai_family) return {};

@@ -9,8 +9,8 @@
 namespace kv {
 
 // Opens /dev/null for each of the descriptors 0 to 2 that is closed. Otherwise a data file or
-// socket could get that number and receive log lines. The access mode is wrong on purpose, so I/O
-// still fails and the program can report it.
+// socket could get that number and receive log lines. Input is opened write-only and output
+// read-only, so that I/O still fails and the program can report it.
 inline void OpenStandardFiles() {
   for (const int file : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
     if (fcntl(file, F_GETFD) >= 0) continue;

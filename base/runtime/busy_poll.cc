@@ -13,7 +13,7 @@ namespace {
 constexpr std::chrono::microseconds kPollLimit{200};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
-// A wait of at least this long makes the balance negative, so that an idle leader does not poll for
+// After a wait this long, the thread stops polling, so that an idle leader doesn't poll for
 // replies.
 constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
 constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);

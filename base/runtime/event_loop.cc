@@ -50,8 +50,8 @@ void EventLoop::Stop() {
   timers.swap(timers_);
 }
 
-// Post and PostAfter signal the poller after unlocking. They do so through a copied shared_ptr,
-// because by then the task may have run and the owner may have destroyed this loop.
+// Post and PostAfter signal the poller after unlocking, when the task may already have run and the
+// loop may have been destroyed. They therefore reach the poller through a copied shared_ptr.
 void EventLoop::Post(Task task) {
   EventLoop* const poster = current_loop;
   const bool runs_here = options_.runs_inline && poster != nullptr &&

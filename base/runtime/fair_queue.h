@@ -153,7 +153,8 @@ class FairQueue {
         return;
       }
       if (flow.sequence == 0 || position != Position::kKeep) {
-        // After a Pop, continue from the flow's finish time, so it keeps its credit for waiting.
+        // After a Pop, the flow's next item starts at the previous item's finish time, not at the
+        // possibly later virtual time, so that the flow doesn't lose its turn.
         const bool continues = position == Position::kServed && flow.penalty == 0;
         flow.start = continues ? flow.finish : virtual_time;
         flow.sequence = ++last_sequence;

@@ -48,7 +48,7 @@ void Poller::Unwatch(int socket, uint64_t id) {
 void Poller::Signal() { eventfd_write(signal_.get(), 1); }
 
 void Poller::Close() {
-  decltype(watched_) dropped;  // Destroyed after the unlock, since that may call Unwatch.
+  decltype(watched_) dropped;  // Outlives the lock: a callback's destructor may call Unwatch.
   MutexLock lock(mutex_);
   closed_ = true;
   watched_.swap(dropped);

@@ -27,8 +27,8 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
  public:
   explicit CallbackAwaiter(Start start) : start_(start) {}
 
-  // Not inlined, because clang before 17 could then put the locals in the coroutine frame, which
-  // Arrive may free.
+  // Must not be inlined: clang before 17 could then put this function's locals in the coroutine
+  // frame, which Arrive may free.
   [[gnu::noinline]] bool await_suspend(std::coroutine_handle<> frame) {
     frame_ = frame;
     start_([self = std::unique_ptr<CallbackAwaiter, Release>(this)](T result) mutable {

@@ -48,7 +48,7 @@ class WorkerPool {
   Workers workers_ ABSL_GUARDED_BY(mutex_);
   // A stack: the most recently idle worker gets the next job, so surplus workers time out and exit.
   std::vector<Worker*> idle_ ABSL_GUARDED_BY(mutex_);
-  std::thread exited_ ABSL_GUARDED_BY(mutex_);  // The last worker to exit. The next one joins it.
+  std::thread exited_ ABSL_GUARDED_BY(mutex_);  // Joined by the next worker that exits.
 };
 
 }  // namespace kv

@@ -24,7 +24,7 @@ constexpr int kKeyBitsMax = 8192;      // Larger keys make a handshake too expen
 constexpr int kExponentBitsMax = 31;
 // The system's CA bundle. It is loaded by path, because the image lacks OpenSSL's symlinks to it.
 constexpr char kSystemBundle[] = "/etc/ssl/certs/ca-certificates.crt";
-// A certificate with any other critical extension is rejected.
+// A certificate is rejected if it has a critical extension that is not in this list.
 constexpr std::array kKnownExtensions = {NID_basic_constraints,  NID_key_usage,
                                          NID_ext_key_usage,      NID_subject_alt_name,
                                          NID_name_constraints,   NID_certificate_policies,
@@ -193,9 +193,9 @@ class PathSearch {
     }
     ++checks_;
     if (checks_ > kSignatureChecksMax) return false;
-    // Skip the signature check if the issuer is invalid, because an attacker can craft a key that
-    // is slow to verify with. The exception is a trust anchor with a good key, where the check lets
-    // the error distinguish a wrong key from an invalid CA.
+    // Don't verify the signature with an invalid issuer's key, because an attacker can craft a key
+    // that makes verification slow. A trust anchor with a good key is safe, so verify in that case,
+    // to let the error distinguish a wrong key from an invalid CA.
     const CertificateError issuer_fault{CheckIssuer(path_, requirements_), /*in_ca=*/true};
     const bool may_use_key = !issuer_fault || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {

@@ -22,9 +22,8 @@ struct CertificateError {
   bool in_ca = false;  // The fault is in a CA of the chain.
 
   explicit operator bool() const { return code != 0; }
-  // Returns an error message. `certificate` is the phrase that the message uses for the
-  // certificate, such as "its certificate". The result never includes text from the untrusted
-  // chain.
+  // Returns an error message whose subject is the phrase `certificate`, such as "its certificate".
+  // The message never includes text from the untrusted chain.
   std::string Describe(std::string_view certificate) const;
 };
 

@@ -69,7 +69,7 @@ absl::Status BaseUpload::AddFile(const ExpectedFile& written) {
   const auto is_stored = [&](const std::string& object) {
     return stored_[object] == Keyring::SealedBytes(file.bytes);
   };
-  std::string object = reusable_[content];
+  std::string object = reusable_[content];  // Empty if no reusable object has this content.
   const bool reuses = is_stored(object);
   if (!reuses) object = fmt::format("{}_{}", NumberName(base_.serial), content);
   // Upload the file, unless an unfinished upload left a copy. Authenticate such a copy first,

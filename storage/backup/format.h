@@ -101,8 +101,8 @@ struct BackupHead {
   // The newest gap: the uploader did not have the entries in (gap_after, gap_through].
   Index gap_after = 0;
   Index gap_through = 0;
-  // The newest restorable state, or index 0 if there is none. It lags behind `last` until a needed
-  // base has been uploaded.
+  // The newest restorable state. Its index is 0 if nothing can be restored. It lags behind `last`
+  // while the backup is waiting for a new base, for example after a gap.
   Point restorable;
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();

@@ -23,7 +23,7 @@ struct Inventory {
   BaseManifest newest;  // The manifest of the last usable base.
 
   std::vector<std::string> corruption;  // A message for each of the first few unusable objects.
-  std::vector<std::string> corrupt;     // The new value of BackupHead::corrupt.
+  std::vector<std::string> corrupt;     // Object names to store in BackupHead::corrupt.
   Index scrub_next = UINT64_MAX;        // The next value of InventoryOptions::scrub_from.
 };
 

@@ -84,7 +84,8 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   ASSIGN_OR_RETURN(planner.head_result_, repository.ReadHead());
   ASSIGN_OR_RETURN(planner.bases_, repository.ListBases());
   ASSIGN_OR_RETURN(planner.segments_, repository.ListSegments(0));
-  // If the keys decrypt a base but do not authenticate `head`, discard `head`: it may be forged.
+  // If the keyring doesn't authenticate `head`, try it on the bases, newest first. If it decrypts a
+  // base, the key is right, so `head` may be forged and is discarded.
   Index authenticated_through =
       planner.head_result_.authentic.ok() ? planner.head_result_.head->last.index : 0;
   planner.has_key_ = planner.head_result_.authentic.ok();
@@ -290,7 +291,7 @@ absl::StatusOr<Plan> Planner::Choose(const Target& target) {
   while (true) {
     const size_t corrupt_before = corruption_.size();
     absl::StatusOr<Plan> plan = TryToChoose(target);
-    if (corruption_.size() != corrupt_before) continue;
+    if (corruption_.size() != corrupt_before) continue;  // Plan again without the corrupt object.
     if (!absl::IsOutOfRange(plan.status()) || !has_key_) return plan;
     // Forged object names may have misled the planner. Retry with only the usable objects.
     Planner inspected = *this;

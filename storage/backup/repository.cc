@@ -151,7 +151,8 @@ ObjectStore::Sink Repository::AppendTo(std::string& bytes, size_t bytes_max,
   };
 }
 
-// Writes `head` in plaintext, then a MAC: an empty sealed object with `head` as associated data.
+// Writes `head` in plaintext, followed by a MAC. The MAC is an empty sealed object that has the
+// plaintext as its associated data.
 absl::Status Repository::WriteHead(const BackupHead& head) const {
   std::string bytes = EncodeRecord(
       {.kind = std::string(kHeadKind), .body = EncodeU64(cluster_id_) + head.Encode()});

@@ -87,8 +87,8 @@ class Repository {
 };
 
 // Removes a cluster from `ids`, with a warning, if its `head` and its newest objects are all
-// corrupt or forged. The cluster `wanted` is always kept. Does nothing without a key, or if `ids`
-// would become empty.
+// corrupt or forged. The cluster `wanted` is always kept. Does nothing if `keys` has no key, if
+// `warn` is empty, or if `ids` would become empty.
 void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted = 0);
 

@@ -10,11 +10,10 @@
 namespace kv::backup {
 namespace {
 
-// Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases.
-//
-// A base's age is the sum of the intervals between it and `now`. Each interval counts as at most 2
-// * BaseInterval, and the newest one may count `watched` more. Without this cap, a clock jump or a
-// long outage would expire the whole backup.
+// Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases. A
+// base's age is the sum of the intervals between successive bases, up to `now`. Each interval is
+// capped at twice BaseInterval (plus `watched` for the newest interval), because otherwise a clock
+// jump or a long outage would expire the whole backup.
 uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
                           absl::Duration watched) {
   absl::Duration age;
@@ -70,7 +69,7 @@ absl::Duration BaseInterval(absl::Duration retention) {
 absl::Status DeleteExpired(const Repository& repository, const Inventory& inventory,
                            absl::Duration retention, absl::Time now, absl::Duration watched,
                            bool verifies) {
-  Verification verified;
+  Verification verified;  // The base and entries to keep regardless of their age.
   if (verifies && !inventory.bases.empty()) {
     verified = {inventory.bases.front().serial, inventory.bases.front().at.index};
   }

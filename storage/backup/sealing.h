@@ -56,7 +56,7 @@ bool NeedsOtherKey(const absl::Status& status);
 inline bool IsUnreadable(const absl::Status& status) {
   return absl::IsDataLoss(status) || NeedsOtherKey(status);
 }
-inline constexpr StatusTag kCorruptObjectTag{"kvd/damaged-object"};  // The subject is its URL.
+inline constexpr StatusTag kCorruptObjectTag{"kvd/damaged-object"};  // Carries the object URL.
 // Returns a DataLoss error with that tag. `how` continues the sentence "the object URL …".
 absl::Status CorruptObject(std::string_view url, std::string_view how);
 

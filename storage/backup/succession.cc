@@ -35,7 +35,8 @@ bool Continues(const ClusterBackup& next, const ClusterBackup& old) {
   if (sources.empty()) return SeemsRestoredFromEnd(old, next) && EndsBefore(old, next);
   const auto source = std::ranges::find_if(
       sources, [&old](const SourceCluster& one) { return IsSameCluster(one.cluster_id, old.id); });
-  // Check the clusters in between too, because their own backups may have been deleted.
+  // `old` must also have stopped before each intermediate cluster in the chain of restores started.
+  // Check that here, because the backups of those clusters may have been deleted.
   return source != sources.end() && source->revision >= old.head.last.revision &&
          std::none_of(source + 1, sources.end(),
                       [&old](const SourceCluster& one) { return HasSeen(old, one.cluster_id); });

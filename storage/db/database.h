@@ -222,16 +222,17 @@ class Database {
   // family is compacted. Does nothing and returns false if a compaction is already running. The
   // database must have no write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
-  // Returns a PurgePass, which waits until all views older than the last write are released. Run
+  // Begins a PurgePass. The pass can't finish while a view from before the last write exists. Run
   // only one pass at a time.
   virtual std::unique_ptr<PurgePass> Purge() { return std::make_unique<PurgePass>(); }
   virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Thread-safe.
   // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
   // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
-  // Rereads from disk the files that may have caused the error message `finding`. SST and blob
-  // files are skipped unless the message names them or the database has a write-ahead log. If the
-  // files are intact, resumes any compactions that corruption had stopped. Thread-safe.
+  // Verifies the files again from disk after the corruption error `finding`. To save time, a
+  // database without a write-ahead log reads only the SST and blob files that `finding` names, plus
+  // its metadata files. If the files are intact, resumes any compactions that corruption had
+  // stopped. Thread-safe.
   virtual absl::Status Recheck(std::string_view /*finding*/) const { return CheckFilesExist(); }
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // RocksDB's estimate of the pending compaction bytes.

@@ -10,8 +10,9 @@ namespace kv {
 namespace {
 
 constexpr size_t kRecentPutsMax = 8192;
-// Snapshots can't use a merged range if they are older than either half. Add waits at most this
-// many puts for such snapshots before merging, because separate ranges slow down searches.
+// Merging two ranges hides both from snapshots that are older than the newer range. Add therefore
+// delays a merge for such snapshots, but only by this many puts, since unmerged ranges slow
+// searches.
 constexpr size_t kMergeDelayPuts = 512;
 constexpr size_t kRangesBytesMax = size_t{4} << 20;
 constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.

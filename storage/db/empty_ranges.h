@@ -34,8 +34,9 @@ class EmptyRanges {
   // nothing if there have been too many puts since `at` to check them against the range.
   void Add(const Range& range, Sequence at, Sequence oldest);
 
-  // Return the next part of `range` that a forward or backward search in snapshot `at` has to read.
-  // If the whole range is known to be empty, the result is an empty range at its far end.
+  // Returns the next part of `range` that a search in snapshot `at` has to read: FirstPart for a
+  // forward search, LastPart for a backward one. If the whole range is known to be empty, the
+  // result is an empty range at its far end.
   Range FirstPart(Range range, Sequence at) const;
   Range LastPart(Range range, Sequence at) const;
 

@@ -159,7 +159,7 @@ IOStatus FileLedger::NewRandomAccessFile(const std::string& path,
                                          const rocksdb::FileOptions& options,
                                          std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
                                          IODebugContext* debug) {
-  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB 11 may fail before it reads a byte.
+  if (IsDataFile(path)) LastRead() = NameOf(path);  // Opening alone may fail in RocksDB 11.
   IOStatus status = target()->NewRandomAccessFile(path, options, file, debug);
   if (status.ok()) *file = std::make_unique<NamedReader>(std::move(*file), NameOf(path));
   return status;

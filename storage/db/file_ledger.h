@@ -31,9 +31,10 @@ class FileLedger final : public rocksdb::FileSystemWrapper {
       : FileSystemWrapper(env->GetFileSystem()), env_(env), directory_(directory) {}
   const char* Name() const override { return "kvd.FileLedger"; }
 
-  // Registers the files left by the previous process, and defers their deletion to DeletePostponed.
-  // RocksDB mistakes corruption at the end of MANIFEST or in the write-ahead log for a power loss,
-  // and would open an older state and delete the newer data before the owner could reject it.
+  // Registers the files left by the previous process, so that they aren't deleted until
+  // DeletePostponed. Otherwise RocksDB could mistake corruption at the end of MANIFEST or the WAL
+  // for a power loss, open an older state, and delete the newer data before the caller could
+  // notice.
   absl::Status Inherit();
   void DeletePostponed();
 

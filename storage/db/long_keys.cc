@@ -20,7 +20,8 @@ struct BytewiseOrder final : rocksdb::Comparator {
   }
   bool EqualWithoutTimestamp(const Slice& a, const Slice& b) const override { return a == b; }
   void FindShortSuccessor(std::string*) const override {}
-  // A seek between a block's last key and its separator reads the block, so keep that gap small.
+  // A seek that lands between a block's last key and the index separator reads that block. So after
+  // a long key, which is expensive to read, choose a separator close to that key.
   void FindShortestSeparator(std::string* last, const Slice& next) const override {
     constexpr size_t kCloseBytes = 256;
     if (last->size() >= kLongKeyBytes) {

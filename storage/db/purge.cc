@@ -14,7 +14,8 @@ constexpr uint64_t kCollectedBytesMax = uint64_t{128} << 20;
 
 PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB's compactions"}; }
 
-// A copy counts twice against DiskSpace::spare, which is the free space minus the used space.
+// DiskSpace::spare is the free space minus the used space. A copy lowers the first and raises the
+// second, so it needs twice its size in `spare_bytes`.
 absl::Status CheckRoomToCopy(uint64_t bytes, uint64_t spare_bytes) {
   if (2 * bytes < spare_bytes) return absl::OkStatus();
   return ResourceExhausted(
@@ -199,7 +200,7 @@ class RocksPurge final : public PurgePass {
   const RocksPurgeOptions config_;
   rocksdb::DB& db_;
   Result (RocksPurge::*phase_)() = &RocksPurge::Flush;
-  rocksdb::SequenceNumber sequence_;  // The pass handles the rows up to this one.
+  rocksdb::SequenceNumber sequence_;  // The pass covers the rows up to this sequence number.
   uint64_t last_old_blob_ = 0;        // Later blob files have none of the values to remove.
   uint64_t spare_bytes_ = 0;
   std::set<std::string> files_;  // The files that the current phase must get rid of.

@@ -98,8 +98,8 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
 void SetStateOptions(const DatabaseOptions& options, rocksdb::Options& rocks) {
   // This limit covers both column families, with two memtables each.
   rocks.db_write_buffer_size = 2 * options.memtable_bytes;
-  // Allow 1.5 * memtable_bytes, so that the replica's flush (after about memtable_bytes of log
-  // entries) comes first. If RocksDB flushed just before it, every other file would be tiny.
+  // The replica flushes the state after about memtable_bytes of log entries. Make the buffer 50%
+  // larger, because if RocksDB flushed on its own just before that, every other file would be tiny.
   rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
   rocks.comparator = StateComparator();
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
@@ -225,7 +225,7 @@ struct OpenDatabase {
   const std::shared_ptr<FileLedger> ledger;
   EnvWithFiles env;
   std::atomic<bool> compaction_failed = false;
-  // Whether the Database was destroyed. Its owner may then remove the files, even if views remain.
+  // True once the Database is destroyed. From then on the files may be gone, even if views remain.
   std::atomic<bool> closed = false;
   Mutex mutex;
   bool running ABSL_GUARDED_BY(mutex) = false;  // True from a successful Open until Close.
@@ -252,7 +252,7 @@ struct OpenDatabase {
   OpenDatabase(const OpenDatabase&) = delete;
   OpenDatabase& operator=(const OpenDatabase&) = delete;
 
-  // The column family of `key`. A cursor passes its lower bound, as it never leaves its table.
+  // Returns the column family of `key`. A cursor stays in one table, so it passes its lower bound.
   rocksdb::ColumnFamilyHandle* FamilyOf(std::string_view key) const {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
   }
@@ -285,7 +285,7 @@ struct OpenDatabase {
   }
   void Close() {
     closed = true;
-    std::map<size_t, std::future<void>> awaited;  // The futures are awaited after the unlock.
+    std::map<size_t, std::future<void>> awaited;  // Awaited after the unlock.
     const MutexLock lock(mutex);
     running = false;
     awaited.swap(stops);
@@ -554,8 +554,7 @@ class RocksCursor final : public Cursor {
   }
 
   void Move(bool forwards, bool can_step) {
-    // Use RocksDB's own seek counter, because even Next and Prev seek if a key has many old
-    // versions.
+    // Use RocksDB's seek counter, because even Next and Prev seek if a key has many old versions.
     const uint64_t& seeks_of_thread = rocksdb::get_perf_context()->seek_child_seek_count;
     const uint64_t seeks_before = seeks_of_thread;
     row_ = main_->get();
@@ -595,10 +594,12 @@ class RocksCursor final : public Cursor {
     const auto start_of = [forwards](const EmptyRanges::Range& range) -> const std::string& {
       return forwards ? range.lower : range.upper;
     };
+    // If a known empty range comes first, seek past it and give the main iterator another try.
     if (const EmptyRanges::Range part = next_part(); start_of(part) != start_of(rest)) {
       SeekPast(start_of(part), forwards);
       if (!GaveUp()) return;
     }
+    // Search the remaining parts one by one, with an iterator that never gives up.
     int jumps = 0;
     do {
       ++jumps;
@@ -813,9 +814,9 @@ class RocksDatabase : public Database {
     // The maximum log_size_for_flush keeps CreateCheckpoint from doing an expensive flush.
     constexpr uint64_t kNeverFlush = UINT64_MAX;
     const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
-    // If the copy failed, check the source files, because the error doesn't say which side is at
-    // fault.
+    // A copy error doesn't say whether the source or the target is at fault, so check the source.
     if (!copied.ok()) RETURN_IF_ERROR(CheckFilesExist());
+    // Verify MANIFEST and the other small files, but no SST or blob files.
     RETURN_IF_ERROR(open_->CheckFiles([](const std::string&) { return false; }));
     RETURN_IF_ERROR(FromRocks(
         copied, fmt::format("cannot make the copy {} of the database {}", path, open_->path)));

@@ -11,8 +11,8 @@
 namespace kv {
 namespace {
 
-// A view's first forward scans bypass the cache, up to this number. Backward scans always use the
-// cache, because their steps cost 10x as much.
+// The first kUncachedScans forward scans of a view bypass the cache. Backward scans always use the
+// cache, because a backward step in RocksDB costs 10x as much as a forward one.
 constexpr int kUncachedScans = 4;
 constexpr size_t kNodeBytes = 128;  // The memory of a map's node with two strings.
 // The read-ahead size doubles with each read, and a seek resets it.

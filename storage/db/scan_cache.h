@@ -1,9 +1,10 @@
 // A view that caches what its cursors have read, so that it scans each key range only once.
 //
 // RocksDB's iterator steps over every tombstone that compaction has not dropped yet, and a
-// transaction with thousands of ranges could pass the same tombstones each time. They can't count
-// toward a deterministic limit, because they differ between members. With this cache, a repeated
-// range costs only its live rows. The cache never goes stale, because views are immutable.
+// transaction with thousands of ranges could pass the same tombstones each time. Tombstones can't
+// count toward the transaction's row limit, which must be deterministic, because they differ
+// between members. With this cache, a repeated range costs only its live rows. The cache never goes
+// stale, because views are immutable.
 #pragma once
 
 #include <cstddef>

@@ -37,11 +37,10 @@ enum class DiskErrorType : uint8_t {
 DiskErrorType TypeOfErrno(int error);
 DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
 DiskErrorType TypeOfLegacyMessage(std::string_view text);  // 0.3.0 stored only the message.
-// Whether Env::LockFile failed because another process, or another node in this one, holds the
-// lock.
+// Whether Env::LockFile failed because the lock is already held, by this process or another one.
 bool IsLockedByOther(const rocksdb::Status& status);
 
-inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};  // The subject is the type.
+inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};  // Carries the DiskErrorType.
 
 // Marks `status` as a disk error of the given type.
 absl::Status DiskError(absl::Status status, DiskErrorType type = DiskErrorType::kOther);
@@ -65,8 +64,8 @@ struct DiskErrorReport {
   }
   bool empty() const { return text.empty(); }
   bool transient() const { return type == DiskErrorType::kTransient; }
-  // Whether this error should replace `previous`. A transient error says the least about the data,
-  // and a bad value says less than a corrupt file.
+  // Whether this error should replace `previous` in the report. From least to most severe, the
+  // order is kTransient, kBadValue, and then all other types.
   bool IsMoreSevereThan(const DiskErrorReport& previous) const;
   friend bool operator==(const DiskErrorReport&, const DiskErrorReport&) = default;
 };

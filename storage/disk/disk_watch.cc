@@ -31,8 +31,8 @@ using WatchClock = std::chrono::steady_clock;
 
 constexpr std::chrono::seconds kHangThreshold{5};
 
-// A thread's running disk operation. FindDiskHang may read fields of two different operations. That
-// is harmless, because `action` and `object` point to string literals.
+// A thread's running disk operation. The fields aren't updated together, so FindDiskHang may mix up
+// two operations. That is harmless, because `action` and `object` always point to string literals.
 struct CurrentOperation {
   std::atomic<WatchClock::rep> since = 0;  // The start time, or 0 if no operation is running.
   std::atomic<const char*> action = "";
@@ -62,6 +62,7 @@ struct ThreadOperation : CurrentOperation {
 };
 thread_local ThreadOperation thread_operation;
 
+// Publishes the calling thread's disk operation to FindDiskHang for as long as this object lives.
 class Watched {
  public:
   Watched(const char* action, const char* object) {

@@ -21,8 +21,9 @@ namespace {
 
 using rocksdb::IOStatus;
 
-// The subdirectories with live data, in both layouts (storage/README.md, storage/etcd/directory.h).
-// Others are not pinned, as kvctl or an operator may move or create them.
+// Whether a subdirectory holds live data in either layout (storage/README.md,
+// storage/etcd/README.md). Only these subdirectories are pinned, because kvctl or an operator may
+// move or create the others.
 bool HoldsLiveData(std::string_view name) {
   constexpr std::array<std::string_view, 6> kNames = {"member",      "kvd",      "log",
                                                       "placeholder", "incoming", "outgoing"};
@@ -49,9 +50,10 @@ bool PinnedDirectory::Held::IsGone() const {
   return descriptor == nullptr || (fstat(descriptor->get(), &now) == 0 && now.st_nlink == 0);
 }
 
-// Returns nullopt after any error except ENOENT, so that the next access tries again.
+// Opens `path` in order to pin it. A missing path yields an empty Held. Any other error yields
+// nullopt, so that the next access tries again.
 std::optional<PinnedDirectory::Held> PinnedDirectory::Hold(const std::string& path, int flags) {
-  // Closing an O_PATH descriptor does not release the process's lock on the file.
+  // Use O_PATH, because closing any other kind of descriptor would release our lock on the file.
   Descriptor descriptor(open(path.c_str(), O_PATH | O_CLOEXEC | flags));
   if (descriptor.get() < 0) return errno == ENOENT ? std::optional(Held{}) : std::nullopt;
   struct stat info{};
@@ -163,12 +165,14 @@ std::string PinnedDirectory::UntranslatePaths(std::string text) {
 
 void PinnedDirectory::OnCreated(const PinnedPath& directory) {
   if (directory.pin.empty()) return;
-  // If the old directory still exists, it was moved just now, and FindChange must report that.
+  // If the pinned directory still exists, someone has just moved it. Keep its pin, so that
+  // FindChange reports the move.
   if (const auto old = pins_.find(directory.pin); old != pins_.end() && !old->second.IsGone())
     return;
   OnRemoved(directory.pin);
   std::optional<Held> created = Hold(directory.path, O_DIRECTORY);
-  // If it already has files, another directory has replaced it since the mkdir.
+  // A new directory is empty. If this one has files, someone replaced it after the mkdir, so record
+  // the path as missing, which makes FindChange report it.
   std::error_code error;
   if (!std::filesystem::is_empty(directory.path, error) && !error) created = Held{};
   if (created) {

@@ -30,7 +30,7 @@ namespace kv {
 struct PinnedPath {
   std::string path;
   std::shared_ptr<const Descriptor> directory = nullptr;  // Null if `path` is not translated.
-  std::string pin = {};  // If the path is itself a pinned directory, its normalized form.
+  std::string pin = {};  // The normalized path if it is a pinned directory, or else empty.
 };
 
 class PinnedDirectory final : public rocksdb::FileSystemWrapper {
@@ -50,9 +50,9 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   // I/O errors. Also ignores a deletion that left nothing at the path, or only a new directory
   // without data, because the open files may then be the last copy of the data.
   std::optional<std::string> FindChange();
-  // Whether someone has emptied the directory by deleting the lock and identity files or, if the
-  // lock isn't taken yet, the data. Creating files fails from then on, because `kubeadm reset`
-  // needs the directory to stay empty.
+  // Whether someone has emptied the directory, which means that the lock and identity files are
+  // both gone. (Before kvd takes the lock, it means that the data found by Pin is gone.) Creating
+  // files fails from then on, because `kubeadm reset` needs the directory to stay empty.
   bool WasEmptied();
   // Whether the pinned directory has a member's data, etcd's data or a restored backup.
   bool HasData();

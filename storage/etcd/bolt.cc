@@ -270,8 +270,9 @@ void BoltWriter::Add(std::string_view key, std::string_view value) {
   Append(0, {.key = std::string(key), .value = std::string(value)});
 }
 
-// Adds an element, and writes a page once it is full. Holds back two elements for the next page,
-// because bbolt panics on a delete below a branch with one child. Large rows get overflow pages.
+// Adds an element, and writes a page once it is full. The last two elements are kept for the next
+// page, so that every page gets at least two: bbolt panics on a delete below a branch with only one
+// child. Large rows get overflow pages.
 void BoltWriter::Append(size_t level, Element element) {
   if (level == levels_.size()) levels_.emplace_back();
   const auto bytes_of = [](const Element& each) {

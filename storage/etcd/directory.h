@@ -31,8 +31,8 @@ absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir);
 absl::StatusOr<bool> HasEtcdLayout(rocksdb::Env* env, const std::string& dir);
 
 // Returns the --initial-cluster that `dir` requires for the first startup after a conversion or
-// restore, or "" if there is none. A one-member list only says that the member is alone. `wal_dir`
-// is etcd's --wal-dir and may be empty. Read-only. For an etcd directory, the errors are:
+// restore, or "" if there is none. In a one-member list, the name and URL may be placeholders.
+// `wal_dir` is etcd's --wal-dir and may be empty. Read-only. For an etcd directory, the errors are:
 //   DATA_LOSS            the database may be missing writes that are in this member's WAL
 //   FAILED_PRECONDITION  other members or the v2 store may have more data; an operator decides
 absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,

@@ -278,8 +278,8 @@ std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
     leasepb::Lease stored;
     stored.set_id(lease.id);
     stored.set_ttl(lease.ttl);
-    // Omit the remaining TTL. By default etcd never clears it, so every renewal would extend the
-    // lease by only that much.
+    // Omit the remaining TTL. By default etcd never clears that field, so every renewal would reset
+    // the lease to the remaining TTL instead of the full one.
     bolt_.Add(BigEndian(static_cast<uint64_t>(lease.id)), stored.SerializeAsString());
   }
   bolt_.EndBucket(kLeaseBucket);

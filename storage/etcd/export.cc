@@ -21,14 +21,14 @@ constexpr size_t kSortBufferBytes = size_t{16} << 20;
 
 // Copies the versions that were live at the compacted revision into `sorted`, keyed by revision.
 // etcd's file needs them in revision order, but kvd can iterate over them only in key order.
-// Large values stay in the state, which has them in revision order.
+// Out-of-line values aren't copied, because the state already stores them in revision order.
 absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnProgress& progress) {
   WriteSet writes;
   uint64_t done = 0;
   KeyIterator iterator = compacted.NewIterator(KeyRange::Everything(), Direction::kAscending);
   while (iterator.Next()) {
     ++done;
-    if (iterator.record().mod == compacted.revision()) continue;  // WriteHistory adds this version.
+    if (iterator.record().mod == compacted.revision()) continue;  // AddHistory adds this version.
     const RecordView& record = iterator.record();
     std::string row;
     PutBytes(row, iterator.key());
@@ -217,8 +217,8 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
   if (const Revision compacted = view.applied_state().compacted; compacted > 1)
     RETURN_IF_ERROR(SortOldVersions(view.AtRevision(compacted), *sorted, progress));
   ASSIGN_OR_RETURN(const std::deque<int64_t> ended, EndedLeases(view));
-  // The meta pages come first in the file but depend on all other pages. To avoid storing those,
-  // generate them twice: once here to compute the meta pages, and again while streaming.
+  // The meta pages come first in the file but depend on all other pages. Rather than buffer the
+  // file, generate it twice: once here to compute the meta pages, and again while streaming.
   EtcdPages trial(view, *sorted, ended);
   uint64_t bytes = 0;
   for (;;) {

@@ -105,7 +105,7 @@ absl::StatusOr<SnapshotFileHeader> StateBuilder::Finish(Checksums checksums) {
   RETURN_IF_ERROR(store_->Flush());
   const AppliedState state = store_->applied_state();
   batch_.reset();
-  store_.reset();  // Closes the database, so its files stay as they are.
+  store_.reset();  // Close the database, so that its files stop changing.
   RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has no lock file.
   ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env_, path_, state.applied, {}, checksums));
   return SnapshotFileHeader{.revision = state.revision,

@@ -48,7 +48,8 @@ absl::Status SummarizeRows(BoltReader& bolt, EtcdSummary& summary) {
   summary.keys_hash = Crc32c("key");
   const auto hash = [&](std::string_view id, std::string_view value) {
     const HashedRow row(id, value);
-    // etcd leaves out the compacted rows that are no longer current, but only if any key exists.
+    // Match etcd's hash, which skips compacted rows that are no longer current. If no key is live,
+    // etcd skips only the deletions at the compacted revision.
     const bool stale = live.empty() ? row.deletes && row.revision == summary.compacted
                                     : !live.contains(row.key) || live[row.key] != row.id;
     if (row.revision <= summary.revision && (row.revision > summary.compacted || !stale)) {
@@ -64,7 +65,7 @@ absl::Status SummarizeRows(BoltReader& bolt, EtcdSummary& summary) {
 absl::StatusOr<EtcdSummary> SummarizeEtcdFile(rocksdb::Env* env, const std::string& path,
                                               Revision revision) {
   const SnapshotExtractor verify =
-      OpenSnapshotFile(env, path, {.history = false});  // Holds a lock.
+      OpenSnapshotFile(env, path, {.history = false});  // Keeps the file locked.
   ASSIGN_OR_RETURN(const SnapshotInfo info, verify({}));
   ASSIGN_OR_RETURN(std::optional<BoltReader> bolt, BoltReader::Open(env, path));
   if (!bolt || HasSnapshotFileHeader(env, path)) {

@@ -59,7 +59,8 @@ class WalReader {
         log_.members.erase(change.member_id());
       }
     }
-    // Detect a restored log. A new cluster's log starts the same way, but has no snapshot.
+    // A log fresh from `etcdutl snapshot restore` is in term 1 and has only membership changes, all
+    // covered by a snapshot. A new cluster's log starts the same way, but has no snapshot.
     if (state_.term() == 1 && changes_.size() == log_.last_index &&
         base.index() == log_.last_index) {
       log_.restored_initial_cluster = ListOfAddedMembers();

@@ -230,6 +230,7 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
   const Index first = entries.front()->index;
   KV_CHECK(first > draft.base.index, "an entry below the base of the log was appended again");
   KV_CHECK(first <= draft.last.index + 1, "the log would have a gap");
+  // When overwriting entries, the preceding term is unknown, so use the base's as a lower bound.
   Position previous = first == draft.last.index + 1
                           ? draft.last
                           : Position{.index = first - 1, .term = draft.base.term};

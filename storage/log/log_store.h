@@ -46,8 +46,8 @@ class LogStore {
   // Applies the updates in order, as one atomic batch with one sync.
   absl::Status Commit(std::span<const LogUpdate> updates);
 
-  // Deletes the entries up to and including `position`, which becomes the base. Not synced: after a
-  // power loss the log may still have them, which is harmless.
+  // Deletes the entries up to and including `position`, which becomes the base. The write is not
+  // synced, so the entries may reappear after a power loss, which is harmless.
   absl::Status DropThrough(Position position);
 
   // Records durably that the snapshot at `position` is about to replace the state.

@@ -15,7 +15,7 @@ namespace {
 
 constexpr std::string_view kWatermarkKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
-constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // The size of a frame and eight integers.
+constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // Record framing plus 8 uint64 fields.
 // Format 1 is rejected, because its `commit` could cover entries about to be overwritten.
 constexpr uint32_t kWatermarkFormat = 2;
 

@@ -44,7 +44,8 @@ size_t KeyBytesInRows(std::string_view key, int64_t lease) {
   return (lease == 0 ? 3 : 4) * key.size() + static_cast<size_t>(std::ranges::count(key, '\0'));
 }
 
-// Reserves memory for large values and deletions up front, because regrowing would double the peak.
+// Reserves buffer space for the large values and the deletions up front, because growing the buffer
+// later would briefly double its memory use.
 template <typename Change>
 void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
   size_t large = 0;
@@ -59,9 +60,9 @@ void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
 
 }  // namespace
 
-// The factors count copies: each row is in the WriteSet, in RocksDB's batch and in the memtable,
-// and the key and value are also in the pending change and in its event. An out-of-line value is
-// not copied.
+// The factors 3 and 2 are numbers of copies. Each row is in the WriteSet, in RocksDB's batch and in
+// the memtable. The key and value are also in the pending change and in its event. An out-of-line
+// value is not copied.
 uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
   constexpr uint64_t kOverheadBytes = 1300;
   const uint64_t value = record.value_bytes() < kOutOfLineBytesMin ? record.value_bytes() : 0;
@@ -145,6 +146,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
     const absl::StatusOr<int64_t> counted = CountPart(*base_, end, charge);
     if (Require(counted.status())) count += *counted;
   }
+  // Adjust the count for the keys that this batch has created or deleted.
   const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
   for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
     meter_.Charge(1);
@@ -207,7 +209,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
 void Batch::DeleteAll(std::span<const Deleted> keys) {
   auto next = pending_.end();  // The keys ascend, so this hint saves a search for each one.
   for (const Deleted& each : keys) {
-    // try_emplace inserts only if the key is not pending. each.record is then the stored record.
+    // If the batch has not touched the key yet, each.record is its record in the database.
     next = pending_.try_emplace(next, each.key, PendingKey{.base = each.record, .versions = {}});
     Delete(*next);
     ++next;
@@ -295,6 +297,7 @@ std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::str
     bytes += key.size();
   }
   Require(rows->status());
+  // Add the keys that this batch attached, but none beyond the point where the scan stopped.
   const bool stopped = rows->Valid();
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {

@@ -22,7 +22,8 @@ struct Deletions {
     writes.Delete(key);
     freed += key.size() + value_bytes;
   }
-  // Deletes the large value of `replaced`, if any. Only the current history row refers to it.
+  // Deletes the out-of-line value of `replaced`, if it has one. This is safe because only the
+  // history row being compacted refers to the value.
   void DeleteValueOf(const RecordView& replaced) {
     if (!replaced.out_of_line) return;
     Delete(ValueKey(replaced.mod, replaced.sub), replaced.out_of_line.bytes);

@@ -81,7 +81,8 @@ KeyCounts::Sum KeyCounts::SumOf(const KeyRange& range) const {
       sum.whole += bucket->second;
     } else if (bucket->second > 0) {
       const std::string& first = bucket->first;
-      const std::string& end = last ? buckets_.begin()->first : next->first;  // "" is unbounded.
+      // After the last bucket, use the first bucket's key, "", which as an end means unbounded.
+      const std::string& end = last ? buckets_.begin()->first : next->first;
       Part part{.range = {.first = begins_inside ? first : range.first,
                           .end = ends_inside ? end : range.end},
                 .rest = std::nullopt,

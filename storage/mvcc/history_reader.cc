@@ -9,7 +9,8 @@ namespace {
 // After following this many history rows, a reader seeks to a milestone instead. The seek costs
 // about as much as those steps.
 constexpr int kStepsBeforeMilestone = 4;
-// Switch from Gets to a cursor after this many consecutive changes; its seek costs several Gets.
+// GetFirstRow switches from Get to a cursor after this many consecutive changes. It doesn't switch
+// sooner because opening a cursor costs as much as several Gets.
 constexpr int64_t kRunMin = 16;
 
 absl::Status Malformed(Revision revision) {

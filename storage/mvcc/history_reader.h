@@ -30,10 +30,10 @@ class HistoryReader {
   // nullopt only if the key does not exist now or was created after `at`.
   absl::StatusOr<std::optional<RecordView>> Read(std::string_view key,
                                                  std::optional<ChangeId> later);
-  uint64_t reads() const { return reads_; }  // The number of reads in the last call.
+  uint64_t reads() const { return reads_; }  // How many database lookups the last Read made.
 
  private:
-  absl::StatusOr<std::string_view> GetRow(ChangeId change);  // Empty if there is none.
+  absl::StatusOr<std::string_view> GetRow(ChangeId change);  // Empty if the row is missing.
   absl::StatusOr<std::string_view> GetFirstRow(ChangeId change);
 
   const DatabaseView* data_;

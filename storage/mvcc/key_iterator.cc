@@ -112,7 +112,8 @@ bool KeyIterator::Next() {
   return false;
 }
 
-// Sets key_ to the first key of all sources. Returns false if there is none.
+// Sets key_ to the next key from the three merged sources: current rows, milestones and pending
+// keys. Returns false if all three are exhausted.
 bool KeyIterator::FindKey() {
   const PendingKeys::value_type* pending = NextPendingKey();
   // Skip the keys that the batch has only read.
@@ -199,7 +200,8 @@ bool KeyIterator::Resolve() {
     if (record_.mod <= at_) return true;
     if (record_.create <= at_) return ResolvePast({{.revision = record_.mod, .sub = record_.sub}});
   }
-  // The key was live at at_ only if it was deleted since. That deletion has a milestone.
+  // The key is missing now or was created after at_, so it can have been live at at_ only if it was
+  // deleted since then. Every deletion has a milestone.
   if (!in_milestones_) return false;
   if (milestone_.revision <= at_) {
     // An ascending cursor is at the key's newest milestone, so the key was not deleted after at_. A

@@ -35,6 +35,7 @@ std::string EndOfCorruption(NewRows file, const std::string& error, const std::s
   };
   // Skip the search if the corruption extends to `upper`, as seeks on a failing disk are slow.
   if (RowsFrom(file, upper)->status().ToString() == error) return upper;
+  // Build that greatest key one byte at a time.
   std::string last;
   while (last.size() < kGapEndBytesMax) {
     if (!before_end(last + '\0')) return last + '\0';

@@ -37,7 +37,7 @@ void AppendEscaped(std::string& out, std::string_view key) {
   }
 }
 
-// `more` is the number of bytes that the caller will append.
+// Returns `key` with the table's prefix, and reserves room for `more` additional bytes.
 std::string RowKey(char table, std::string_view key, size_t more = 0) {
   std::string out;
   out.reserve(1 + key.size() + more);

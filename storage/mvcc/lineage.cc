@@ -19,6 +19,8 @@ absl::StatusOr<Lineage> Lineage::Read(const View& view) {
     last = {{.index = reader.U64(), .term = reader.U64()}, reader.U64(), reader.U8() != 0};
     lineage.landmarks_.push_back(last);
   }
+  // The landmarks are stale if applying the log would have added another one since `last`. After a
+  // command, that takes a new term. After any other entry, the very next entry is a landmark.
   const bool is_current =
       last.is_command ? last.at.term == lineage.applied_.term : last.at == lineage.applied_;
   if (!is_current) lineage.landmarks_.clear();

@@ -37,7 +37,7 @@ class Lineage {
   static absl::StatusOr<Lineage> Read(const View& view);
   std::string Encode() const;
 
-  // Advances to the next entry, and returns whether it is a landmark. `force` makes it one.
+  // Advances to the next entry, and returns whether it is a landmark. `force` forces a landmark.
   bool Advance(const Entry& entry, uint64_t digest, bool force);
 
   // Returns the digest of the last landmark at or before `index`, or 0 if it is unknown.

@@ -17,8 +17,8 @@ namespace {
 constexpr char kStateKind[] = "kvd state";
 constexpr std::string_view kFormatRow = "format";
 
-// The key counts are persisted once there have been this many changes, and at least 8 per dirty
-// bucket. This bounds the history that LoadCounts must replay after a crash.
+// Commit persists the key counts after this many key changes, provided that there were also at
+// least 8 changes per dirty bucket. This bounds the history that LoadCounts replays after a crash.
 constexpr size_t kChangesUnpersistedMin = 16384;
 
 bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
@@ -244,6 +244,7 @@ absl::StatusOr<Footprint> Mvcc::Measure(const KeyRange& range) const {
     const MutexLock lock(state_mutex_);
     strata = counts_.Strata(range, kStrataMax);
   }
+  // Sample each stratum's first keys, and weight their average size by the stratum's key count.
   double keys = 0;
   double bytes = 0;
   for (size_t i = 0; i < strata.size(); ++i) {

@@ -56,7 +56,7 @@ struct AppliedState {
 };
 // Names of the metadata rows (keys.h) that Mvcc maintains.
 inline constexpr std::string_view kAppliedStateRow = "head";
-inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
+inline constexpr std::string_view kCountsRow = "counts";  // The revision of the stored KeyCounts.
 inline constexpr std::string_view kCompactionRow = "compaction";
 inline constexpr std::string_view kSizeRow = "size";
 std::string EncodeAppliedState(const AppliedState& state);
@@ -123,7 +123,7 @@ class KeyIterator {
   // Finds the keys that were deleted after at_. Null if at_ is the latest revision.
   std::unique_ptr<Cursor> milestones_;
   MilestoneId milestone_;      // The position of milestones_.
-  RowMeter* meter_ = nullptr;  // Only a batch has one.
+  RowMeter* meter_ = nullptr;  // Null unless a Batch created the iterator.
   // The remaining pending keys. A descending iterator takes them from the back.
   PendingKeys::const_iterator pending_begin_;
   PendingKeys::const_iterator pending_end_;
@@ -204,8 +204,8 @@ class View {
 
   // Null if there are no quotas, or if the view does not come from Mvcc::Latest.
   const std::shared_ptr<const Quotas>& quotas() const { return quotas_; }
-  // Returns quotas(), which must not be null, with their actual usage. Scans the whole history and
-  // the keys of each quota that has never been measured, but reads no out-of-line values.
+  // Returns a copy of quotas() with freshly measured usage. quotas() must not be null. Scans the
+  // whole history, and also the keys of any quota that has never been measured.
   absl::StatusOr<Quotas> MeasureQuotas() const;
 
   // Returns all leases in the snapshot.
@@ -447,7 +447,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::StatusOr<Current> GetCurrent(std::string_view key) const;
   // Like GetCurrent, but never waits for the disk. Returns nullopt if the answer is not in memory.
   std::optional<Current> FindCurrent(std::string_view key) const;
-  // Returns a lower bound on the live keys in `range` without I/O. It omits two buckets at most.
+  // Returns a lower bound on the number of live keys in `range`, without I/O. The bound leaves out
+  // the partly covered buckets (counts.h) at the two ends of the range.
   int64_t CountAtLeast(const KeyRange& range) const;
   // Returns the key count and byte size of `range`. Samples a few thousand rows at most.
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
@@ -457,7 +458,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   size_t lease_count() const;
   std::shared_ptr<const Quotas> quotas() const;  // Null if there are none.
   int64_t CountLeasesOf(const std::string& owner) const;
-  // Returns the number of leases for each Lease::owner that has any, including the empty one.
+  // Maps each Lease::owner to its number of leases. Leases without an owner are counted under "".
   std::map<std::string, int64_t> LeaseOwners() const;
 
   // Writes a metadata row that is not replicated. The next Flush makes it durable.
@@ -497,7 +498,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
  private:
   friend class Batch;
   friend class View;
-  // The progress of compaction.
+  // How far CompactStep has got with deleting the compacted history.
   struct Compaction {
     Revision finished = -1;
     Revision target = -1;  // The running compaction's revision, or `finished` if none is running.
@@ -520,7 +521,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static absl::StatusOr<bool> LoadCounts(LoadedState& loaded);
   static absl::Status RebuildCounts(LoadedState& loaded);
   static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
-  // Rewrites the next out-of-line values. Returns the bytes written, or 0 if no values were left.
+  // Rewrites the next batch of out-of-line values, so that their old blob files can be deleted.
+  // Returns the bytes written, or 0 if no values were left.
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleanup_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // Searches only the record cache.
   void Publish(const Batch& batch);
@@ -564,10 +566,11 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   KeyCounts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::shared_ptr<const Quotas> quotas_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
-  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Per owner.
+  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Lease counts.
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
   std::atomic<Revision> revision_{0};  // A copy of state_.revision that needs no lock.
-  // The parts of data_bytes(): tables k, h, v, w and a (written under write_mutex_), and leases.
+  // data_bytes() is the sum of these two counters. row_bytes_ is the size of the tables k, h, v, w
+  // and a (keys.h), and changes only under write_mutex_.
   std::atomic<uint64_t> row_bytes_{0};
   std::atomic<uint64_t> lease_bytes_{0};
 };

@@ -25,8 +25,8 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   if (counts == EncodeU64(static_cast<uint64_t>(before))) {
     writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(state.revision)));
   }
-  // Reset Lease::granted, which is an index of the old log. The new log's first index never grants
-  // a lease, so a later lease with the same id stays distinguishable.
+  // Lease::granted is an index in the old log, so replace it with the new log's first index. No
+  // lease is granted at that index, so a later lease with the same ID gets a different value.
   ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
   for (auto& [id, lease] : leases) {
     lease.granted = cluster.applied.index;

@@ -31,8 +31,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->CompactForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  // Stop if the overhead is acceptable. When space is short, allow only 25%, because the data may
-  // take 40% of the disk and a member rejects writes once its files take 50%.
+  // Do nothing if the files exceed the data by at most 50%. When space is short, allow only 25%,
+  // because the data may fill 40% of the disk and a member rejects writes once its files fill half.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();

@@ -159,6 +159,7 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
 
 void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
                         Origin origin) {
+  // Writes may grow the shard only to a fraction of its limit (see record_cache.h).
   size_t share = shard.bytes_max;
   if (origin == Origin::kWriter) share /= 2;
   if (origin == Origin::kCreator) share /= 8;

@@ -46,7 +46,9 @@ class RecordCache {
   // revision order. A record that is too big to cache only removes the key's old entry. A deletion
   // or a record with an out-of-line value is stored only if the key is already cached.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
-  enum class Origin { kReader, kWriter, kCreator };  // Determines how far the cache may grow.
+  // Whether an entry comes from a read, an update or a key's creation. This determines how far the
+  // entry may grow the cache.
+  enum class Origin { kReader, kWriter, kCreator };
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
   void Offer(std::string_view key, KeyRecordPtr record, Revision as_of,
              Origin origin = Origin::kReader);

@@ -213,7 +213,7 @@ ValueReader View::NewValueReader(ValueReader::Visit visit) const {
   return ValueReader(*data_, std::move(visit));
 }
 
-// Stops counting at `most`.
+// Counts the keys in `range` one by one, and stops when the count reaches `most`.
 absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t most) const {
   int64_t count = 0;
   if (range.empty()) return count;
@@ -236,6 +236,8 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
   std::optional<int64_t> keys;
   if (const std::optional<PastCounts::Count> cached = store_->past_counts_.Find(revision_, range)) {
     if (cached->range == range) return cached->keys;
+    // Subtract the keys before range.first from the cached count. Give up after `changes` keys,
+    // because counting from scratch is then no slower.
     ASSIGN_OR_RETURN(const int64_t passed,
                      CountByIteration({cached->range.first, range.first}, /*most=*/changes));
     if (passed < changes) keys = cached->keys - passed;
@@ -283,7 +285,7 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   const auto add = [&search](ChangeId, const HistoryRow& row) { search.Add(row.key); };
   const absl::Status history = VisitHistory(*data_, revision_ + 1, state_.revision, add);
   if (!IsDiskError(history)) RETURN_IF_ERROR(history);
-  if (!history.ok()) search.gaps.push_back(range);
+  if (!history.ok()) search.gaps.push_back(range);  // Corrupt history could hide any key.
   return search;
 }
 
@@ -431,7 +433,8 @@ absl::Status View::CheckValues(Values which) const {
     if (status.ok() && record.out_of_line && record.mod > after)
       status = ReadValue(*data_, record).status();
   };
-  // The history tells which keys changed since the last check, unless it has been compacted.
+  // Find the changed keys in the history. If that history is compacted, or if all values must be
+  // checked, scan all keys instead.
   const bool scans_keys = after == 0 || after < state_.compacted;
   const auto check_change = [&](ChangeId at, const HistoryRow& row) {
     check(row.previous);

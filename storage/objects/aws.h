@@ -58,7 +58,7 @@ class CredentialSource {
   absl::StatusOr<Credentials> FromWebIdentity() const;
   absl::StatusOr<Credentials> FromContainer() const;
   absl::StatusOr<Credentials> FromInstance() const;
-  // Sends the request and returns the trimmed body. Bypasses proxies, which would see credentials.
+  // Sends the request and returns the trimmed body. A proxy must not see the credentials.
   absl::StatusOr<std::string> SendWithoutProxy(const HttpClient::Request& request,
                                                const std::string& token) const;
 

@@ -149,8 +149,8 @@ class FileStore final : public ObjectStore {
     }();
     if (create && newest.name.empty() && !CreateParents(root_)) return Failed(verb, name);
     const OwnedPath owned(root_, OwnedPath::Use::kOpen);
-    // Access the directory through its descriptor, unless the path contains another user's symlink.
-    // The descriptor would hide that link from OwnedPath's checks.
+    // Access the directory through its descriptor only if OwnedPath has no reason to switch users.
+    // A descriptor path would hide another user's symlink from OwnedPath's later checks.
     const bool use_descriptor =
         !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
     const auto open_directory = [](const char* path) {

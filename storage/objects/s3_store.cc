@@ -13,7 +13,8 @@ constexpr size_t kPartBytes = size_t{8} << 20;  // S3 allows 10,000 parts, so 78
 constexpr absl::Duration kStallTimeout = absl::Seconds(12);
 constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // For CompleteMultipartUpload.
 
-// Returns the next part. Only the last one is short, because some servers require equal sizes.
+// Returns the next part of a multipart upload. All parts but the last have kPartBytes, because some
+// servers require equal sizes. `surplus` carries the excess bytes over to the next call.
 absl::StatusOr<std::string> NextPart(const ObjectStore::Source& source, std::string& surplus) {
   std::string part = std::exchange(surplus, {});
   while (part.size() < kPartBytes) {

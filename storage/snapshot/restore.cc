@@ -72,7 +72,7 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
       (needed >> 20) + 1, data_dir, free >> 20);
 }
 
-// Verifies the source and unpacks it into restore.part. Completes `options`.
+// Verifies the source and unpacks it into restore.part. Fills in the source fields of `options`.
 absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& read,
                                     const std::string& data_dir, RestoreOptions& options) {
   ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));

@@ -53,10 +53,10 @@ struct RestoreOptions {
   // because PrepareRestore and AddRestore replace `bump` with BumpFor(revision).
   Revision above = 0;
 
-  // Returns the smallest positive multiple of `bump` that raises `restored` past `above` plus a
-  // margin of half a bump, which covers writes that were never uploaded. Rounding to a multiple
-  // lets members that restore at different times agree, even while another cluster is still raising
-  // `above`.
+  // Returns how much to add to the revision `restored`. Normally that is `bump`. If `above` exceeds
+  // `restored`, it is the smallest multiple of `bump` that clears `above` by more than half a bump,
+  // a margin for writes that were never uploaded. Rounding lets members that restore at different
+  // times agree, even while another cluster is still raising `above`.
   uint64_t BumpFor(Revision restored) const;
 
   // Describes the restored state. Members compare these strings, because two restores with equal
@@ -79,12 +79,13 @@ absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExt
                                             const std::string& data_dir, RestoreOptions options,
                                             std::string_view initial_cluster = {});
 
-// Like PrepareRestore, but for a member that already uses the directory but has no data yet.
+// Like PrepareRestore, but skips CheckRestoreTarget. A running member without data calls it.
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
                                         const std::string& data_dir, RestoreOptions options);
 
-// Returns whether another process has prepared a restore. If not, creates restore.wanted, so that
-// CheckRestoreTarget accepts the directory. Called by a member without data.
+// Polled by a member without data that is waiting for a restore. Returns true once another process
+// has prepared the restore. Until then it returns false and keeps the file restore.wanted in place,
+// which makes CheckRestoreTarget accept the directory.
 absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir);
 

@@ -25,7 +25,7 @@ namespace kv {
 
 // Describes the state that a snapshot file contains.
 struct SnapshotFileHeader {
-  uint64_t cluster_id = 0;       // The source cluster, or 0 for etcd files, which record none.
+  uint64_t cluster_id = 0;       // The source cluster's ID, or 0 for a file from etcd.
   uint32_t cluster_version = 1;  // The lowest cluster version that can read the state.
   Revision revision = 1;
   Revision compacted = -1;
@@ -99,7 +99,7 @@ inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
 
 // The step in which an export to etcd's format (storage/etcd/export.h) writes temporary files.
 inline constexpr std::string_view kSortingStep = "sorting";
-// The warning for such an export of a state that has quotas.
+// The warning shown when a state with quotas is exported to etcd's format.
 inline constexpr char kEtcdFormatLacksQuotas[] =
     "the backup lacks the quotas of prefixes, because etcd's format has none; to keep them, "
     "declare them in the settings, or use a backup with --snapshot-format=kvd";

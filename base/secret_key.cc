@@ -29,9 +29,10 @@ std::string Derive(std::string_view purpose, std::string_view key) {
 // Returns false for repeated patterns, counters and text. Fewer than 1 in 10^13 random keys fail
 // this test.
 bool LooksRandom(std::string_view key) {
-  std::set<char> steps;
-  for (size_t i = 1; i < key.size(); ++i) steps.insert(static_cast<char>(key[i] - key[i - 1]));
-  return steps.size() >= kKeyBytes / 2 && !std::ranges::all_of(key, absl::ascii_isprint);
+  std::set<char> byte_differences;
+  for (size_t i = 1; i < key.size(); ++i)
+    byte_differences.insert(static_cast<char>(key[i] - key[i - 1]));
+  return byte_differences.size() >= kKeyBytes / 2 && !std::ranges::all_of(key, absl::ascii_isprint);
 }
 
 absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view line, size_t number) {
@@ -52,8 +53,9 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
     return refuse(fmt::format("has {} bytes, but needs {}", key.size(), kKeyBytes));
   }
   // Reject base64 without upper-case letters, because it is probably a passphrase.
-  const bool words = !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
-  if (words || !LooksRandom(key)) return refuse("is not random");
+  const bool looks_like_passphrase =
+      !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
+  if (looks_like_passphrase || !LooksRandom(key)) return refuse("is not random");
   return SecretKey{
       .id = HexOf(Derive(fmt::format("kvd {} key id:", kind.name), key)).substr(0, kIdDigits),
       .bytes = Derive(fmt::format("kvd {} key:", kind.name), key)};

@@ -92,7 +92,8 @@ Rune FirstRune(std::string_view text) {
   int32_t point = data[0];
   const auto bytes = point < 0x80 ? 1 : utf8proc_iterate(data, std::ssize(text), &point);
   if (bytes < 0) return {.point = data[0], .bytes = 1, .valid = false};
-  return {static_cast<uint32_t>(point), static_cast<size_t>(bytes), true};
+  return {
+      .point = static_cast<uint32_t>(point), .bytes = static_cast<size_t>(bytes), .valid = true};
 }
 
 size_t Utf8Bytes(std::string_view text) {

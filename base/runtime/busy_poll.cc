@@ -54,8 +54,8 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout, bool m
     --pollers;
   }
   if (count == 0) {
-    const auto passed = static_cast<int>(polled / std::chrono::milliseconds(1));
-    count = wait(timeout < 0 ? timeout : std::max(0, timeout - passed));
+    const auto polled_ms = static_cast<int>(polled / std::chrono::milliseconds(1));
+    count = wait(timeout < 0 ? timeout : std::max(0, timeout - polled_ms));
   }
   balance_.Record(absl::FromChrono(kPollLimit), absl::FromChrono(Clock::now() - begun),
                   absl::FromChrono(polled));

@@ -15,7 +15,7 @@ namespace kv {
 namespace {
 
 // How long a thread may run another loop's tasks. Kept short, since its own loop has to wait.
-constexpr std::chrono::milliseconds kInlineMax{2};
+constexpr std::chrono::milliseconds kInlineTimeout{2};
 constexpr absl::Duration kDelayMax = absl::Hours(1'000'000);  // More could overflow the clock.
 
 thread_local EventLoop* current_loop = nullptr;
@@ -166,13 +166,13 @@ void EventLoop::RunInlineTargets() {
 
 void EventLoop::RunInline() {
   // Run tasks only while the loop's own thread sleeps. Once awake, that thread takes over.
-  const auto is_needed = [this] {
+  const auto has_inline_work = [this] {
     MutexLock lock(mutex_);
     return asleep_ && !closed_ && !tasks_.empty();
   };
-  EventLoop* const own = std::exchange(current_loop, this);
-  inline_until_ = Clock::now() + kInlineMax;
-  while (is_needed()) {
+  EventLoop* const calling_loop = std::exchange(current_loop, this);
+  inline_until_ = Clock::now() + kInlineTimeout;
+  while (has_inline_work()) {
     if (MustYield()) {
       poller_->Signal();
       break;
@@ -180,7 +180,7 @@ void EventLoop::RunInline() {
     if (RunTasks() && options_.after_batch && !closed_) options_.after_batch();
   }
   inline_until_.reset();
-  current_loop = own;
+  current_loop = calling_loop;
 }
 
 EventLoop& AsEventLoop(Loop& loop) {

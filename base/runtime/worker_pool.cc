@@ -15,7 +15,7 @@
 namespace kv {
 namespace {
 
-constexpr std::chrono::seconds kWorkerIdleMax{3};
+constexpr std::chrono::seconds kWorkerIdleTimeout{3};
 
 thread_local const Loop* current_queue = nullptr;
 
@@ -156,7 +156,7 @@ void WorkerPool::Work(Workers::iterator self) {
 
 // Returns false if the thread must exit.
 bool WorkerPool::AwaitJob(Worker& self) {
-  const auto until = std::chrono::steady_clock::now() + kWorkerIdleMax;
+  const auto until = std::chrono::steady_clock::now() + kWorkerIdleTimeout;
   while (jobs_.empty()) {
     if (closed_ || std::chrono::steady_clock::now() >= until) return false;
     idle_.push_back(&self);

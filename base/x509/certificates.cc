@@ -101,7 +101,8 @@ absl::StatusOr<Chain> ParseCertificates(const File& file) {
 
 absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file) {
   std::vector<Owned<X509_CRL>> lists;
-  if (lists.emplace_back(d2i_X509_CRL_bio(Reader(file).get(), nullptr)) != nullptr) return lists;
+  lists.emplace_back(d2i_X509_CRL_bio(Reader(file).get(), nullptr));
+  if (lists.back() != nullptr) return lists;  // The file is DER. Otherwise, try PEM.
   return ParseAll(file, PEM_read_bio_X509_CRL, "a complete revocation list in DER or");
 }
 

@@ -117,8 +117,8 @@ int CheckIssuer(const Chain& path, const Requirements& requirements) {
   X509& issuer = *path.front();
   const bool trusted = path.size() == 1;
   // X.509 v1 has no CA flag, so accept such a certificate as a CA if it is the trust anchor.
-  const bool old_root = trusted && X509_get_version(&issuer) != X509_VERSION_3;
-  if ((!old_root && (X509_get_extension_flags(&issuer) & EXFLAG_CA) == 0) ||
+  const bool is_v1_root = trusted && X509_get_version(&issuer) != X509_VERSION_3;
+  if ((!is_v1_root && (X509_get_extension_flags(&issuer) & EXFLAG_CA) == 0) ||
       (X509_get_key_usage(&issuer) & KU_KEY_CERT_SIGN) == 0) {
     return X509_V_ERR_INVALID_CA;
   }
@@ -177,7 +177,7 @@ class PathSearch {
     }
     if (first_path_fault_) return {.fault = first_path_fault_};
     if (first_issuer_fault_) return {.fault = first_issuer_fault_};
-    if (checks_ > kSignatureChecksMax) return {.fault = {X509_V_ERR_CERT_CHAIN_TOO_LONG}};
+    if (signature_checks_ > kSignatureChecksMax) return {.fault = {X509_V_ERR_CERT_CHAIN_TOO_LONG}};
     if (wrong_key_) return {.fault = {X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE}};
     return {.fault = {X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY}};
   }
@@ -191,8 +191,8 @@ class PathSearch {
         std::ranges::any_of(path_, is_next)) {
       return false;
     }
-    ++checks_;
-    if (checks_ > kSignatureChecksMax) return false;
+    ++signature_checks_;
+    if (signature_checks_ > kSignatureChecksMax) return false;
     // Don't verify the signature with an invalid issuer's key, because an attacker can craft a key
     // that makes verification slow. A trust anchor with a good key is safe, so verify in that case,
     // to let the error distinguish a wrong key from an invalid CA.
@@ -222,7 +222,7 @@ class PathSearch {
   const Chain& presented_;
   const Requirements& requirements_;
   Chain path_;  // The path so far. It grows at the front, towards the leaf.
-  int checks_ = 0;
+  int signature_checks_ = 0;
   bool wrong_key_ = false;
   CertificateError first_path_fault_;
   CertificateError first_issuer_fault_;

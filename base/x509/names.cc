@@ -162,21 +162,21 @@ bool PermitsNamesOf(const X509& authority, const X509& certificate) {
           X509_get_ext_d2i(&authority, NID_name_constraints, &critical, nullptr)),
       NAME_CONSTRAINTS_free);
   if (constraints == nullptr) return critical == -1;
-  bool understood = true;
+  bool all_constraints_usable = true;
   const auto read = [&](const STACK_OF(GENERAL_SUBTREE) * subtrees) {
     std::vector<Name> names;
     for (int i = 0; i < sk_GENERAL_SUBTREE_num(subtrees); ++i) {
       const std::optional<Name> name = NameOf(*sk_GENERAL_SUBTREE_value(subtrees, i)->base);
       if (name) names.push_back(*name);
       // Fail the check if a constraint is malformed, because it would silently exclude nothing.
-      if (name && IsMalformedConstraint(*name)) understood = false;
-      if (!name && critical == 1) understood = false;
+      if (name && IsMalformedConstraint(*name)) all_constraints_usable = false;
+      if (!name && critical == 1) all_constraints_usable = false;
     }
     return names;
   };
   const std::vector<Name> permitted = read(constraints->permittedSubtrees);
   const std::vector<Name> excluded = read(constraints->excludedSubtrees);
-  return understood && std::ranges::all_of(NamesOf(certificate), [&](const Name& name) {
+  return all_constraints_usable && std::ranges::all_of(NamesOf(certificate), [&](const Name& name) {
            return Permits(permitted, excluded, name);
          });
 }

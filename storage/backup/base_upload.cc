@@ -74,7 +74,9 @@ absl::Status BaseUpload::AddFile(const ExpectedFile& written) {
   if (!reuses) object = fmt::format("{}_{}", NumberName(base_.serial), content);
   // Upload the file, unless an unfinished upload left a copy. Authenticate such a copy first,
   // because no manifest lists it and an attacker can guess its name.
-  if (!reuses && !(is_stored(object) && repository_.Authenticate(kFilesFolder + object).ok())) {
+  const bool has_copy =
+      reuses || (is_stored(object) && repository_.Authenticate(kFilesFolder + object).ok());
+  if (!has_copy) {
     CheckedFile input(checkpoint_.env, checkpoint_.path, {name, file.bytes, file.crc32c});
     RETURN_IF_ERROR(repository_.Put(kFilesFolder + object, [&input] { return input.Next(); }));
     uploaded_bytes_ += file.bytes;

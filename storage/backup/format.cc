@@ -34,7 +34,9 @@ class NameReader {
     absl::ParseTime(kTimeInName, Part(), &time, nullptr);
     return time;
   }
-  Point NextPoint() { return {Number(), static_cast<Revision>(Number()), Time()}; }
+  Point NextPoint() {
+    return {.index = Number(), .revision = static_cast<Revision>(Number()), .time = Time()};
+  }
   template <typename Object>
   std::optional<Object> Checked(const Object& object) const {
     return object.Name() == name_ ? std::optional(object) : std::nullopt;
@@ -58,7 +60,9 @@ void PutPoint(std::string& bytes, const Point& point) {
   PutU64(bytes, MillisOf(point.time));
 }
 Point ReadPoint(ByteReader& reader) {
-  return {reader.U64(), static_cast<Revision>(reader.U64()), ReadTime(reader)};
+  return {.index = reader.U64(),
+          .revision = static_cast<Revision>(reader.U64()),
+          .time = ReadTime(reader)};
 }
 
 }  // namespace
@@ -82,7 +86,7 @@ std::string Base::Name() const {
 }
 std::optional<Base> Base::Parse(std::string_view name) {
   NameReader reader(name);
-  Base base{reader.Number(), reader.NextPoint()};
+  Base base{.serial = reader.Number(), .at = reader.NextPoint()};
   base.created = reader.Time(base.at.time);
   return reader.Checked(base);
 }
@@ -104,8 +108,10 @@ std::string Verification::Name() const {
 }
 std::optional<Verification> Verification::Parse(std::string_view name) {
   NameReader reader(name);
-  return reader.Checked(
-      Verification{reader.Number(), reader.Number(), reader.Number(), reader.Time()});
+  return reader.Checked(Verification{.serial = reader.Number(),
+                                     .base = reader.Number(),
+                                     .through = reader.Number(),
+                                     .time = reader.Time()});
 }
 
 std::string BackupHead::Encode() const {
@@ -136,7 +142,7 @@ std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
                   .gap_after = reader.U64(),
                   .gap_through = reader.U64(),
                   .restorable = ReadPoint(reader),
-                  .hash = {reader.U64(), reader.U32()},
+                  .hash = {.index = reader.U64(), .value = reader.U32()},
                   .verified = ReadTime(reader),
                   .landmark = reader.U64(),
                   .first = ReadPoint(reader),

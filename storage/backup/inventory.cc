@@ -43,7 +43,9 @@ struct Inspector {
   absl::Status CheckBase(const Base& base) {
     RETURN_IF_ERROR(CheckNotCorrupt(base.Name()));
     ASSIGN_OR_RETURN(BaseManifest manifest, repository.ReadManifest(base));
-    options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
+    options.visit({.index = base.at.index,
+                   .term = manifest.snapshot.position.term,
+                   .landmark = manifest.landmark});
     RETURN_IF_ERROR(repository.CheckFiles(manifest, result.files));
     for (size_t i = 0; i < manifest.objects.size(); ++i) {
       const std::string name = kFilesFolder + manifest.objects[i];
@@ -58,7 +60,7 @@ struct Inspector {
     ASSIGN_OR_RETURN(const std::string bytes, repository.ReadSegment(segment));
     std::string_view rest = bytes;
     while (const auto entry = TakeEntry(rest))
-      options.visit({entry->at.index, entry->term, entry->digest});
+      options.visit({.index = entry->at.index, .term = entry->term, .digest = entry->digest});
     return absl::OkStatus();
   }
 

@@ -14,8 +14,8 @@ namespace {
 
 // A segment that spans more time than this is assumed to contain a forward clock jump.
 constexpr absl::Duration kClockJump = absl::Hours(24);
-constexpr size_t kChainsNamed = 5;
-constexpr size_t kIgnoredNamed = 16;
+constexpr size_t kChainsInMessageMax = 5;
+constexpr size_t kIgnoredMessagesMax = 16;
 
 // A place in a chain where the entries' times cross the target time.
 struct Crossing {
@@ -104,7 +104,7 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
 void Planner::IgnoreForged(Index authenticated_through) {
   const auto fails_authentication = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());
-    if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed) {
+    if (IsUnreadable(read) && ignored_.size() < kIgnoredMessagesMax) {
       ignored_.push_back(
           fmt::format("{}; it is ignored, with any writes that only it has", Message(read)));
     }
@@ -166,11 +166,12 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
   }
   const std::vector<Chain> chains = Chains();
   std::vector<std::string> ranges;
-  for (size_t i = chains.size() - std::min(chains.size(), kChainsNamed); i < chains.size(); ++i) {
+  for (size_t i = chains.size() - std::min(chains.size(), kChainsInMessageMax); i < chains.size();
+       ++i) {
     ranges.push_back(
         fmt::format("from {} to {}", PointText(chains[i].begin), PointText(chains[i].end)));
   }
-  if (chains.size() > kChainsNamed) ranges.emplace_back("in older ranges");
+  if (chains.size() > kChainsInMessageMax) ranges.emplace_back("in older ranges");
   parts.push_back(chains.empty()
                       ? fmt::format("{} has no usable base, so nothing can be restored",
                                     repository_.UrlOf(kBasesFolder))

@@ -21,7 +21,7 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
   ASSIGN_OR_RETURN(std::vector<Segment> segments, repository.ListSegments(base.at.index));
   RestorableEnd end{
       .at = base.at, .term = manifest.snapshot.position.term, .ancestors = manifest.ancestors};
-  end.base = {base.at.index, end.term, 0, manifest.landmark};
+  end.base = {.index = base.at.index, .term = end.term, .landmark = manifest.landmark};
   std::erase_if(segments, [&corrupt](const Segment& one) {
     return one.stored_bytes <= Keyring::SealedBytes(0) ||
            std::ranges::count(corrupt, one.Name()) > 0;

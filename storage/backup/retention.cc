@@ -71,7 +71,7 @@ absl::Status DeleteExpired(const Repository& repository, const Inventory& invent
                            bool verifies) {
   Verification verified;  // The base and entries to keep regardless of their age.
   if (verifies && !inventory.bases.empty()) {
-    verified = {inventory.bases.front().serial, inventory.bases.front().at.index};
+    verified = {.serial = inventory.bases.front().serial, .base = inventory.bases.front().at.index};
   }
   for (const Verification& one : inventory.verifications) {
     if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(repository.Delete(one.Name()));

@@ -164,7 +164,7 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
       block += piece.substr(0, missing_bytes);
       if (piece.size() < missing_bytes) return absl::OkStatus();
       piece.remove_prefix(missing_bytes);
-      RETURN_IF_ERROR(state ? open_block(0) : open_header());
+      RETURN_IF_ERROR(state ? open_block(/*expected_tag=*/0) : open_header());
       block.clear();
     }
   };

@@ -10,7 +10,7 @@ namespace kv {
 namespace {
 
 // One step garbage-collects at least one blob file, and more up to this total size.
-constexpr uint64_t kCollectedBytesMax = uint64_t{128} << 20;
+constexpr uint64_t kBlobBytesPerStepMax = uint64_t{128} << 20;
 
 PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB's compactions"}; }
 
@@ -106,7 +106,7 @@ class RocksPurge final : public PurgePass {
     double step_files = 0;
     for (const rocksdb::BlobMetaData& blob : blobs) {
       bytes_left += blob.blob_file_size;
-      if (step_files > 0 && bytes_left > std::min(kCollectedBytesMax, spare_bytes_ / 4)) continue;
+      if (step_files > 0 && bytes_left > std::min(kBlobBytesPerStepMax, spare_bytes_ / 4)) continue;
       step_bytes = bytes_left;
       ++step_files;
     }

@@ -285,10 +285,10 @@ struct OpenDatabase {
   }
   void Close() {
     closed = true;
-    std::map<size_t, std::future<void>> awaited;  // Awaited after the unlock.
+    std::map<size_t, std::future<void>> pending_stops;  // Awaited after the unlock.
     const MutexLock lock(mutex);
     running = false;
-    awaited.swap(stops);
+    pending_stops.swap(stops);
   }
 
   std::vector<LiveFile> LiveFiles() const {
@@ -981,14 +981,14 @@ class RocksDatabase : public Database {
 // because a corrupt byte could fake the version field.
 bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
   constexpr uint64_t kMagicFromEnd = 52;
-  const auto is_newer = [&](const std::string& name) {
+  const auto has_newer_format = [&](const std::string& name) {
     const uint64_t bytes = FileBytes(env, path + "/" + name).value_or(0);
     if (!name.ends_with(".sst") || bytes < kMagicFromEnd) return false;
     const auto magic = CheckedFile(env, path, {name}).ReadUnchecked(bytes - kMagicFromEnd, 4);
     return magic.ok() && ByteReader(*magic).U32() == 0x7a003e;
   };
   const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env, path);
-  return names.ok() && std::ranges::any_of(*names, is_newer);
+  return names.ok() && std::ranges::any_of(*names, has_newer_format);
 }
 
 absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,

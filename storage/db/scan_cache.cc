@@ -111,7 +111,7 @@ class CachedCursor final : public Cursor {
   // Caches the first (or, going backward, the last) rows of a range that is not cached yet.
   void Read(std::string lower, std::string upper, bool forwards) {
     if (cache_->bytes > bytes_max_) *cache_ = {};
-    const size_t enough = cache_->bytes + read_ahead_;
+    const size_t target_bytes = cache_->bytes + read_ahead_;
     read_ahead_ = std::min(2 * read_ahead_, kReadAheadMax);
     const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, upper);
     const std::string* last = nullptr;
@@ -123,7 +123,7 @@ class CachedCursor final : public Cursor {
     while (rows->Valid()) {
       last = &cache_->rows.emplace(rows->key(), rows->value()).first->first;
       cache_->bytes += kNodeBytes + rows->key().size() + rows->value().size();
-      if (cache_->bytes >= enough) break;
+      if (cache_->bytes >= target_bytes) break;
       if (forwards) {
         rows->Next();
       } else {

@@ -16,7 +16,7 @@ namespace fs = std::filesystem;
 
 // Adds the disk usage of all files below `directory` to `bytes`. Skips files that vanish meanwhile
 // and inaccessible directories, such as lost+found. Returns false after any other error.
-bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& bytes) {
+bool AddFiles(const fs::path& directory, std::set<ino_t>& counted_inodes, uint64_t& bytes) {
   constexpr uint64_t kBlockBytes = 512;  // The unit of stat::st_blocks on every file system.
   std::error_code error;
   fs::directory_iterator entries(directory, error);
@@ -24,8 +24,8 @@ bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& byte
     struct stat file{};
     if (lstat(entries->path().c_str(), &file) != 0) continue;
     if (S_ISDIR(file.st_mode)) {
-      if (!AddFiles(entries->path(), linked, bytes)) return false;
-    } else if (file.st_nlink > 1 && !linked.insert(file.st_ino).second) {
+      if (!AddFiles(entries->path(), counted_inodes, bytes)) return false;
+    } else if (file.st_nlink > 1 && !counted_inodes.insert(file.st_ino).second) {
       continue;  // Count a hard-linked file once. Snapshots consist of such links.
     }
     bytes += static_cast<uint64_t>(file.st_blocks) * kBlockBytes;
@@ -61,8 +61,8 @@ std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
   if (!free) return std::nullopt;
   if (previous && previous->free == *free && *free != DiskSpace::kUnlimitedBytes) return previous;
   DiskSpace space{.used = 0, .free = *free};
-  std::set<ino_t> linked;
-  if (!AddFiles(directory, linked, space.used)) return std::nullopt;
+  std::set<ino_t> counted_inodes;
+  if (!AddFiles(directory, counted_inodes, space.used)) return std::nullopt;
   return space;
 }
 

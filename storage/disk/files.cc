@@ -25,7 +25,7 @@ static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32
 constexpr size_t kFrameBytes = kRecordHeadBytes + sizeof(uint32_t);
 constexpr uint64_t kPieceBytes = size_t{1} << 20;
 
-uint64_t Integer(std::string_view bytes) {
+uint64_t DecodeLittleEndian(std::string_view bytes) {
   uint64_t value = 0;
   for (size_t i = bytes.size(); i-- > 0;) {
     value = (value << 8) | static_cast<unsigned char>(bytes[i]);
@@ -358,9 +358,9 @@ std::string EncodeU64(uint64_t value) {
   return bytes;
 }
 
-uint8_t ByteReader::U8() { return static_cast<uint8_t>(Integer(Take(1))); }
-uint32_t ByteReader::U32() { return static_cast<uint32_t>(Integer(Take(4))); }
-uint64_t ByteReader::U64() { return Integer(Take(8)); }
+uint8_t ByteReader::U8() { return static_cast<uint8_t>(DecodeLittleEndian(Take(1))); }
+uint32_t ByteReader::U32() { return static_cast<uint32_t>(DecodeLittleEndian(Take(4))); }
+uint64_t ByteReader::U64() { return DecodeLittleEndian(Take(8)); }
 
 std::string_view ByteReader::Bytes() {
   const uint32_t length = U32();

@@ -13,7 +13,7 @@ using rocksdb::Slice;
 
 // Prefill only while the average sync is at most this large, because prefilling doubles the bytes
 // written.
-constexpr uint64_t kSmallSync = 8 << 10;
+constexpr uint64_t kSmallSyncBytes = 8 << 10;
 // The moving average mean_sync_ covers roughly this many recent syncs.
 constexpr uint64_t kSyncsInMean = 32;
 // Evict in multiples of the largest page cache folio, because the kernel drops only whole folios.
@@ -37,7 +37,7 @@ class PrefilledWal final : public rocksdb::FSWritableFileOwnerWrapper {
     return Append(data, options, debug);
   }
   IOStatus Sync(const IOOptions& options, IODebugContext* debug) override {
-    IOStatus status = Prepare(options, debug);
+    IOStatus status = Prefill(options, debug);
     if (status.ok()) status = Base::Sync(options, debug);
     if (!status.ok()) return status;
     synced_ = size_;
@@ -48,7 +48,7 @@ class PrefilledWal final : public rocksdb::FSWritableFileOwnerWrapper {
     return Sync(options, debug);
   }
   IOStatus Close(const IOOptions& options, IODebugContext* debug) override {
-    if (prepared_ > size_) {
+    if (prefilled_end_ > size_) {
       IOStatus status = Base::Truncate(size_, options, debug);
       if (!status.ok()) return status;
     }
@@ -62,13 +62,13 @@ class PrefilledWal final : public rocksdb::FSWritableFileOwnerWrapper {
 
  private:
   // Adds zeros if this sync makes the file longer, and if the next syncs will probably be small.
-  IOStatus Prepare(const IOOptions& options, IODebugContext* debug) {
+  IOStatus Prefill(const IOOptions& options, IODebugContext* debug) {
     // The cap keeps one huge sync from dominating the mean.
-    const uint64_t bytes = std::min(size_ - synced_, 4 * kSmallSync);
+    const uint64_t bytes = std::min(size_ - synced_, 4 * kSmallSyncBytes);
     mean_sync_ = (mean_sync_ * (kSyncsInMean - 1) + bytes) / kSyncsInMean;
-    if (size_ <= prepared_ || mean_sync_ > kSmallSync) return IOStatus::OK();
+    if (size_ <= prefilled_end_ || mean_sync_ > kSmallSyncBytes) return IOStatus::OK();
     IOStatus status = Base::PositionedAppend(zeros_, size_, options, debug);
-    if (status.ok()) prepared_ = size_ + zeros_.size();
+    if (status.ok()) prefilled_end_ = size_ + zeros_.size();
     return status;
   }
 
@@ -86,7 +86,7 @@ class PrefilledWal final : public rocksdb::FSWritableFileOwnerWrapper {
   uint64_t synced_ = 0;
   uint64_t mean_sync_ = 0;  // The moving average of the bytes per sync.
   uint64_t evicted_ = 0;
-  uint64_t prepared_ = 0;  // The file has zeros up to here.
+  uint64_t prefilled_end_ = 0;  // The file has zeros up to here.
 };
 
 }  // namespace

@@ -195,7 +195,7 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   in.U64();  // Skip the sequence.
   if (!in.ok()) return Corrupt(fmt::format("the header of bucket \"{}\" is too short", bucket));
   // root == 0 marks an inline bucket, whose leaf page follows the bucket header.
-  RETURN_IF_ERROR(root == 0 ? VisitLeaf(in.rest(), rows) : VisitPage(root, 0, rows));
+  RETURN_IF_ERROR(root == 0 ? VisitLeaf(in.rest(), rows) : VisitPage(root, /*depth=*/0, rows));
   return true;
 }
 
@@ -267,7 +267,7 @@ absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) 
 }
 
 void BoltWriter::Add(std::string_view key, std::string_view value) {
-  Append(0, {.key = std::string(key), .value = std::string(value)});
+  Append(/*level=*/0, {.key = std::string(key), .value = std::string(value)});
 }
 
 // Adds an element, and writes a page once it is full. The last two elements are kept for the next

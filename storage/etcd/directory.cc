@@ -49,8 +49,9 @@ absl::StatusOr<Conversion> FindConversion(rocksdb::Env* env, const std::string& 
         FromRocks(env->IsDirectory(dir + kEtcdSnap, &has_snap), "cannot access " + dir));
   }
   if (has_snap) return Conversion::kNotBegun;
-  ASSIGN_OR_RETURN(const int switched, CountFiles(env, dir, {kKvdFilesPart, kEtcdSnapAside}));
-  if (switched == 2) return Conversion::kInterrupted;
+  ASSIGN_OR_RETURN(const int moved_directories,
+                   CountFiles(env, dir, {kKvdFilesPart, kEtcdSnapAside}));
+  if (moved_directories == 2) return Conversion::kInterrupted;
   ASSIGN_OR_RETURN(const bool has_wal, FileExists(env, dir + kEtcdWal));
   return has_wal ? Conversion::kNotBegun : Conversion::kNotNeeded;
 }

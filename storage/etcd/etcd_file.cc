@@ -79,20 +79,20 @@ absl::StatusOr<std::optional<EtcdReader>> EtcdReader::Open(rocksdb::Env* env,
 
 absl::Status EtcdReader::VisitVersions(Visitor visit) {
   mvccpb::KeyValue pair;
-  std::optional<ChangeId> before;
+  std::optional<ChangeId> previous;
   last_row_ = 1;
   const auto read = [&](std::string_view row, std::string_view value) {
     const bool deleted = row.size() == kChangeIdBytes + 1 && row.back() == kDeleted;
     if (deleted) row.remove_suffix(1);
     const std::optional<ChangeId> at = DecodeChangeId(row);
     const bool duplicate =
-        at && before && before->revision == at->revision && before->sub == at->sub;
+        at && previous && previous->revision == at->revision && previous->sub == at->sub;
     if (!at || at->revision < 2 || duplicate) {
       return bolt_.Corrupt("the key of a row is no valid revision");
     }
     const Revision expected = std::max(last_row_, compacted_) + 1;
     if (at->revision > expected && !gap_) gap_ = expected;
-    before = at;
+    previous = at;
     last_row_ = at->revision;
     if (value.empty()) return absl::OkStatus();  // etcdutl writes this row to raise the revision.
     const bool valid = Parse(pair, value) && !pair.key().empty() &&

@@ -59,20 +59,20 @@ class EtcdPages {
   // `sorted` is the result of SortOldVersions, and `ended` that of EndedLeases.
   EtcdPages(View view, const Database& sorted, std::deque<int64_t> ended)
       : view_(std::move(view)),
-        next_(std::max<Revision>(view_.applied_state().compacted, 1)),
-        old_(sorted.View()->Scan(HistoryLower(0), HistoryUpper(next_))),
-        ended_(std::move(ended)) {}
+        next_revision_(std::max<Revision>(view_.applied_state().compacted, 1)),
+        old_versions_(sorted.View()->Scan(HistoryLower(0), HistoryUpper(next_revision_))),
+        ended_leases_(std::move(ended)) {}
 
   // Returns the next bytes, or "" at the end. meta_pages() is valid only after the end.
   absl::StatusOr<std::string> Next() {
-    while (taken_ == pages_.size() && meta_pages_.empty()) {
-      RETURN_IF_ERROR(old_->status());
-      RETURN_IF_ERROR(old_->Valid() ? AddOldVersions() : AddHistory());
+    while (returned_bytes_ == pages_.size() && meta_pages_.empty()) {
+      RETURN_IF_ERROR(old_versions_->status());
+      RETURN_IF_ERROR(old_versions_->Valid() ? AddOldVersions() : AddHistory());
       pages_ = writer_.TakePages();
-      taken_ = 0;
+      returned_bytes_ = 0;
     }
-    std::string bytes = pages_.substr(taken_, kSentBytesMax);
-    taken_ += bytes.size();
+    std::string bytes = pages_.substr(returned_bytes_, kSentBytesMax);
+    returned_bytes_ += bytes.size();
     return bytes;
   }
   const std::string& meta_pages() const { return meta_pages_; }
@@ -85,13 +85,13 @@ class EtcdPages {
       writer_.Add(key, record);
       return absl::OkStatus();
     });
-    for (size_t bytes = 0; old_->Valid() && bytes < kStepBytes; old_->Next()) {
-      ByteReader row(old_->value());
+    for (size_t bytes = 0; old_versions_->Valid() && bytes < kStepBytes; old_versions_->Next()) {
+      ByteReader row(old_versions_->value());
       const std::string_view key = row.Bytes();
       RecordView record;
       if (!DecodeKeyRecord(row.rest(), record)) return CorruptStateError("has a malformed version");
       RETURN_IF_ERROR(values.Add(key, record));
-      bytes += old_->value().size() + record.out_of_line.bytes;
+      bytes += old_versions_->value().size() + record.out_of_line.bytes;
       revision_ = record.mod;
     }
     return values.Flush();
@@ -99,26 +99,26 @@ class EtcdPages {
 
   absl::Status AddHistory() {
     ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
-                     view_.History(next_, kStepEvents, kStepBytes));
-    if (revisions.empty() && !ended_.empty()) return AddDeletions();
+                     view_.History(next_revision_, kStepEvents, kStepBytes));
+    if (revisions.empty() && !ended_leases_.empty()) return AddDeletions();
     if (revisions.empty()) return AddMetadata();
     for (const RevisionEvents& revision : revisions) {
       for (const KeyEvent& event : revision.events) writer_.Add(event.key, ViewOf(*event.record));
     }
     revision_ = revisions.back().revision;
-    next_ = revision_ + 1;
+    next_revision_ = revision_ + 1;
     return absl::OkStatus();
   }
 
   // etcd would renew any lease in the file, so the export completes pending revocations by deleting
   // their remaining keys in one additional revision.
   absl::Status AddDeletions() {
-    for (size_t bytes = 0, step = 0; !ended_.empty() && bytes < kStepBytes && step < kStepEvents;
-         ++step) {
-      ASSIGN_OR_RETURN(const auto key, view_.FindAttached(ended_.front(), next_key_));
+    for (size_t bytes = 0, step = 0;
+         !ended_leases_.empty() && bytes < kStepBytes && step < kStepEvents; ++step) {
+      ASSIGN_OR_RETURN(const auto key, view_.FindAttached(ended_leases_.front(), next_key_));
       next_key_ = key ? *key + '\0' : "";
       if (!key) {
-        ended_.pop_front();
+        ended_leases_.pop_front();
         continue;
       }
       writer_.Add(*key, {.mod = view_.revision() + 1, .sub = deletions_++, .tombstone = true});
@@ -142,16 +142,16 @@ class EtcdPages {
   }
 
   const View view_;
-  Revision next_;  // The next revision of the history.
+  Revision next_revision_;  // The next revision of the history.
   Revision revision_ = 0;
-  const std::unique_ptr<Cursor> old_;
+  const std::unique_ptr<Cursor> old_versions_;
   // Expired or revoked leases that still have keys, and the position within the first one's keys.
-  std::deque<int64_t> ended_;
+  std::deque<int64_t> ended_leases_;
   std::string next_key_;
   uint32_t deletions_ = 0;
   EtcdWriter writer_;
   std::string pages_;
-  size_t taken_ = 0;  // How many bytes of `pages_` Next has returned.
+  size_t returned_bytes_ = 0;  // How many bytes of `pages_` Next has returned.
   std::string meta_pages_;
 };
 

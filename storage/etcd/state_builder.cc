@@ -72,7 +72,7 @@ absl::StatusOr<bool> StateBuilder::CompactStep() {
 }
 
 absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
-  const auto count = [this] {
+  const auto charge_and_maybe_commit = [this] {
     batch_->AddCost(kLeaseCost);
     return batch_->cost() < kBatchCost ? absl::OkStatus() : Commit();
   };
@@ -87,13 +87,13 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
     ids.push_back(lease.id);
     if (batch_->FindLease(lease.id) == lease) continue;
     batch_->SetLease(lease);
-    RETURN_IF_ERROR(count());
+    RETURN_IF_ERROR(charge_and_maybe_commit());
   }
   std::ranges::sort(ids);
   for (const Lease& stored : store_->Leases()) {
     if (std::ranges::binary_search(ids, stored.id)) continue;
     batch_->EraseLease(stored.id);
-    RETURN_IF_ERROR(count());
+    RETURN_IF_ERROR(charge_and_maybe_commit());
   }
   return absl::OkStatus();
 }

@@ -88,12 +88,14 @@ class WalReader {
     etcdwal::Entry entry;
     if (!entry.ParseFromString(bytes) || entry.index() == 0 || entry.type() > 1) return false;
     const uint64_t index = entry.index();
-    if (index > log_.last_index + 1 || index < first_index_) first_index_ = index;
+    const bool starts_new_run = index > log_.last_index + 1 || index < first_index_;
+    if (starts_new_run) first_index_ = index;
     // An entry replaces all earlier records from its index on.
     log_.last_index = index;
     log_.last_write = std::min(log_.last_write, index - 1);
     changes_.erase(changes_.lower_bound(index), changes_.end());
-    if (entry.type() == 1) return changes_[index].ParseFromString(entry.data());
+    const bool is_member_change = entry.type() == 1;
+    if (is_member_change) return changes_[index].ParseFromString(entry.data());
     etcdwal::Request request;
     if (!request.ParseFromString(entry.data())) return false;
     if (!request.has_v2() && !request.unknown_fields().empty()) log_.last_write = index;

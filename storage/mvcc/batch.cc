@@ -129,8 +129,8 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   if (at < base_revision_) {
     KeyIterator iterator = NewIterator(range, Direction::kAscending, at);
     while (iterator.Next()) ++count;
-    const bool limited = !meter_.Charge(0);
-    if (!limited) Require(iterator.status());
+    const bool hit_row_limit = !meter_.Charge(0);
+    if (!hit_row_limit) Require(iterator.status());
     return count;
   }
   KeyCounts::Sum sum;
@@ -298,10 +298,11 @@ std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::str
   }
   Require(rows->status());
   // Add the keys that this batch attached, but none beyond the point where the scan stopped.
-  const bool stopped = rows->Valid();
+  const bool scan_stopped_early = rows->Valid();
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
-      if (key->first < from || (stopped && key->first > KeyOfAttached(rows->key()))) continue;
+      if (key->first < from || (scan_stopped_early && key->first > KeyOfAttached(rows->key())))
+        continue;
       // If only the smallest key is wanted, don't copy larger ones. Permission checks take this
       // path on every put.
       if (max == 1 && !keys.empty() && key->first >= keys.back()) continue;

@@ -58,7 +58,7 @@ std::vector<KeyCounts::Stratum> KeyCounts::Strata(const KeyRange& range, int64_t
   const int64_t keys_min = (SumOf(range).whole + kBucketKeysMax) / most + 1;
   auto bucket = buckets_.upper_bound(range.first);
   const auto end = range.unbounded() ? buckets_.end() : buckets_.lower_bound(range.end);
-  std::vector<Stratum> strata = {{range.first, std::prev(bucket)->second / 2}};
+  std::vector<Stratum> strata = {{.first = range.first, .keys = std::prev(bucket)->second / 2}};
   for (; !range.empty() && bucket != end; ++bucket) {
     if (strata.back().keys >= keys_min) strata.push_back({bucket->first});
     strata.back().keys += std::next(bucket) == end ? bucket->second / 2 : bucket->second;
@@ -73,16 +73,16 @@ KeyCounts::Sum KeyCounts::SumOf(const KeyRange& range) const {
   for (auto bucket = std::prev(buckets_.upper_bound(range.first)); bucket != buckets_.end();
        ++bucket) {
     const auto next = std::next(bucket);
-    const bool last = next == buckets_.end();
+    const bool is_last = next == buckets_.end();
     if (!range.unbounded() && bucket->first >= range.end) break;
     const bool begins_inside = bucket->first >= range.first;
-    const bool ends_inside = range.unbounded() || (!last && next->first <= range.end);
+    const bool ends_inside = range.unbounded() || (!is_last && next->first <= range.end);
     if (begins_inside && ends_inside) {
       sum.whole += bucket->second;
     } else if (bucket->second > 0) {
       const std::string& first = bucket->first;
       // After the last bucket, use the first bucket's key, "", which as an end means unbounded.
-      const std::string& end = last ? buckets_.begin()->first : next->first;
+      const std::string& end = is_last ? buckets_.begin()->first : next->first;
       Part part{.range = {.first = begins_inside ? first : range.first,
                           .end = ends_inside ? end : range.end},
                 .rest = std::nullopt,

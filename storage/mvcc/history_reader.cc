@@ -11,7 +11,7 @@ namespace {
 constexpr int kStepsBeforeMilestone = 4;
 // GetFirstRow switches from Get to a cursor after this many consecutive changes. It doesn't switch
 // sooner because opening a cursor costs as much as several Gets.
-constexpr int64_t kRunMin = 16;
+constexpr int64_t kRunLengthForCursor = 16;
 
 absl::Status Malformed(Revision revision) {
   return CorruptStateError(fmt::format("has no valid history row for revision {}", revision));
@@ -75,9 +75,9 @@ absl::StatusOr<std::string_view> HistoryReader::GetFirstRow(ChangeId change) {
   const bool follows = starts_next_revision || continues_revision;
   last_ = change;
   run_length_ = follows ? run_length_ + 1 : 0;
-  if (run_length_ < kRunMin) return GetRow(change);
+  if (run_length_ < kRunLengthForCursor) return GetRow(change);
   const std::string wanted = HistoryKey(change.revision, change.sub);
-  if (run_length_ == kRunMin) {
+  if (run_length_ == kRunLengthForCursor) {
     history_ = data_->Scan(wanted, HistoryLower(INT64_MAX));
   } else {
     history_->Next();

@@ -11,8 +11,8 @@ namespace kv {
 namespace {
 
 // The cost of reading an old version and of a seek, in equivalent scanned rows.
-constexpr uint64_t kPastRows = 19;
-constexpr uint64_t kSeekRows = 6;
+constexpr uint64_t kOldVersionCostRows = 19;
+constexpr uint64_t kSeekCostRows = 6;
 // A seek or Get copies and compares its keys many times, so this many key bytes count as one row.
 constexpr uint64_t kSearchedBytesPerRow = 64;
 
@@ -173,7 +173,7 @@ void KeyIterator::SkipKey() {
   // If one cheap step did not get past the key's milestones, skip the rest with a seek.
   if (!milestones_->Valid() || milestone_.key != key) return;
   const size_t searched_bytes = key.size() + range_.first.size() + range_.end.size();
-  if (!ChargeRows(kSeekRows + searched_bytes / kSearchedBytesPerRow)) return;
+  if (!ChargeRows(kSeekCostRows + searched_bytes / kSearchedBytesPerRow)) return;
   if (direction_ == Direction::kAscending) {
     milestones_->Seek(MilestonesEnd(key));
   } else {
@@ -223,7 +223,8 @@ bool KeyIterator::ResolvePast(std::optional<ChangeId> later) {
     return false;
   }
   const uint64_t long_bytes = key_.size() - std::min(key_.size(), RowMeter::kBytesPerRow);
-  if (!ChargeRows(kPastRows + past_.reads() * long_bytes / kSearchedBytesPerRow)) return false;
+  if (!ChargeRows(kOldVersionCostRows + past_.reads() * long_bytes / kSearchedBytesPerRow))
+    return false;
   if (*found) record_ = **found;
   return found->has_value();
 }

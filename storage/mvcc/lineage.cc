@@ -16,7 +16,9 @@ absl::StatusOr<Lineage> Lineage::Read(const View& view) {
   ByteReader reader(row ? std::string_view(*row) : "");
   Landmark last;
   while (reader.ok() && !reader.AtEnd()) {
-    last = {{.index = reader.U64(), .term = reader.U64()}, reader.U64(), reader.U8() != 0};
+    last = {.at = {.index = reader.U64(), .term = reader.U64()},
+            .digest = reader.U64(),
+            .is_command = reader.U8() != 0};
     lineage.landmarks_.push_back(last);
   }
   // The landmarks are stale if applying the log would have added another one since `last`. After a
@@ -39,13 +41,14 @@ std::string Lineage::Encode() const {
 
 bool Lineage::Advance(const Entry& entry, uint64_t digest, bool force) {
   constexpr size_t kLandmarksMax = 1024;
-  const bool is_landmark = force || entry.term != applied_.term ||
-                           (!landmarks_.empty() && !landmarks_.back().is_command);
+  const bool awaits_command = !landmarks_.empty() && !landmarks_.back().is_command;
+  const bool is_landmark = force || entry.term != applied_.term || awaits_command;
   applied_ = entry.position();
   digest_ = digest;
   if (!is_landmark) return false;
   if (landmarks_.size() >= kLandmarksMax) landmarks_.erase(landmarks_.begin());
-  landmarks_.push_back({applied_, digest, entry.kind == EntryKind::kCommand});
+  landmarks_.push_back(
+      {.at = applied_, .digest = digest, .is_command = entry.kind == EntryKind::kCommand});
   return true;
 }
 

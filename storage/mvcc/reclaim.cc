@@ -14,15 +14,15 @@
 namespace kv {
 namespace {
 
-// Reclaim starts when files > 1.5 * data + kReclaimMin (1.25 * data if space is short). Less
+// Reclaim starts when files > 1.5 * data + kReclaimBytesMin (1.25 * data if space is short). Less
 // overhead is normal for RocksDB, and disappears with further writes.
-constexpr uint64_t kReclaimMin = uint64_t{32} << 20;
+constexpr uint64_t kReclaimBytesMin = uint64_t{32} << 20;
 // One Reclaim call rewrites this many bytes, in steps that block other writes for about 1 ms. More
 // would fill the write buffers of a small member, making other writes wait for a flush.
-constexpr uint64_t kMovedPerCall = uint64_t{16} << 20;
-constexpr uint64_t kMovedStep = uint64_t{1} << 20;
+constexpr uint64_t kMovedBytesPerCall = uint64_t{16} << 20;
+constexpr uint64_t kMovedBytesPerStep = uint64_t{1} << 20;
 // After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
-constexpr uint64_t kMovedBetweenRounds = uint64_t{512} << 20;
+constexpr uint64_t kMovedBytesBetweenRounds = uint64_t{512} << 20;
 
 }  // namespace
 
@@ -33,15 +33,16 @@ absl::Status Mvcc::Reclaim(Space space) {
   const uint64_t files = SizeOnDisk();
   // Do nothing if the files exceed the data by at most 50%. When space is short, allow only 25%,
   // because the data may fill 40% of the disk and a member rejects writes once its files fill half.
-  if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
+  if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimBytesMin) {
     moving_ = false;
     return absl::OkStatus();
   }
   // Compact only after this many bytes were deleted, because a compaction costs the same no matter
   // how little it frees.
-  const uint64_t deleted_min = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
+  const uint64_t deleted_min = std::max(kReclaimBytesMin, data / (space == Space::kShort ? 16 : 4));
   // MoveValues may rewrite all live data, so wait until files > 2 * data, unless space is short.
-  const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);
+  const bool worth_moving =
+      may_move_ && (space == Space::kShort || files > 2 * data + kReclaimBytesMin);
   if (round_finished_ && worth_moving) moving_ = true;
   round_finished_ = false;
   // Start no compaction round while values are moving, or steady deletions would starve MoveValues.
@@ -62,14 +63,14 @@ absl::Status Mvcc::Reclaim(Space space) {
     return absl::OkStatus();
   }
   if (worth_moving) moving_ = true;
-  for (uint64_t moved = 0; moving_ && moved < kMovedPerCall;) {
+  for (uint64_t moved = 0; moving_ && moved < kMovedBytesPerCall;) {
     ASSIGN_OR_RETURN(const uint64_t bytes, MoveValues());
     moved += bytes;
     moved_bytes_ += bytes;
   }
   // Start a compaction round to release the old blob files.
   const bool finished_moving = !moving_ && moved_bytes_ > 0;
-  if (moved_bytes_ < kMovedBetweenRounds && !finished_moving) return absl::OkStatus();
+  if (moved_bytes_ < kMovedBytesBetweenRounds && !finished_moving) return absl::OkStatus();
   moved_bytes_ = 0;
   reclaims_left_ = kReclaimLevels;
   return absl::OkStatus();
@@ -87,7 +88,7 @@ absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   const std::shared_ptr<const DatabaseView> data = database_->View();
   const auto values = data->Scan(ValueKey(next_moved_.revision, next_moved_.sub), ValueUpper());
   WriteSet writes;
-  for (; values->Valid() && writes.bytes() < kMovedStep; values->Next()) {
+  for (; values->Valid() && writes.bytes() < kMovedBytesPerStep; values->Next()) {
     const std::optional<ChangeId> at = ParseValueKey(values->key());
     if (!at) return CorruptStateError("has a malformed key in the value table");
     writes.Put(values->key(), values->value());

@@ -32,7 +32,7 @@ void PutSourceClusters(std::string& bytes, const std::vector<SourceCluster>& sou
 std::vector<SourceCluster> ReadSourceClusters(ByteReader& reader) {
   std::vector<SourceCluster> sources(reader.U8());
   for (SourceCluster& source : sources) {
-    source = {reader.U64(), static_cast<Revision>(reader.U64())};
+    source = {.cluster_id = reader.U64(), .revision = static_cast<Revision>(reader.U64())};
   }
   return sources;
 }
@@ -55,8 +55,9 @@ std::string RestoreRecord::Encode() const {
 }
 
 std::optional<RestoreRecord> RestoreRecord::Read(const View& view, uint64_t cluster_id) {
-  return DecodeRestoreRecord(
-      view.GetMetadata(kRestoreRecordRow).value_or(std::nullopt).value_or(""), cluster_id);
+  const absl::StatusOr<std::optional<std::string>> row = view.GetMetadata(kRestoreRecordRow);
+  if (!row.ok() || !row->has_value()) return std::nullopt;
+  return DecodeRestoreRecord(**row, cluster_id);
 }
 
 }  // namespace kv

@@ -71,7 +71,7 @@ std::string Encode(const Users& state) {
 
 std::optional<Users> DecodeUsers(std::string_view bytes) {
   ByteReader in(bytes);
-  const auto repeat = [&in](const auto& read_one) {
+  const auto read_list = [&in](const auto& read_one) {
     for (uint64_t left = in.U64(); left > 0 && in.ok(); --left) read_one();
   };
   Users state;
@@ -82,18 +82,19 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
   state.signing_key.cluster_id = in.U64();
   state.signing_key.created = static_cast<int64_t>(in.U64());
   state.signing_key.removed_members = in.U64();
-  repeat([&] {
+  read_list([&] {
     User& user = state.users[std::string(in.Bytes())];
     user.password_hash = in.Bytes();
     user.no_password = in.U8() != 0;
     user.password_revision = in.U64();
-    repeat([&] { user.roles.emplace(in.Bytes()); });
+    read_list([&] { user.roles.emplace(in.Bytes()); });
   });
-  repeat([&] {
+  read_list([&] {
     Role& role = state.roles[std::string(in.Bytes())];
-    repeat([&] {
-      role.permissions.push_back(
-          {static_cast<int32_t>(in.U32()), std::string(in.Bytes()), std::string(in.Bytes())});
+    read_list([&] {
+      role.permissions.push_back({.type = static_cast<int32_t>(in.U32()),
+                                  .key = std::string(in.Bytes()),
+                                  .range_end = std::string(in.Bytes())});
     });
     UpdateRanges(role);
   });

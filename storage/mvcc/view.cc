@@ -238,9 +238,9 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
     if (cached->range == range) return cached->keys;
     // Subtract the keys before range.first from the cached count. Give up after `changes` keys,
     // because counting from scratch is then no slower.
-    ASSIGN_OR_RETURN(const int64_t passed,
+    ASSIGN_OR_RETURN(const int64_t keys_before,
                      CountByIteration({cached->range.first, range.first}, /*most=*/changes));
-    if (passed < changes) keys = cached->keys - passed;
+    if (keys_before < changes) keys = cached->keys - keys_before;
   }
   if (!keys) {
     ASSIGN_OR_RETURN(keys, CountUncached(range));

@@ -24,8 +24,8 @@ namespace {
 using enum absl::StatusCode;
 
 constexpr int kAttemptsMax = 4;
-constexpr std::chrono::milliseconds kRetryPause(100);
-constexpr std::chrono::seconds kRetryPeriod(5);  // Retries stop this long after the first failure.
+constexpr std::chrono::milliseconds kRetryDelay(100);
+constexpr std::chrono::seconds kRetryTimeout(5);  // Retries stop this long after the first failure.
 
 constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -225,11 +225,11 @@ absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
                                              const Credentials& hidden,
                                              const std::atomic<bool>* cancelled) {
   auto response = CallOnce(http, request, hidden);
-  const auto deadline = std::chrono::steady_clock::now() + kRetryPeriod;
+  const auto deadline = std::chrono::steady_clock::now() + kRetryTimeout;
   for (int attempts = 1; absl::IsUnavailable(response.status()); ++attempts) {
     if (cancelled != nullptr && *cancelled) return absl::CancelledError("cancelled");
     if (attempts == kAttemptsMax || std::chrono::steady_clock::now() > deadline) break;
-    std::this_thread::sleep_for(kRetryPause * attempts);
+    std::this_thread::sleep_for(kRetryDelay * attempts);
     response = CallOnce(http, request, hidden);
   }
   return response;
@@ -251,21 +251,21 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
                   "STS gave no credentials for the web identity token and the role " +
                       Variable("AWS_ROLE_ARN"));
   }
-  const std::string none = fmt::format(
+  const std::string no_credentials = fmt::format(
       "there are no credentials ({}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
       "AWS_SHARED_CREDENTIALS_FILE",
       Message(found.status()));
   // Fail if AWS_PROFILE is not usable, so that a typo does not fall back to the machine's role.
   if (const std::string profile = Variable("AWS_PROFILE");
       !profile.empty() && profile != "default") {
-    return absl::UnauthenticatedError(none + ", or correct AWS_PROFILE");
+    return absl::UnauthenticatedError(no_credentials + ", or correct AWS_PROFILE");
   }
   if (!FirstVariable(environment_, {kContainerPath, kContainerUrl}).empty()) {
     return Cached(&CredentialSource::FromContainer,
                   "the container endpoint gave no credentials for the role of this pod or task");
   }
   return Cached(&CredentialSource::FromInstance,
-                none + ", or give the pod or machine a role. Instance metadata");
+                no_credentials + ", or give the pod or machine a role. Instance metadata");
 }
 
 void CredentialSource::Invalidate() {

@@ -164,7 +164,8 @@ class FileStore final : public ObjectStore {
     }
     struct stat object{};
     const bool same_directory = last_directory && IsSameFile(*last_directory, directory);
-    if (!newest.name.empty() && !same_directory &&
+    const bool has_seen_object = !newest.name.empty();
+    if (has_seen_object && !same_directory &&
         (fstatat(held.get(), newest.name.c_str(), &object, 0) != 0 ||
          absl::TimeFromTimespec(object.st_mtim) < newest.modified)) {
       return Unavailable(

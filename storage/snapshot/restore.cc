@@ -147,18 +147,19 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
 
 absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
-  ASSIGN_OR_RETURN(const bool marked, FileExists(env, WantedIn(data_dir)));
-  if (prepared && marked) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
-  if (!prepared && !marked) RETURN_IF_ERROR(WriteFileAtomically(env, WantedIn(data_dir), ""));
+  ASSIGN_OR_RETURN(const bool has_wanted_file, FileExists(env, WantedIn(data_dir)));
+  if (prepared && has_wanted_file) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
+  if (!prepared && !has_wanted_file)
+    RETURN_IF_ERROR(WriteFileAtomically(env, WantedIn(data_dir), ""));
   return prepared;
 }
 
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir) {
-  ASSIGN_OR_RETURN(const bool marked, FileExists(env, WantedIn(data_dir)));
+  ASSIGN_OR_RETURN(const bool has_wanted_file, FileExists(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
   // Ignore restore.wanted if the member has data: a restart without --restore-from leaves the file.
   ASSIGN_OR_RETURN(const bool has_data, FileExists(env, data_dir + "/member"));
-  return marked && !prepared && !has_data;
+  return has_wanted_file && !prepared && !has_data;
 }
 
 absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,

@@ -266,9 +266,9 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
 void SnapshotFileChecker::Append(std::string_view bytes) {
   bytes_ += bytes.size();
   last_.append(bytes);
-  const size_t settled = last_.size() - std::min(last_.size(), Sha256::kBytes);
-  sum_.Append(std::string_view(last_).substr(0, settled));
-  last_.erase(0, settled);
+  const size_t hashable_bytes = last_.size() - std::min(last_.size(), Sha256::kBytes);
+  sum_.Append(std::string_view(last_).substr(0, hashable_bytes));
+  last_.erase(0, hashable_bytes);
 }
 
 absl::Status SnapshotFileChecker::Finish() {

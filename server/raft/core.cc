@@ -126,8 +126,9 @@ void Core::Tick() {
 
 void Core::Step(Envelope received) {
   const bool valid = IsValid(received);
-  // RULE 26: ignore removed members, except for messages of old terms, vote requests, Removed, and
-  // the current leader, which must be able to transfer its leadership.
+  // RULE 26: ignore messages from removed members. The exceptions are vote requests, Removed
+  // notices, messages from old terms, and messages from the current leader, which must still be
+  // able to transfer its leadership.
   const bool allowed = !WasRemoved(received.from) || received.term < hard_state_.term ||
                        (received.term == hard_state_.term && received.from == leader_) ||
                        std::holds_alternative<PreVoteRequest>(received.message) ||
@@ -180,8 +181,8 @@ bool Core::FitsLimits(const Message& message, Term term) const {
 }
 
 void Core::Receive(Envelope received) {
-  // A pre-vote request never changes this member's term (§9.6). A reply with a newer term does,
-  // because the pre-candidate is behind.
+  // A pre-vote request never changes this member's term (§9.6). A pre-vote reply with a newer term
+  // does, because it shows that this member is behind.
   const bool ignores_term = std::holds_alternative<PreVoteRequest>(received.message) ||
                             std::holds_alternative<Removed>(received.message);
   const bool is_pre_vote_reply = std::holds_alternative<PreVoteReply>(received.message);
@@ -404,7 +405,8 @@ bool Core::MayApplyAhead() const {
          HasQuorumWithout(members(), self_);
 }
 
-// Returns the compaction index that retains about max_log_bytes / 2 for slow followers, or 0.
+// Returns how far the log may be compacted while keeping about max_log_bytes / 2 for slow
+// followers. Returns 0 if the log is still too short.
 Index Core::CompactionLimit() const {
   const uint64_t bytes = log_.bytes();
   const uint64_t tail = options_.max_log_bytes / 2;
@@ -426,8 +428,8 @@ bool Core::NeedsBacklog(MemberId id, const Progress& follower, Index index) cons
   if ((follower.catching_up || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
-  // A new leader doesn't know the match index of a voter that is down, so assume that it is
-  // replicated_. Don't assume that for a learner, which may never have started.
+  // A new leader doesn't know the match index of a voter that is down, so it uses `replicated_` as
+  // an estimate. A learner gets no such estimate, because it may never have started.
   const Index match = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const Index oldest_available = backlog_.value_or(log_.base()).index;
   const uint64_t catch_up_bytes = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
@@ -451,6 +453,7 @@ void Core::CompactLog(Output& output) {
   const Index through =
       std::min({flushed_, applied_, log_.stable(), std::max(replicated_, CompactionLimit())});
   if (through <= base) return;
+  // Skip a compaction that frees little memory, unless it fulfills a DropEarly request.
   const bool early = base < drop_early_ && drop_early_ <= through;
   if (!early && log_.BytesIn(base, through) < options_.max_log_bytes / kDropDivisor) return;
   ExtendBacklog(through, output);
@@ -479,6 +482,7 @@ void Core::DropBacklog(Output& output) {
   BacklogLost();
 }
 
+// Copies the entries that are about to be compacted to the backlog, if a follower still needs them.
 void Core::ExtendBacklog(Index through, Output& output) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
@@ -502,8 +506,8 @@ void Core::ExtendBacklog(Index through, Output& output) {
       BacklogEntries{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
-// A pending AppendReply is no reason to return true, because the caller sends Write::after_sync
-// itself.
+// Ignores messages that wait for a sync, because the caller sends Write::after_sync without
+// involving the core.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || installing_) return true;
   return commit_ > std::min(applying_, log_.stable()) ||

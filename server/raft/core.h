@@ -52,11 +52,12 @@ struct Options {
   // After a restart, a member listens for a leader for this many ticks before it campaigns (RULE
   // 90). With 0, it waits for an ordinary election timeout.
   int startup_ticks = 0;
-  // Whether the member also declines to vote during startup_ticks. This is needed only to keep a
-  // 0.3.0 leader's lease reads safe (RULE 89).
+  // Whether a restarted member declines to vote until startup_ticks have passed. This is needed
+  // only to keep a 0.3.0 leader's lease reads safe (RULE 89).
   bool withhold_votes_at_startup = false;
-  // How long the leader waits for an append to piggyback a new commit index on. It doesn't wait if
-  // a follower forwarded the command or a read, because that follower has a client waiting.
+  // How long the leader delays announcing a new commit index, so that the next append can carry it.
+  // There is no delay if a follower forwarded the command or a read, because that follower has a
+  // client waiting.
   Time commit_notice_delay = 0;
   // To confirm a read, the leader first sends heartbeats only to the voters that confirmed the
   // previous one, and asks the others after this delay. With 0, it asks all voters at once.
@@ -274,7 +275,7 @@ class Core {
   // the call until the next input.
   bool AwaitsDisk() const;
   bool IsDiskHung() const;  // True on a leader whose disk has stopped writing (RULE 87).
-  // Counts the writes in flight, except those whose entries can already be applied.
+  // Counts the writes in flight. After AllowApplyAhead, only writes with uncommitted entries count.
   uint64_t AwaitedWrites() const;
 
   // Returns when TakeOutput must be called again to send a message that one of the delays in
@@ -468,8 +469,8 @@ class Core {
   // The state machine is flushed through this index. It may be ahead of applied_, because
   // DropThrough and Applied are separate calls.
   Index flushed_ = 0;
-  // All members have the entries through this index, except new ones and absent learners. It only
-  // decides what the log keeps; safety does not depend on it.
+  // Every member has the entries through this index, not counting new members and learners that are
+  // down. The index only guides compaction; safety does not depend on it.
   Index replicated_ = 0;
   Index drop_early_ = 0;
   uint64_t data_bytes_ = 0;

@@ -100,6 +100,7 @@ bool Core::NotifyIfRemoved(MemberId from) {
 }
 
 void Core::StartPreVote() {
+  // Keep the votes of an election that has timed out, because late replies may still win it.
   std::optional<Candidate> timed_out;
   if (const auto* candidate = std::get_if<Candidate>(&role_)) timed_out = *candidate;
   if (const auto* pre_candidate = std::get_if<PreCandidate>(&role_))
@@ -202,7 +203,7 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 
 void Core::On(MemberId from, const VoteRequest& request) {
   if (NotifyIfRemoved(from)) return;
-  // HandleNewerTerm has checked this too, but only if the request began a newer term.
+  // Repeat HandleNewerTerm's check, because that function is skipped for current-term requests.
   if (request.cause != CampaignCause::kTransfer && WithholdsVote()) return;
   const bool can_vote = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
   if (!can_vote) COVER("raft.deny_second_vote");
@@ -219,6 +220,7 @@ void Core::On(MemberId from, const VoteRequest& request) {
 
 void Core::On(MemberId from, const VoteReply& reply) {
   const auto* pre_candidate = std::get_if<PreCandidate>(&role_);
+  // A late vote resumes the election that had timed out.
   if (pre_candidate != nullptr && pre_candidate->timed_out && reply.vote == Vote::kGranted) {
     COVER("raft.late_vote_counts");
     role_ = Candidate(*pre_candidate->timed_out);

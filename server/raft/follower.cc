@@ -61,8 +61,9 @@ void Core::AppendNewEntries(std::vector<EntryPtr>& entries) {
   for (; entry != entries.end(); ++entry) log_.Append(std::move(*entry));
 }
 
-// When the flow reopens, tells the leader without waiting for a heartbeat. The AppendReply is sent
-// after the earlier writes, so it cannot overtake replies that still say kPaused.
+// When this follower can accept entries again, it tells the leader without waiting for a heartbeat.
+// The AppendReply is sent after the earlier writes, so it cannot overtake replies that still say
+// kPaused.
 void Core::SetFlow(Flow flow) {
   if (flow_ == flow) return;
   flow_ = flow;
@@ -75,6 +76,8 @@ void Core::SetFlow(Flow flow) {
 void Core::On(MemberId from, const Heartbeat& heartbeat) {
   OnLeaderContact(from);
   if (!installing_) {
+    // The leader only sends an index that this member has acknowledged, so the disk has lost
+    // entries.
     if (heartbeat.commit > log_.last_index()) {
       lost_ = {.leader = from, .acknowledged = heartbeat.commit};
       return;
@@ -149,8 +152,9 @@ void Core::SnapshotInstalled(Position at, Members members) {
 }
 
 void Core::On(MemberId from, const ReadReply& reply) {
-  // Accept only numbers in [first, number]: those requests were sent after the reads began.
-  // The subtractions keep the comparison correct if the numbers wrap around.
+  // Accept only replies to requests that were sent after the reads began, whose numbers are in
+  // [forwarded_.first, forwarded_.number]. The subtractions keep the comparison correct if the
+  // numbers wrap around.
   const bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
   if (late) COVER("raft.late_read_reply");
   if (late || from != leader_ || forwarded_.in_flight.empty()) return;

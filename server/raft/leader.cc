@@ -30,6 +30,7 @@ void Core::BecomeLeader() {
 }
 
 void Core::TickLeader(Leader& leader) {
+  // Check-quorum: step down if no quorum has responded within an election timeout.
   ++leader.quorum_elapsed;
   if (leader.quorum_elapsed >= options_.election_ticks) {
     leader.quorum_elapsed = 0;
@@ -163,6 +164,8 @@ void Core::UpdateFollowers(Leader& leader) {
   }
 }
 
+// Sends new entries, and announces the commit index by heartbeat if no append has carried it in
+// time.
 void Core::SendAppends(Leader& leader) {
   const Time delay = options_.commit_notice_delay;
   const bool due = delay == 0 ||
@@ -438,6 +441,7 @@ void Core::HandleAccepted(MemberId from, Leader& leader, Progress& follower,
 }
 
 void Core::HandleRejected(Progress& follower, const Rejected& rejected) {
+  // Find the last index at which the two logs may still agree.
   Index probe_after = rejected.hint.index;
   if (probe_after < log_.base().index) {
     COVER("raft.follower_before_base");  // The follower needs the backlog or a snapshot.
@@ -460,7 +464,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
   UpdateFollowerHealth(from, *leader, reply);
-  // The rest runs once per heartbeat interval, so that many read rounds do not cause many probes.
+  // Probe at most once per heartbeat interval, although every read round also produces a reply.
   if (!follower.may_probe) return;
   follower.may_probe = false;
   follower.HeardFrom();

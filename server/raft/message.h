@@ -109,7 +109,7 @@ struct HeartbeatReply {
   Flow flow = Flow::kOpen;
   Health health = Health::kHealthy;
   bool wants_repair = false;
-  Index paused_at = 0;  // The minimum index of a repair snapshot, or 0 if not paused.
+  Index paused_at = 0;  // Where applying has paused for a repair snapshot, or 0.
   friend bool operator==(const HeartbeatReply&, const HeartbeatReply&) = default;
 };
 

@@ -41,7 +41,7 @@ bool Progress::Accepted(Index match) {
     window_.pop_front();
   }
   if (advanced) window_rejected_ = false;
-  // A stale or duplicate reply doesn't end probing, or each one would resend a whole window.
+  // Don't end probing on a stale or duplicate reply, because each would resend a whole window.
   const bool probe_done = state_ == State::kProbe && match == match_ && !window_rejected_;
   const bool snapshot_done = state_ == State::kSnapshot && match_ >= pending_snapshot_;
   if (probe_done || snapshot_done) {

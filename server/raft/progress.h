@@ -34,7 +34,8 @@ class Progress {
 
   // Records that the entries [next, last] were sent. For an empty append, last == next - 1.
   void Sent(Index last, uint64_t bytes);
-  // Handles an acknowledgement and returns whether match() advanced. It never decreases.
+  // Handles an acknowledgement and returns whether match() advanced. A stale one never lowers
+  // match().
   bool Accepted(Index match);
   // Handles a rejected append by probing at `next`. `rejected` is that append's prev.index. Returns
   // false and changes nothing if the rejection is stale.
@@ -53,7 +54,8 @@ class Progress {
   bool responsive = false;  // The follower sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
   ReadRound round = 0;  // The latest read round that the follower acknowledged.
-  // It confirmed the last read round, so it is asked without waiting for Options::read_round_delay.
+  // The follower helped to confirm the last read round, so it is among the first to be asked in the
+  // next round (Options::read_round_delay).
   bool fast_voter = false;
   Index commit_sent = 0;     // The latest commit index that was sent to the follower.
   bool append_due = false;   // The follower must get an append, even an empty one.

@@ -41,6 +41,7 @@ void Core::StateReplaced(Position at, Members members) {
   RefreshStatus();
 }
 
+// Picks the one corrupt follower whose turn it is to be repaired.
 void Core::TickRepairs(Leader& leader) {
   // Voters go first, even if that interrupts a learner's repair, which may be slow.
   const auto rank = [&](MemberId id) {
@@ -66,6 +67,8 @@ void Core::UpdateFollowerHealth(MemberId from, Leader& leader, const HeartbeatRe
   Progress& follower = leader.followers.at(from);
   follower.health = reply.health;
   follower.wants_repair = reply.wants_repair;
+  // Request a snapshot once the chosen follower has paused at an index that this leader has
+  // applied.
   if (from != leader.repairing || reply.paused_at == 0 || reply.paused_at > applied_) return;
   if (follower.repair_requested || follower.repair_cooldown > 0) return;
   follower.repair_requested = true;

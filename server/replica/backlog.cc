@@ -71,6 +71,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
   Part part{.prev = begin.before, .entries = {}};
   uint64_t taken = 0;
   ByteReader reader(read.ToStringView());
+  // The loop returns on success, and breaks if the file is corrupt.
   for (Index index = begin.before.index + 1;; ++index) {
     if (reader.AtEnd() && read.size() == size) return part;
     const Term term = reader.U64();
@@ -78,7 +79,8 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     const uint32_t checksum = reader.U32();
     const std::string_view data = reader.Bytes();
     if (!reader.ok()) break;
-    // Also verify entry `after`: a corrupt term in `prev` would look like a fork to the follower.
+    // Verify entry `after` too, although only its term is returned. A corrupt term would make the
+    // follower conclude that the logs have diverged.
     if (index == after && MakeEntry(index, term, kind, std::string(data))->checksum != checksum)
       break;
     if (index <= after) {

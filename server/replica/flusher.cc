@@ -12,8 +12,8 @@ namespace {
 // A member is idle if its log has not grown for kIdle. It then flushes buffers of at least 8 MiB.
 constexpr absl::Duration kIdle = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
-// Flush after this time however few entries there are, because until then they exist only in the
-// log, where corruption would lose them.
+// The longest time that applied entries stay unflushed. Until a flush, the log holds their only
+// durable copy, so log corruption would lose them.
 constexpr absl::Duration kUnflushedMax = absl::Minutes(5);
 constexpr uint64_t kJitterSteps = 256;
 constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Minimum time between warnings.

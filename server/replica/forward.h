@@ -28,8 +28,8 @@ class VerifyResponse;
 
 namespace kv {
 
-// A ProposeRequest without a term. This release serves it but never sends it. A 0.3.0 member sends
-// it until the member has applied the entry that raises the cluster version above 1.
+// kProposeCall carries a ProposeRequest without a term. It is served only for 0.3.0 members, which
+// use it until they have applied the entry that raises the cluster version above 1.
 inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kProposeInTermCall[] = "propose-in-term";
 inline constexpr char kChangeMembersCall[] = "change-members";

@@ -175,6 +175,7 @@ void HealthStatsExchange::Publish() {
   const Index before = applying_;
   applying_ = parts_.replica.machine->applying();
   const raft::Log& log = parts_.core.log();
+  // Report the entry if it was already being applied in the previous round.
   if (applying_ == before && applying_ > log.base().index)
     health_stats.long_entry = log.At(applying_);
   health_stats.clock_skew = clock_.skew();
@@ -203,6 +204,7 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
     }
     parts_.core.SetPreferredSuccessor(policy_.PreferredSuccessor(facts_));
   }
+  // Track the commit index during the first half of the round, then freeze it for Measure.
   if (now <= next_round_ - kHealthStatsRound / 2) earlier_commit_ = parts_.core.commit();
   TransferIfDue();
 }

@@ -40,12 +40,12 @@ class HealthStatsExchange {
 
   void OnTick(absl::Duration lateness);
   void OnStatusChange(const raft::CoreStatus& status);
-  // Losing the quorum because other members restarted doesn't count as this leader's failure.
+  // If this member lost its leadership because a peer restarted, don't count that as its failure.
   void OnPeerRestart() {
     if (parts_.core.status().leader == 0) was_leader_ = false;
   }
   void SetStopping() { stopping_ = true; }  // Prevents leadership transfers to this member.
-  // On the leader, these two start a leadership transfer before returning, if one is possible.
+  // On the leader, OnShutdown and OnRemovalDue start a leadership transfer at once, if possible.
   void OnShutdown();
   void OnRemovalDue(std::set<MemberId> remaining);
   std::string Serve(bool probe_disk);  // Returns a serialized HealthStatsResponse.
@@ -81,7 +81,7 @@ class HealthStatsExchange {
   absl::Duration next_round_;
   absl::Duration lateness_;  // Timer lateness, summed over this round's `ticks_`.
   int ticks_ = 0;
-  // The commit index in the middle of the last round. Members that lack it count as behind.
+  // The commit index halfway through the last round. A member that hasn't reached it is behind.
   Index earlier_commit_ = 0;
   Index applying_ = 0;  // StateMachine::applying in the last round.
   bool behind_ = false, stopping_ = false;

@@ -11,7 +11,8 @@ namespace kv {
 namespace {
 
 constexpr int kSlowRounds = 3;
-// Long enough for test syncs to refresh the median latency of an idle disk.
+// The rounds to wait before a transfer by priority. This gives test syncs time to refresh the
+// median latency of an idle disk.
 constexpr int kPriorityRounds = 5;
 constexpr int kRoutineStallRounds = 30;
 constexpr double kPeakDecay = 0.998;  // Per round. A peak falls to a quarter in about 12 minutes.
@@ -20,7 +21,7 @@ constexpr int kFailuresMax = 6;
 constexpr absl::Duration kFailureLifetime = absl::Minutes(10);
 constexpr absl::Duration kCooldown = absl::Minutes(10);
 constexpr absl::Duration kFreshSync = absl::Milliseconds(1500);
-// Below this CPU use and throttling, load can't be the reason why a member is slow.
+// A member counts as under load once its CPU use or its throttled fraction reaches this value.
 constexpr double kLoaded = 0.1;
 constexpr absl::Duration kLoadMemory = absl::Seconds(10);
 
@@ -143,6 +144,7 @@ void LeaderPolicy::ObserveCooldown(Facts& facts) {
   const absl::Duration now = facts.now;
   HealthStats& own = facts.health_stats.at(self_);
   if (std::max(own.cpu.use, own.cpu.throttled) >= kLoaded) loaded_until_ = now + kLoadMemory;
+  // Adopt another member's cooldown if it ends later than the current one.
   for (const auto& [id, other] : facts.health_stats) {
     if (id == self_ || now + other.cooldown <= std::max(now, cooldown_until_)) continue;
     cooldown_until_ = now + std::min(other.cooldown, kCooldown);
@@ -182,7 +184,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& 
   std::optional<Transfer> transfer = ForcedCause(facts);
   if (!transfer) return std::nullopt;
   if (transfer->cause == forced_cause_ && facts.now < forced_retry_at_) return std::nullopt;
-  // Health statistics may be a second old, so Raft's view of a follower outweighs its rank.
+  // Compare Raft's view of the followers first, because RankOf uses statistics up to a second old.
   const auto key = [&](const raft::FollowerStatus& follower) {
     const int corruption = static_cast<int>(follower.health.value_or(raft::Health::kHealthy));
     const bool caught_up = IsConnected(follower) && follower.match >= facts.commit;
@@ -264,8 +266,9 @@ Slowness LeaderPolicy::SlownessThatCaused(const Transfer& transfer) const {
   return transfer.cause == Cause::kSlow ? slowness_ : Slowness();
 }
 
-// Load moves with the leadership, so after one transfer under load, only a real fault (a much worse
-// delay, or a newly slow disk) justifies another.
+// Whether to suppress a transfer because the load would just follow the leadership. After one
+// transfer under load, only a real fault (a much worse delay, or a newly slow disk) justifies
+// another.
 bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts) const {
   if (facts.now >= loaded_until_ || facts.health_stats.at(self_).priority == 0) return false;
   const Slowness slow = SlownessThatCaused(transfer);
@@ -288,9 +291,9 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
   };
   const HealthStats& next = facts.health_stats.at(transfer.to);
   if (next.sync_age > kFreshSync) return false;
-  // A successor in backoff is still better than a slow leader. But a leader that has failed before
-  // waits out its own backoff, or a fault that follows the leadership would cause endless
-  // transfers.
+  // A successor in backoff is still better than a slow leader. However, a leader that has failed
+  // before must first stay slow for the length of its own backoff. Otherwise a fault that follows
+  // the leadership would cause endless transfers.
   const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
   if (!next.backoff_expired && !(transfer.cause == Cause::kSlow && waited)) return false;
   return can_vote_promptly(transfer.to) && raft::IsQuorum(facts.members, can_vote_promptly);

@@ -68,6 +68,7 @@ void MembershipChanges::Add(Request request) {
 
 void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCompletion caller) {
   std::optional<raft::MemberChange> change = DecodeChange(request);
+  // Dropping `caller` rejects a malformed request with its default error.
   if (!change) return;
   caller.SetDefaultResult(OutcomeUnknown());
   auto done = [&machine = machine_, peer = std::move(caller)](const MembersResult& result) mutable {
@@ -91,6 +92,7 @@ void MembershipChanges::Advance() {
     if (request.stage == Stage::kStarted) {
       AnswerIfFinished(request);
     } else if (status.leader != 0 && request.transfer_to == status.leader) {
+      // The target of the transfer is already the leader.
       request.completion.Answer({});
     } else if (status.role == raft::Role::kLeader) {
       if (request.transfer_to) {

@@ -36,6 +36,7 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
       peer.node_uuid = std::move(record->node_uuid);
     }
   }
+  // Forget added URLs once the configuration has them, and put the remaining ones first.
   std::erase_if(added_urls_, [&peers](const auto& added) {
     const auto peer = peers.find(added.first);
     return peer == peers.end() || std::ranges::count(peer->second.urls, added.second.front()) > 0;
@@ -44,6 +45,7 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
     std::vector<std::string>& trusted_urls = peers[member].urls;
     trusted_urls.insert(trusted_urls.begin(), added.begin(), added.end());
   }
+  // Add the URLs from handshakes, including those of peers that the configuration doesn't list yet.
   for (const auto& [member, identity] : identities_) {
     if (members.IsRemoved(member)) continue;
     PeerAddress& peer = peers[member];

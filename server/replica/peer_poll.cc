@@ -9,7 +9,7 @@ namespace {
 
 struct PollState {
   PeerAnswers answers;
-  std::map<uint64_t, size_t> pending_calls;  // Only has the peers whose answer is still open.
+  std::map<uint64_t, size_t> pending_calls;  // Open calls per peer, until that peer has responded.
   absl::AnyInvocable<void(PeerAnswers) &&> done;
 
   void OnAnswer(uint64_t peer, const absl::StatusOr<std::string>& answer) {

@@ -105,6 +105,7 @@ void Proposals::AddFirst(Proposal proposal) {
 }
 
 void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflight& inflight) {
+  // An early return drops `caller`, which rejects the request with its default error.
   if (request.proposals().empty()) return;
   // Reject oversized batches. No correct member sends one, and validating it would stall Raft.
   size_t total = 0;
@@ -298,6 +299,7 @@ void Proposals::OnForwardAnswered(uint64_t first,
     ProposalResult& result = (*results)[i];
     const Index index = result.position.index;
     if (result.error == ReplicaError::kUnknown) {
+      // Keep waiting, because this member may still find the command in its own log.
       waiting.committed = index;
       const bool in_snapshot = index != 0 && index <= batch.snapshot_index;
       if (batch.superseded || in_snapshot) FailAsUnknown(batch, waiting);

@@ -29,8 +29,8 @@ class Proposals {
   struct Proposal {
     std::string command;
     absl::Duration deadline;
-    // If true, the proposal is never forwarded or retried. This is set if a follower has already
-    // forwarded it, or if it is this leader's own decision.
+    // If true, the proposal is never forwarded or retried. Set for proposals that came from a
+    // follower, and for the leader's own commands.
     bool leader_only = false;
     bool awaits_apply = true;  // If false, the proposal completes as soon as it commits.
     Term term = 0;             // If not 0, the command may be appended only in this term.

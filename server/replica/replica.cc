@@ -31,8 +31,9 @@ constexpr absl::Duration kStartupWait = absl::Milliseconds(600);
 // the cluster version is higher, a restarted member withholds its vote for kStartupWait: twice the
 // lease, for clock drift.
 constexpr uint32_t kLastLeaseReadsVersion = 3;
-// How long the leader waits to piggyback a new commit index on the next append. A sequential client
-// sends its next command within 1 ms, so followers wake once per command, not twice.
+// How long the leader delays announcing a commit index, so that the next append can carry it. A
+// sequential client sends its next command within 1 ms, so followers wake once per command, not
+// twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
 // How long a read waits for the fastest voters before asking all. A shorter delay costs wake-ups.
 constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
@@ -224,6 +225,7 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
                                .deadline = loop_->Now() + timeout,
                                .leader_only = route == Route::kThisLeader,
                                .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
+  // Dropping `proposal` calls `done` with its default result, kStopped.
   if (stopping_.load()) return;
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
   const auto add = [this](Proposals::Proposal& admitted) {
@@ -254,6 +256,7 @@ void Replica::Commit(std::string command, absl::Duration timeout, ProposalDone d
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
   loop_->Post([this, posted = std::move(proposal)]() mutable {
     loop_->AssertCurrent();
+    // During shutdown, dropping the proposal calls `done` with kStopped.
     if (!shutdown_) proposals_->Add(std::move(posted));
   });
 }
@@ -272,8 +275,8 @@ void Replica::Read(absl::Duration timeout, ReadDone done) {
 }
 
 void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
-  // Wait for the apply loop if the state machine is stalled: it may have lost data, so its state
-  // plus the committed entries is no longer the whole truth.
+  // Wait for the apply loop if the state machine is stalled: it may have lost data, so the caller
+  // can't rely on its state plus the committed entries.
   const bool awaits_apply = parts_.machine->health() == raft::Health::kStalled;
   BeginRead(timeout, awaits_apply, std::move(done));
 }
@@ -282,6 +285,7 @@ void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done
   Reads::Read read{.deadline = loop_->Now() + timeout,
                    .completion = {std::move(done), {.error = ReplicaError::kStopped}},
                    .awaits_apply = awaits_apply};
+  // Dropping `read` calls `done` with its default result, kStopped.
   if (stopping_.load()) return;
   if (inflight_reads_.requests.load(std::memory_order_relaxed) >= kReadsMax) {
     if (parts_.metrics.read_failed) parts_.metrics.read_failed();
@@ -311,6 +315,7 @@ void Replica::RequestChange(raft::MemberChange change, std::optional<MemberId> t
       .transfer_to = transfer_to,
       .deadline = loop_->Now() + timeout,
       .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
+  // Dropping `request` calls `done` with its default result, kStopped.
   if (stopping_.load()) return;
   loop_->Post([this, posted = std::move(request)]() mutable {
     loop_->AssertCurrent();
@@ -324,6 +329,7 @@ void Replica::AskLeader(const char* method, std::string body, absl::Duration tim
   loop_->Post([this, method, body = std::move(body), deadline = loop_->Now() + timeout,
                caller = std::move(caller)]() mutable {
     loop_->AssertCurrent();
+    // Dropping `caller` answers with the "no leader" error above.
     if (shutdown_ || core_.status().leader == 0) return;
     peers_->AskLeader(method, std::move(body), deadline, std::move(caller));
   });

@@ -119,8 +119,8 @@ class Replica {
   // callback.
   void NotifyWhenActive(std::function<void()> notify);
 
-  // Calls `done` with a PurgePass that erases the entries through `index` from the log's files, or
-  // with null if the state machine or another member still needs them. In that case, retry later.
+  // Calls `done` with a PurgePass that erases the entries through `index` from the log's files. If
+  // the state machine or another member still needs those entries, `done` gets null; retry later.
   void PurgeLog(Index index, absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done);
 
   // Sets whether to ask the leader for a repair when the state machine reports corruption.

@@ -122,6 +122,7 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
     return RemoveLater(std::move(snapshot.path));
   }
   snapshot.sender = envelope.from;
+  // Discard the snapshot if another one at the same position is already waiting.
   const bool is_new = received_.try_emplace(offer->at, snapshot).second;
   if (!is_new) return RemoveLater(std::move(snapshot.path));
   core_.Step(std::move(envelope));

@@ -14,7 +14,8 @@ class SyncMeter {
  public:
   explicit SyncMeter(Runtime& runtime) : runtime_(runtime) {}
 
-  // Call it when a write starts waiting for the disk. Starts the timer if needed; End must follow.
+  // Call it when a write starts waiting for the disk. Starts the timer unless it is already
+  // running.
   void Begin() {
     int64_t expected = kNever;
     if (begun_ == kNever) begun_.compare_exchange_strong(expected, Now());

@@ -14,7 +14,8 @@ constexpr size_t kStreamCallBytes = 1 << 10;
 constexpr size_t kPlainCallBytes = 1 << 10;
 constexpr size_t kProgressBytes = 64 << 10;
 
-// Returns the message size, or 0 below 1 KiB, so that small messages skip the shared counters.
+// Returns the size of the message, or 0 if it is under 1 KiB. Ignoring small messages avoids
+// updating the counters that all threads share.
 int64_t LargeBytes(const ResponsePart& outgoing) {
   constexpr size_t kLargeBytes = 1 << 10;
   const size_t bytes = outgoing.message ? outgoing.message->size() : 0;

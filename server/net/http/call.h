@@ -47,14 +47,14 @@ struct RpcMethod {
   enum class Format { kGrpc, kJson, kJsonLines };
   Format format = Format::kGrpc;
   // Checks the credentials once a request on an anonymous connection exceeds kAnonymousBytesMax.
-  // The request is held until `done` runs on the connection's loop, and an error fails the call. If
-  // null, the port has no authentication, and the first request makes a connection non-anonymous.
+  // The request is held until `done` runs on the connection's loop, and an error fails the call.
+  // Null if the port has no authentication; any request then ends a connection's anonymous state.
   using Checked = absl::AnyInvocable<void(absl::Status) &&>;
   std::function<void(std::shared_ptr<RpcCall> call, Checked done)> authenticate = nullptr;
   // How long a call may last if its client sets no earlier deadline.
   absl::Duration timeout = absl::InfiniteDuration();
-  // Whether a gRPC method gets Call::metadata. No method of kvd does, but gRPC's interoperability
-  // tests need it (tests/system/transport).
+  // Whether to fill in Call::metadata for this gRPC method. Only gRPC's interoperability tests need
+  // it (tests/system/transport).
   bool has_metadata = false;
 };
 
@@ -94,7 +94,7 @@ class RpcCall {
   virtual ~RpcCall() = default;
 
   const Call& call() const { return call_; }
-  // The Call may be modified only on the connection's loop, and only before the service starts.
+  // Modify the Call only on the connection's loop, and only before the service starts.
   Call& call() { return call_; }
 
   virtual void Send(ResponsePart outgoing) = 0;

@@ -21,8 +21,8 @@ namespace {
 
 // Error messages can quote the request, so they are truncated: clients reject long headers.
 constexpr size_t kStatusBytesMax = 2 << 10;
-// If a call holds at least 1/kHeavyCall of its connection's memory, Shed drops that call instead of
-// the connection. So a client with large requests and many watches keeps its watches.
+// If a call holds at least 1/64 of its connection's memory, Shed drops only that call, so that one
+// large request doesn't cost the client all its watches.
 constexpr int64_t kHeavyCall = 64;
 constexpr size_t kQuotedBytesMax = 64;      // How much of a header an error may quote.
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
@@ -172,7 +172,8 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   // Prefer Sec-Fetch-Site, because a proxy may rewrite Host. Browsers send that header only over
   // HTTPS or to localhost, so the checks below are still needed.
   if (plain.same_origin) return true;
-  // Script requests also carry an Origin. Allow them so that the console can display the error.
+  // Let the web console load its scripts, so that it can display the error when its API calls are
+  // rejected.
   if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
     return true;
   // A matching host is not enough, because an attacker can point it at this member (DNS rebinding).
@@ -181,8 +182,8 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
           tls::IsAddress(std::string(HostOfAuthority(authority_))));
 }
 
-// Checks the headers of a non-gRPC request, and looks up its JSON method. If there is none, Route
-// responds after the body has arrived, so that an HTTP/1 connection can be reused.
+// Checks the headers of a non-gRPC request and looks up its JSON method. Other requests are left to
+// Route, which runs after the body has arrived so that an HTTP/1 connection can be reused.
 void CallSession::OnPlainHeaders(HttpCall& call) {
   PlainHttp& plain = *call.plain_;
   const HttpOptions& options = loop_->options();
@@ -237,7 +238,7 @@ void CallSession::Route(HttpCall& call) {
   }
   const bool is_get_or_head =
       call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
-  // "/" exists only for browsers, so other methods get 404 there, as in etcd, instead of 405.
+  // As in etcd, "/" answers methods other than GET and HEAD with 404 instead of 405.
   if (route == routes.end() || (!is_get_or_head && request.path == "/"))
     return Respond(call, {404, "404 page not found\n"});
   if (!is_get_or_head) {
@@ -294,6 +295,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
   call.Recount();
 }
 
+// Holds a large request on an anonymous connection until its credentials have been checked.
 void CallSession::LimitAnonymous(HttpCall& call) {
   const std::shared_ptr<ConnectionMemory>& memory = connection_->memory();
   if (!call.method_->authenticate) return memory->SetClient(memory->client());
@@ -605,7 +607,7 @@ bool CallSession::Shed() {
   int64_t dropped_bytes = 0;  // The memory of cancelled calls, which their services will soon free.
   for (const auto& call : calls_) {
     if (call->cancelled_) {
-      // Count only running calls. The others keep their memory until the client reads or times out.
+      // A finished call doesn't count: it keeps its memory until the client reads or times out.
       if (call->running_) dropped_bytes += call->bytes();
     } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
       heaviest = call.get();
@@ -626,6 +628,7 @@ bool CallSession::Shed() {
                                heaviest->bytes()));
     return true;
   }
+  // No call is worth dropping. Keep the connection if half its memory is about to be freed anyway.
   return dropped_bytes >= bytes / 2;
 }
 

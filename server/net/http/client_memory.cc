@@ -14,7 +14,7 @@ constexpr int64_t kResponsePart = 8;    // Responses may always use 1/8 of the b
 // When choosing a victim under rule 3 (client_memory.h), the memory of a slow reader is multiplied
 // by this factor.
 constexpr int64_t kUnreadFactor = 8;
-// A response up to this size never waits, because it is hardly larger than the memory of its call.
+// A response up to this size is never delayed, because the waiting call would use as much memory.
 constexpr int64_t kTinyBytes = 4 << 10;
 constexpr int64_t kSmallBytes = 64 << 10;
 constexpr size_t kWaitingCallBytes = 2 << 10;
@@ -90,7 +90,8 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Victims& victims)
   for (ConnectionMemory* each : connections_) {
     if (each->anonymous() == anonymous) ranked.emplace_back(each->Weight(), each->serial_, each);
   }
-  // Rank each connection by what its client would still hold after losing all its larger ones.
+  // A connection's rank is a running total: its own weight plus that of the same client's smaller
+  // connections.
   std::ranges::sort(ranked);
   std::unordered_map<uint64_t, int64_t> clients;
   for (auto& [rank, serial, connection] : ranked) {
@@ -110,6 +111,7 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Victims& victims)
   }
 }
 
+// Returns the index into Responses: 0 for a small response, 1 for a large one.
 size_t MemoryBudget::SizeClass(int64_t bytes) const {
   return bytes <= std::min(kSmallBytes, bytes_max_ / 16) ? 0 : 1;
 }
@@ -237,7 +239,8 @@ SharedTail::Buffer SharedTail::Share(const CallMemory& call, std::string bytes) 
           }};
 }
 
-// The reservation is capped just above kSmallBytes, which keeps it in the response's size class.
+// Reserves memory for the socket's copy of the buffer. The reservation is capped at the smallest
+// size that SizeClass still treats as large.
 SharedTail::SharedTail(const CallMemory& call, Buffer buffer)
     : connection_(call.connection),
       buffer_(std::move(buffer)),

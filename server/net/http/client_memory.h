@@ -183,7 +183,8 @@ class HeldMemory {
   void Resize(size_t bytes);
   size_t bytes() const { return bytes_; }
 
-  // These three forward to the call's ConnectionMemory, and may run concurrently with Resize.
+  // The next three functions query the call's ConnectionMemory and may run concurrently with
+  // Resize.
   bool HasRoom(size_t bytes) const { return call_ == nullptr || call_->connection->HasRoom(bytes); }
   // Whether the service may build a response of this size now.
   bool MayRespond(size_t bytes) const {

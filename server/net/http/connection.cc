@@ -30,7 +30,8 @@ constexpr size_t kPieceBytes = 2 << 10;
 constexpr size_t kConnectionBytes = 16 << 10;
 // CheckSocket runs after this many bytes have been sent, or sooner if memory is short.
 constexpr size_t kUncheckedBytes = 64 << 10;
-// Socket buffers below this size do not count as responses, which keeps them off shared counters.
+// Less buffered output than this is not counted as response memory, to avoid updating the counters
+// that all threads share.
 constexpr size_t kLargeBufferBytes = 4 << 10;
 // The minimum read rate: within each kReadingPause, a client must receive kReadingBytes, and at
 // least 1/kReadingPart of its responses. That is 32 KiB a second, and everything within about a
@@ -67,7 +68,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
       close_at_(loop->now() + loop->options().handshake_timeout),
       watch_(
           loop->event_loop()->Watch(fd(), events_, [this](uint32_t events) { OnEvent(events); })) {
-  // Without this, the kernel would buffer megabytes for each slow reader.
+  // Limit unsent data, or the kernel would buffer megabytes for each slow reader.
   socket_.SetOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
   ++loop_->options().counts->connections;
   Recount();
@@ -266,7 +267,8 @@ void HttpConnection::Tick() {
     progress_bytes_ = 0;
     slow_for_ = absl::ZeroDuration();
   }
-  // Also count a client as a slow reader if it reads some responses but leaves most bytes stalled.
+  // A client is a slow reader if it stays below the minimum rate, or if it reads only some streams
+  // and leaves most of its response bytes stalled.
   memory_->SetKeepsReading(slow_for_ < kReadingPause &&
                            unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }

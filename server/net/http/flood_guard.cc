@@ -40,6 +40,7 @@ double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t ope
     case NGHTTP2_CONTINUATION:
     case NGHTTP2_PING:
     case NGHTTP2_GOAWAY:
+      // These frames are normal on a client connection, but rare on a connection for a single RPC.
       return calls_ == Calls::kOne ? 1 : 0;
     case NGHTTP2_RST_STREAM: {
       const bool is_free =
@@ -63,6 +64,8 @@ uint32_t FloodGuard::StreamOfFrame() const {
   return stream & INT32_MAX;  // The first bit is reserved.
 }
 
+// Tracks which streams the client has opened, skipped and ended, and detects frames that misuse
+// them.
 void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
   if (type == NGHTTP2_RST_STREAM && free_resets_ > 0) --free_resets_;
   if (type != NGHTTP2_DATA && type != NGHTTP2_HEADERS) return;

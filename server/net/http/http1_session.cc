@@ -154,6 +154,7 @@ void Http1Session::SubmitReset(HttpCall&) {
   connection_->CloseAt(loop_->now());  // Closes even if a full socket blocks FillOutput.
 }
 
+// Writes pending framing first. A pong or close frame waits until the current frame is complete.
 bool Http1Session::FillOutput() {
   if (reset_) return false;
   const std::string& out = loop_->out_buffer();

@@ -24,7 +24,7 @@ std::string_view Text(const uint8_t* bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes), size};
 }
 
-// Makes a header. `name` must be a literal. nghttp2 copies `value` unless `flags` forbid that.
+// `name` must be a string literal. nghttp2 copies `value` unless `flags` has NO_COPY_VALUE.
 nghttp2_nv Header(std::string_view name, std::string_view value, uint8_t flags = 0) {
   return {reinterpret_cast<uint8_t*>(const_cast<char*>(name.data())),
           reinterpret_cast<uint8_t*>(const_cast<char*>(value.data())), name.size(), value.size(),

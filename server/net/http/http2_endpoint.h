@@ -132,7 +132,7 @@ class Http2Endpoint {
   void OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame);
   // Calls OnMalformed the first time that `valid` is false. Returns whether the request is valid.
   bool Require(Http2Stream& stream, bool valid);
-  bool HasRoomFor(size_t bytes);  // Whether a frame fits into the output. Counts the frame.
+  bool HasRoomFor(size_t bytes);  // If true, the frame is counted against `frames_left_`.
 
   Owner* const owner_;
   const Options options_;

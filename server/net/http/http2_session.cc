@@ -57,6 +57,7 @@ void Http2Session::Drain() {
 }
 
 void Http2Session::OnFlood(std::string_view reason) {
+  // Shed also ends up here, but HttpConnection has already reported that case.
   if (reason != kHoldsTheMost) connection_->ReportRejection("pings, resets and similar frames");
   draining_ = true;
   connection_->CloseAt(loop_->now() + kFloodClosingTime);
@@ -75,7 +76,7 @@ CallSession::Unsent Http2Session::Tick() {
   const absl::Duration now = loop_->now();
   const HttpOptions& options = loop_->options();
   const Unsent unsent = CallSession::Tick();
-  if (last_input_ <= pinged_at_) {  // The ping is not answered yet.
+  if (last_input_ <= pinged_at_) {  // Nothing has arrived since the last ping.
     if (now >= pinged_at_ + options.keepalive_timeout) connection_->Close();
   } else if (now >= last_input_ + options.keepalive_interval) {
     endpoint_.Ping();

@@ -22,9 +22,9 @@ absl::StatusOr<Url> ParseListenUrl(std::string_view text);
 void SetPort(sockaddr* address, uint16_t port);          // `address` must be IPv4 or IPv6.
 std::optional<sockaddr_un> UnixAddress(const Url& url);  // Fails if the path is too long.
 
-// Non-blocking sockets that listen on all addresses of `url.host`, without SO_REUSEPORT. If the
-// port is 0, all get the port that the kernel chose for the first. A stale Unix socket file is
-// replaced, unless a process still listens on it.
+// OpenListeners opens a non-blocking listening socket on each address of `url.host`, without
+// SO_REUSEPORT. If the port is 0, the kernel picks one port for all of them. An existing Unix
+// socket file is replaced if no process listens on it.
 struct Listeners {
   std::vector<Descriptor> sockets;
   uint16_t port = 0;

@@ -20,7 +20,8 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
-// Only a tick notices that a socket has drained, so tick faster while responses need the memory.
+// The tick interval while responses use much memory. It is short, because the memory of a drained
+// socket is only released at a tick.
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyTime = absl::Milliseconds(5);  // The time per batch for `busy_`.
 constexpr size_t kOpenPerClosed = 256;  // At the limit, a loop closes 1/256 of its connections.

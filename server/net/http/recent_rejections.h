@@ -1,5 +1,5 @@
-// Records which limits have recently rejected, disconnected or starved a client, for `kvctl
-// status`.
+// Records for `kvctl status` which limits recently caused a client to be rejected, disconnected or
+// delayed.
 #pragma once
 
 #include <cstdint>
@@ -19,7 +19,7 @@ namespace kv::api {
 // Thread-safe. All times are values of Runtime::Uptime.
 class RecentRejections {
  public:
-  // How long a row outlives its last event.
+  // How long a row is reported after its last event.
   static constexpr absl::Duration kKeep = absl::Minutes(5);
   static constexpr absl::Duration kLongWait = absl::Seconds(5);
 

@@ -33,7 +33,7 @@ struct HttpResponse {
 using HttpRespond = absl::AnyInvocable<void(HttpResponse) &&>;
 // Runs on the connection's loop and must not block.
 using HttpHandler = std::function<void(const HttpRequest& request, HttpRespond respond)>;
-// The handlers by path. A path that ends with '/', except "/", also matches one more segment.
+// The handlers by path. A key such as "/a/" also matches "/a/b", but "/" matches only itself.
 using HttpRoutes = std::unordered_map<std::string, HttpHandler>;
 
 }  // namespace kv::api

@@ -33,7 +33,8 @@ class Socket {
     size_t received = 0;          // How many bytes the kernel has delivered.
     bool ended = false;           // Nothing follows `bytes`.
   };
-  // Calls recv once. The result points into `buffer`, or with TLS into `decrypted` (pass it empty).
+  // Calls recv once. Input::bytes points into `buffer`, or into `decrypted` if the socket uses TLS.
+  // `decrypted` must be empty on entry.
   Input Read(std::span<char> buffer, std::string& decrypted);
 
   // Write sends `bytes` and buffers whatever the kernel doesn't accept. While unsent_bytes() > 0,

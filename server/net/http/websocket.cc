@@ -105,6 +105,7 @@ void Parser::Parse(std::string_view bytes) {
 
 // Checks the header so far (section 5.2), and begins the frame if the header is complete.
 void Parser::ReadHeader() {
+  // Byte 0 holds the final bit and the opcode; byte 1 holds the mask bit and the length.
   const auto first = static_cast<uint8_t>(header_[0]), second = static_cast<uint8_t>(header_[1]);
   const uint8_t length = second & 0x7f;
   opcode_ = static_cast<Opcode>(first & 0x0f);

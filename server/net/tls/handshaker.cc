@@ -120,7 +120,8 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
   });
 }
 
-// Drops the oldest handshake from the address that has the most, preferring one without a slot.
+// Finds the client address with the most open handshakes and drops its oldest one. Handshakes that
+// have no slot are dropped first.
 void Handshaker::MakeRoom() {
   const auto by_count_then_age = [](const auto& entry) {
     const auto& [address, open] = entry;
@@ -179,6 +180,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
     std::shared_ptr<const Context> context = credentials_->context();
     if (context == nullptr) return absl::UnavailableError("this process has no TLS keys yet");
     if (!handshake.is_outgoing() && received.front() != kHandshakeRecord) {
+      // A permitted plaintext connection needs no handshake, so it is complete at once.
       if (handshake.plaintext_ok && !credentials_->tls_required()) return true;
       return absl::UnauthenticatedError("it does not use TLS");
     }
@@ -218,6 +220,7 @@ void Handshaker::AskForSlot(Handshake& handshake) {
   FillSlots();
 }
 
+// Gives free slots to the waiting addresses in round-robin order, newest handshake first.
 void Handshaker::FillSlots() {
   while (!waiting_.empty() && running_ < options_.running_max) {
     auto next = waiting_.upper_bound(last_served_);

@@ -16,7 +16,8 @@ namespace {
 
 constexpr size_t kRecordBytes = 16 << 10;
 constexpr size_t kRecordOverhead = 32;
-// Limits KeyUpdate floods: each costs a key derivation. Real peers send one in millions of records.
+// The limit on KeyUpdate messages per connection, because each costs a key derivation. A legitimate
+// peer sends only one per millions of records.
 constexpr int kKeyUpdatesMax = 100;
 // The session ID context. With SSL_VERIFY_PEER, OpenSSL rejects pre-shared keys that lack it.
 constexpr std::string_view kApplication = "kvd";

@@ -125,6 +125,8 @@ bool Connection::Receive(uint64_t generation) {
   return *received > 0;  // Read again even after a short read, because EOF may follow.
 }
 
+// Returns the next event for the handler. Received messages are delivered before the end or an
+// error.
 std::optional<Connection::Event> Connection::NextEvent(uint64_t generation) {
   MutexLock lock(mutex_);
   if (generation != generation_) return std::nullopt;

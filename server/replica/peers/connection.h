@@ -71,7 +71,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Resume();
   // Sends keepalive pings and enforces timeouts. Call it about once a second.
   void Tick();
-  // Whether to reconnect: the connection uses an old peer key, and is at least kTryNewKey old.
+  // Whether the connection should be reopened because its peer key is being rotated out. Always
+  // false in the first two seconds, which limits the rate of reconnects.
   bool outdated() const;
 
   bool is_caller() const { return handler_factory_ == nullptr; }

@@ -50,7 +50,7 @@ class PeerPort {
   // Logs a warning, suppressing duplicates for ten seconds.
   void Warn(std::string_view message);
 
-  // Fills in this process's handshake for the dialed peer, which is null on the callee's side.
+  // Fills in this process's handshake. `dialed` is the peer being called, or null when answering.
   void FillHandshake(const PeerAddress* dialed, kvd::internal::Handshake* handshake) const;
   // Validates an incoming handshake. Returns the reason to reject it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;

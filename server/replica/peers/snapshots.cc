@@ -68,6 +68,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
       connection->Send(chunk.SerializeAsString());
       reading_ = false;
       if (!connection->has_room()) return;  // OnRoom resumes the upload.
+      // Stop if OnRoom has started another task in the meantime.
       if (reading_.exchange(true)) return;
     }
   }
@@ -89,6 +90,7 @@ void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
                   Network::SnapshotDone done) {
   Completion<bool> completion(std::move(done), false);
   const absl::StatusOr<std::string> target = DialTarget(url);
+  // On any failure, the destructor of `completion` calls done(false).
   if (!target.ok() || port->stopping()) return;
   pb::SnapshotChunk first;
   port->FillHandshake(&to, first.mutable_header()->mutable_handshake());
@@ -133,6 +135,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     pb::SnapshotChunk chunk;
     if (rejected_) return Resume();
     if (!ParseFromPeer(bytes, chunk)) return Reject("a message is malformed");
+    // The first message is the header. Reading stays paused until its sender has been verified.
     if (receiver_ == nullptr) {
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Reject(std::move(refusal));
       const auto handlers = port().handlers();

@@ -255,6 +255,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     loop_->PostAfter(timeout_ / static_cast<double>(addresses_.size()),
                      [self = shared_from_this(), number] {
                        self->error_ = ETIMEDOUT;
+                       // Move on only if this address is still the one being tried.
                        if (self->next_ == number + 1) self->Connect();
                      });
   }
@@ -265,6 +266,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (error_ != 0) return Connect();
     sockaddr_storage peer{};
     socklen_t peer_size = sizeof peer;
+    // getpeername fails while the connection is still being established.
     if (getpeername(socket_.get(), reinterpret_cast<sockaddr*>(&peer), &peer_size) != 0) return;
     watch_.reset();
     End(std::exchange(socket_, Descriptor(-1)));

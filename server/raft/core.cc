@@ -230,10 +230,10 @@ void Core::AnswerOlderTerm(const Envelope& received) {
 
 void Core::BecomeFollower(Term term, MemberId leader) {
   KV_CHECK(term >= hard_state_.term);
-  const bool changes = term != hard_state_.term || leader != leader_ || IsLeader();
+  const bool leadership_changes = term != hard_state_.term || leader != leader_ || IsLeader();
   if (IsLeader() && term > hard_state_.term) COVER("raft.leader_meets_a_newer_term");
-  if (term > hard_state_.term) EnterTerm(term, 0);
-  if (changes) {
+  if (term > hard_state_.term) EnterTerm(term, /*vote=*/0);
+  if (leadership_changes) {
     DropReads();
     repair_offer_ = RepairOffer::kLater;
   }

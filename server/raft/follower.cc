@@ -115,13 +115,13 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     snapshot_submitted_ = false;
     return;
   }
-  const bool held = log_.Contains(offer.at);
+  const bool in_log = log_.Contains(offer.at);
   const bool older = offer.at.index <= commit_;
-  if (installing_ || held || older) {
+  if (installing_ || in_log || older) {
     if (older) COVER("raft.refuse_older_snapshot");
     if (installing_) COVER("raft.refuse_second_snapshot");
     // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
-    if (!installing_ && held) CommitThrough(offer.at.index);
+    if (!installing_ && in_log) CommitThrough(offer.at.index);
     if (!installing_) {
       Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = LocalFlow()});
     }

@@ -12,7 +12,7 @@ namespace {
 
 // A disk counts as hung after this many election timeouts without progress. Shorter delays are
 // normal.
-constexpr int kHangingDiskElections = 2;
+constexpr int kHungDiskElectionTimeouts = 2;
 
 }  // namespace
 
@@ -87,7 +87,7 @@ bool Core::IsIdle(const Leader& leader) const {
 bool Core::IsDiskHung() const {
   const auto* leader = std::get_if<Leader>(&role_);
   return leader != nullptr &&
-         leader->disk_stuck_ticks >= kHangingDiskElections * options_.election_ticks;
+         leader->disk_stuck_ticks >= kHungDiskElectionTimeouts * options_.election_ticks;
 }
 
 // Returns the commit index that the follower would reach if it received a heartbeat now.
@@ -168,13 +168,13 @@ void Core::UpdateFollowers(Leader& leader) {
 // time.
 void Core::SendAppends(Leader& leader) {
   const Time delay = options_.commit_notice_delay;
-  const bool due = delay == 0 ||
-                   (leader.commit_pending_since > 0 && now_ - leader.commit_pending_since >= delay);
+  const bool notice_due = delay == 0 || (leader.commit_pending_since > 0 &&
+                                         now_ - leader.commit_pending_since >= delay);
   bool pending = false;
   for (auto& [id, follower] : leader.followers) {
     SendAppendsTo(id, follower);
     if (CommitFor(follower) <= follower.commit_sent) continue;
-    if (due || follower.commit_sent < leader.urgent_commit) {
+    if (notice_due || follower.commit_sent < leader.urgent_commit) {
       SendHeartbeat(id, follower, /*round=*/0);
     } else {
       COVER("raft.commit_told_later");
@@ -245,11 +245,12 @@ void Core::SendAppend(MemberId to, Progress& follower, Append append) {
 }
 
 void Core::FetchFor(MemberId to, Progress& follower) {
-  const bool more = follower.flow == Flow::kOpen && MaySendEntries(follower);
-  if (follower.fetching || (!more && !follower.append_due)) return;
+  const bool send_entries = follower.flow == Flow::kOpen && MaySendEntries(follower);
+  if (follower.fetching || (!send_entries && !follower.append_due)) return;
   follower.fetching = follower.catching_up = true;
-  fetches_.push_back(
-      {.to = to, .after = follower.next() - 1, .bytes_max = more ? options_.max_append_bytes : 0});
+  fetches_.push_back({.to = to,
+                      .after = follower.next() - 1,
+                      .bytes_max = send_entries ? options_.max_append_bytes : 0});
 }
 
 // Sends backlog entries to `to`. They are committed, so a change of term does not invalidate them.

@@ -5,7 +5,7 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kAgreement = absl::Seconds(1);  // Clocks this close count as equal.
+constexpr absl::Duration kClockTolerance = absl::Seconds(1);  // Clocks this close count as equal.
 
 }  // namespace
 
@@ -41,7 +41,7 @@ void ClusterClock::FollowQuorum(const raft::Members& members) {
   }
   // Don't initialize the cluster time from clocks that disagree, because there is no way to tell
   // which one is right.
-  if (!origin_ && latest - earliest > kAgreement) return;
+  if (!origin_ && latest - earliest > kClockTolerance) return;
   origin_ = std::min(std::max(BestOrigin(), earliest), latest);
 }
 
@@ -50,8 +50,8 @@ std::optional<absl::Duration> ClusterClock::skew() const {
   const ClockReading& own = wall_clocks_.at(self_);
   if (origin_) return std::clamp(*origin_, own.earliest, own.latest) - *origin_;
   for (const auto& [id, other] : wall_clocks_) {
-    if (own.earliest - other.latest > kAgreement) return own.earliest - other.latest;
-    if (other.earliest - own.latest > kAgreement) return own.latest - other.earliest;
+    if (own.earliest - other.latest > kClockTolerance) return own.earliest - other.latest;
+    if (other.earliest - own.latest > kClockTolerance) return own.latest - other.earliest;
   }
   return std::nullopt;
 }

@@ -9,14 +9,15 @@
 namespace kv {
 namespace {
 
-// A member is idle if its log has not grown for kIdle. It then flushes buffers of at least 8 MiB.
-constexpr absl::Duration kIdle = absl::Seconds(10);
+// A member is idle if its log has not grown for kIdleFlushDelay. It then flushes buffers of at
+// least 8 MiB.
+constexpr absl::Duration kIdleFlushDelay = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
 // The longest time that applied entries stay unflushed. Until a flush, the log holds their only
 // durable copy, so log corruption would lose them.
-constexpr absl::Duration kUnflushedMax = absl::Minutes(5);
+constexpr absl::Duration kUnflushedAgeMax = absl::Minutes(5);
 constexpr uint64_t kJitterSteps = 256;
-constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Minimum time between warnings.
+constexpr absl::Duration kSlowReportInterval = absl::Minutes(1);  // Minimum time between warnings.
 
 }  // namespace
 
@@ -33,7 +34,8 @@ Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftL
 
 uint64_t Flusher::BytesPerFlush() const {
   const uint64_t limit = options_.flush_log_bytes;
-  if (last_append_at_ == absl::InfiniteDuration()) return limit / 8;
+  const bool is_idle = last_append_at_ == absl::InfiniteDuration();
+  if (is_idle) return limit / 8;
   // Flush a small store earlier to save memory: each unflushed entry is held three times.
   const uint64_t bytes = std::clamp(data_bytes_ / 4, limit / 2, limit);
   // Subtract up to 25% at random, so that the members do not all flush at the same moment.
@@ -45,7 +47,7 @@ void Flusher::FlushIfDue(bool log_full) {
   if (pacer_.flushing() || core_.applied() <= flushed) return;
   if (parts_.machine->health() == raft::Health::kStalled) return;
   const uint64_t unflushed_bytes = core_.log().BytesIn(flushed, core_.applied());
-  flush_deadline_ = std::min(flush_deadline_, loop_.Now() + kUnflushedMax);
+  flush_deadline_ = std::min(flush_deadline_, loop_.Now() + kUnflushedAgeMax);
   if (unflushed_bytes < BytesPerFlush() && !log_full && loop_.Now() < flush_deadline_) return;
   flush_deadline_ = absl::InfiniteDuration();
   jitter_ = parts_.runtime->Random() % kJitterSteps;
@@ -80,12 +82,13 @@ void Flusher::UpdateFlow() {
   if (must_pause) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
 }
 
-// After kIdle without new entries, flushes the log's and the state's memtables to free memory.
+// After kIdleFlushDelay without new entries, flushes the log's and the state's memtables to free
+// memory.
 void Flusher::OnTick() {
   if (core_.log().last_index() != last_index_) {
     last_index_ = core_.log().last_index();
     last_append_at_ = loop_.Now();
-  } else if (loop_.Now() - last_append_at_ >= kIdle) {
+  } else if (loop_.Now() - last_append_at_ >= kIdleFlushDelay) {
     last_append_at_ = absl::InfiniteDuration();
     if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.ReleaseBuffers();
   }
@@ -108,7 +111,7 @@ void Flusher::ReportSlowFollowers() {
         "member {:x} is {} bytes behind and waits for its disk; if this message repeats, that disk "
         "is too slow for the load",
         follower.id, behind);
-    next_slow_report_ = now + kSlowReport;
+    next_slow_report_ = now + kSlowReportInterval;
   }
 }
 

@@ -155,14 +155,15 @@ std::string Encode(const MemberRecord& record) {
 std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes) {
   const auto message = ParseMessage<pb::MemberRecord>(bytes);
   if (!message) return std::nullopt;
-  return MemberRecord{.name = message->name(),
-                      .peer_urls = {message->peer_urls().begin(), message->peer_urls().end()},
-                      .client_urls = {message->client_urls().begin(), message->client_urls().end()},
-                      .node_uuid = message->node_uuid(),
-                      .joins_as_voter = message->joins_as_voter(),
-                      .managed = message->managed(),
-                      .standby = message->standby(),
-                      .limit = {message->max_voters(), message->standby_learners()}};
+  return MemberRecord{
+      .name = message->name(),
+      .peer_urls = {message->peer_urls().begin(), message->peer_urls().end()},
+      .client_urls = {message->client_urls().begin(), message->client_urls().end()},
+      .node_uuid = message->node_uuid(),
+      .joins_as_voter = message->joins_as_voter(),
+      .managed = message->managed(),
+      .standby = message->standby(),
+      .limit = {.max_voters = message->max_voters(), .standbys = message->standby_learners()}};
 }
 
 bool IsStandby(const raft::Members& members, MemberId id) {

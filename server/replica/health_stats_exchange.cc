@@ -13,7 +13,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr absl::Duration kHealthStatsRound = absl::Seconds(1);
+constexpr absl::Duration kRoundInterval = absl::Seconds(1);
 constexpr absl::Duration kHealthStatsTimeout = absl::Seconds(3);
 constexpr absl::Duration kLongFlush = absl::Seconds(2);
 constexpr size_t kSamplesKept = 5;
@@ -40,7 +40,9 @@ void EncodeSlowness(const Slowness& slowness, pb::HealthStatsResponse::Slowness*
 
 Slowness DecodeSlowness(const pb::HealthStatsResponse::Slowness& in) {
   if (in.cause() > static_cast<uint32_t>(SlowCause::kApply)) return {};
-  return {static_cast<SlowCause>(in.cause()), absl::Microseconds(in.delay()), in.outlier()};
+  return {.cause = static_cast<SlowCause>(in.cause()),
+          .delay = absl::Microseconds(in.delay()),
+          .outlier = in.outlier()};
 }
 
 HealthStats DecodeHealthStats(const pb::HealthStatsResponse& in, const raft::Members& members) {
@@ -113,7 +115,7 @@ std::string HealthStatsExchange::Serve(bool probe_disk) {
 
 void HealthStatsExchange::ProbeDisk() {
   const SyncMeter& meter = parts_.log.meter();
-  const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kHealthStatsRound / 4;
+  const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kRoundInterval / 4;
   if (idle && !stopping_ && parts_.core.health() == raft::Health::kHealthy) parts_.log.ProbeDisk();
 }
 
@@ -136,13 +138,13 @@ HealthStats& HealthStatsExchange::Refresh() {
 }
 
 void HealthStatsExchange::Measure() {
-  behind_ = parts_.core.applied() < earlier_commit_;
+  behind_ = parts_.core.applied() < mid_round_commit_;
   HealthStats& own = Refresh();
   const std::optional<absl::Duration> finished = parts_.log.meter().TakeMean();
   // The time of a running sync is only a lower bound, so it must not lower the median.
   if (finished || own.sync_pending >= std::max(kSlowDisk, own.sync_time.value_or(kSlowDisk)))
-    own.sync_time = AddSample(syncs_, finished.value_or(own.sync_pending));
-  own.cpu_delay = AddSample(delays_, lateness_ / ticks_);
+    own.sync_time = AddSample(sync_times_, finished.value_or(own.sync_pending));
+  own.cpu_delay = AddSample(cpu_delays_, lateness_ / ticks_);
   lateness_ = absl::ZeroDuration();
   ticks_ = 0;
   if (parts_.replica.cpu_load) own.cpu = parts_.replica.cpu_load();
@@ -166,7 +168,7 @@ void HealthStatsExchange::Measure() {
   facts_.up_to_date.clear();
   for (const raft::FollowerStatus& follower : facts_.followers) {
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
-    if (connected && follower.match >= earlier_commit_) facts_.up_to_date.insert(follower.id);
+    if (connected && follower.match >= mid_round_commit_) facts_.up_to_date.insert(follower.id);
   }
 }
 
@@ -188,8 +190,8 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
   const absl::Duration now = parts_.loop.Now();
   if (now >= next_round_) {
     // Keep to the schedule if ticks are late, but don't catch up after a long pause.
-    if (now - next_round_ >= kHealthStatsRound / 2) next_round_ = now;
-    next_round_ += kHealthStatsRound;
+    if (now - next_round_ >= kRoundInterval / 2) next_round_ = now;
+    next_round_ += kRoundInterval;
     Measure();
     policy_.Observe(facts_);
     if (ReadOwnClock()) UpdateClusterTime();
@@ -197,7 +199,7 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
     // If the disk looks slow, request test syncs here and on the other members. In an idle cluster,
     // nothing else would show whether it has recovered or how the other disks compare.
     const bool disk_may_be_slow =
-        !syncs_.empty() && std::max(syncs_.back(), *Refresh().sync_time) >= kSlowDisk;
+        !sync_times_.empty() && std::max(sync_times_.back(), *Refresh().sync_time) >= kSlowDisk;
     if (disk_may_be_slow) ProbeDisk();
     for (const MemberId id : facts_.members.All()) {
       if (id != self_) Poll(id, disk_may_be_slow || policy_.wants_probes());
@@ -205,7 +207,7 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
     parts_.core.SetPreferredSuccessor(policy_.PreferredSuccessor(facts_));
   }
   // Track the commit index during the first half of the round, then freeze it for Measure.
-  if (now <= next_round_ - kHealthStatsRound / 2) earlier_commit_ = parts_.core.commit();
+  if (now <= next_round_ - kRoundInterval / 2) mid_round_commit_ = parts_.core.commit();
   TransferIfDue();
 }
 

@@ -77,12 +77,12 @@ class HealthStatsExchange {
   LeaderPolicy::Facts facts_;
   ClusterClock clock_{self_};
   std::map<MemberId, Peer> peers_;
-  Window syncs_, delays_, throttles_, apply_delays_;
+  Window sync_times_, cpu_delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
   absl::Duration lateness_;  // Timer lateness, summed over this round's `ticks_`.
   int ticks_ = 0;
   // The commit index halfway through the last round. A member that hasn't reached it is behind.
-  Index earlier_commit_ = 0;
+  Index mid_round_commit_ = 0;
   Index applying_ = 0;  // StateMachine::applying in the last round.
   bool behind_ = false, stopping_ = false;
   bool had_leader_ = false;  // This process has known a leader.

@@ -16,14 +16,14 @@ constexpr int kSlowRounds = 3;
 constexpr int kPriorityRounds = 5;
 constexpr int kRoutineStallRounds = 30;
 constexpr double kPeakDecay = 0.998;  // Per round. A peak falls to a quarter in about 12 minutes.
-constexpr int kForcedRetryElections = 3;
+constexpr int kForcedRetryElectionTimeouts = 3;
 constexpr int kFailuresMax = 6;
 constexpr absl::Duration kFailureLifetime = absl::Minutes(10);
-constexpr absl::Duration kCooldown = absl::Minutes(10);
-constexpr absl::Duration kFreshSync = absl::Milliseconds(1500);
+constexpr absl::Duration kCooldownDuration = absl::Minutes(10);
+constexpr absl::Duration kFreshSyncAgeMax = absl::Milliseconds(1500);
 // A member counts as under load once its CPU use or its throttled fraction reaches this value.
-constexpr double kLoaded = 0.1;
-constexpr absl::Duration kLoadMemory = absl::Seconds(10);
+constexpr double kLoadThreshold = 0.1;
+constexpr absl::Duration kLoadExpiryDelay = absl::Seconds(10);
 
 absl::Duration BackOffAfter(int failures) {
   if (failures == 0) return absl::Seconds(5);
@@ -143,11 +143,12 @@ bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts
 void LeaderPolicy::ObserveCooldown(Facts& facts) {
   const absl::Duration now = facts.now;
   HealthStats& own = facts.health_stats.at(self_);
-  if (std::max(own.cpu.use, own.cpu.throttled) >= kLoaded) loaded_until_ = now + kLoadMemory;
+  if (std::max(own.cpu.use, own.cpu.throttled) >= kLoadThreshold)
+    loaded_until_ = now + kLoadExpiryDelay;
   // Adopt another member's cooldown if it ends later than the current one.
   for (const auto& [id, other] : facts.health_stats) {
     if (id == self_ || now + other.cooldown <= std::max(now, cooldown_until_)) continue;
-    cooldown_until_ = now + std::min(other.cooldown, kCooldown);
+    cooldown_until_ = now + std::min(other.cooldown, kCooldownDuration);
     overload_ = other.overload;
     owns_cooldown_ = false;
   }
@@ -290,34 +291,35 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
     return !facts.health_stats.contains(id) || !SyncIsOverdue(facts.health_stats.at(id));
   };
   const HealthStats& next = facts.health_stats.at(transfer.to);
-  if (next.sync_age > kFreshSync) return false;
+  if (next.sync_age > kFreshSyncAgeMax) return false;
   // A successor in backoff is still better than a slow leader. However, a leader that has failed
   // before must first stay slow for the length of its own backoff. Otherwise a fault that follows
   // the leadership would cause endless transfers.
   const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
-  if (!next.backoff_expired && !(transfer.cause == Cause::kSlow && waited)) return false;
+  const bool overrides_backoff = transfer.cause == Cause::kSlow && waited;
+  if (!next.backoff_expired && !overrides_backoff) return false;
   return can_vote_promptly(transfer.to) && raft::IsQuorum(facts.members, can_vote_promptly);
 }
 
 void LeaderPolicy::OnTransferBegun(const Transfer& transfer, absl::Duration now) {
   if (transfer.forced()) {
     forced_cause_ = transfer.cause;
-    forced_retry_at_ = now + kForcedRetryElections * election_timeout_;
+    forced_retry_at_ = now + kForcedRetryElectionTimeouts * election_timeout_;
   } else {
-    attempted_ = SlownessThatCaused(transfer);
+    attempt_slowness_ = SlownessThatCaused(transfer);
     retry_at_ = now + BackOffAfter(attempts_);
     ++attempts_;
   }
 }
 
 void LeaderPolicy::OnDeposed(bool failed, absl::Duration now) {
-  const bool was_slow = attempted_ && now < retry_at_;
+  const bool was_slow = attempt_slowness_ && now < retry_at_;
   const bool is_failure = failed || was_slow;
   if (is_failure) failures_ = std::min(failures_ + 1, kFailuresMax);
   backoff_until_ = std::max(backoff_until_, now + BackOffAfter(is_failure ? failures_ : 0));
   if (was_slow && now < loaded_until_) {
-    overload_ = attempted_;
-    cooldown_until_ = now + kCooldown;
+    overload_ = attempt_slowness_;
+    cooldown_until_ = now + kCooldownDuration;
     owns_cooldown_ = true;
   }
   attempts_ = candidate_rounds_ = 0;

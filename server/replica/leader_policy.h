@@ -102,8 +102,8 @@ class LeaderPolicy {
   absl::Duration backoff_until_, forget_failure_at_;
 
   // Retries: every attempt blocks writes until it succeeds or times out.
-  int attempts_ = 0;    // The number of voluntary transfers that this leader has started.
-  Slowness attempted_;  // The slowness that caused the last attempt.
+  int attempts_ = 0;           // The number of voluntary transfers that this leader has started.
+  Slowness attempt_slowness_;  // The slowness that caused the last attempt.
   absl::Duration retry_at_;
   Cause forced_cause_ = Cause::kShutdown;  // The cause of the last forced transfer.
   absl::Duration forced_retry_at_;

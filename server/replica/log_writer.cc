@@ -15,7 +15,7 @@ namespace {
 constexpr size_t kCommitBytesMax = size_t{8} << 20;
 constexpr uint64_t kBufferBytesKept = uint64_t{4} << 20;
 constexpr uint64_t kBufferToLiveRatio = 6;
-constexpr absl::Duration kWatermarkPeriod = absl::Milliseconds(200);
+constexpr absl::Duration kWatermarkInterval = absl::Milliseconds(200);
 constexpr absl::Duration kSlowSync = absl::Seconds(1);
 
 size_t EntryBytes(const LogUpdate& update) {
@@ -86,11 +86,11 @@ void LogWriter::CommitQueued() {
 }
 
 void LogWriter::RaiseWatermarkLater() {
-  if (watermark_due_) return;
-  watermark_due_ = true;
-  loop_->PostAfter(kWatermarkPeriod, [this] {
+  if (watermark_timer_set_) return;
+  watermark_timer_set_ = true;
+  loop_->PostAfter(kWatermarkInterval, [this] {
     loop_->AssertCurrent();
-    watermark_due_ = false;
+    watermark_timer_set_ = false;
     RaiseWatermark();
     // There might be no further write to trigger an update, so repeat until the watermark records
     // the last entry as committed.

@@ -67,7 +67,7 @@ class LogWriter {
   const std::unique_ptr<LogStore> store_ ABSL_PT_GUARDED_BY(*loop_);
   const std::unique_ptr<LogWatermark> watermark_ ABSL_PT_GUARDED_BY(*loop_);
   std::vector<raft::Write> queued_ ABSL_GUARDED_BY(*loop_);
-  bool watermark_due_ ABSL_GUARDED_BY(*loop_) = false;
+  bool watermark_timer_set_ ABSL_GUARDED_BY(*loop_) = false;
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;
 
   std::atomic<Index> commit_ = 0;

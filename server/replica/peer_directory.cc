@@ -17,7 +17,7 @@ namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
 // After a removal notice turns out to be unconfirmed, further ones are ignored for this long.
-constexpr absl::Duration kVerifyPause = absl::Seconds(1);
+constexpr absl::Duration kVerifyRetryDelay = absl::Seconds(1);
 constexpr size_t kNonMembersMax = 8;  // Limits tracked peers outside the configuration.
 
 }  // namespace
@@ -115,7 +115,7 @@ void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
                "ignored the message that this member was removed from the cluster: its sender, "
                "member {:x}, does not confirm it at its peer URL",
                envelope.from);
-           loop_.PostAfter(kVerifyPause, [this] { verifying_removal_ = false; });
+           loop_.PostAfter(kVerifyRetryDelay, [this] { verifying_removal_ = false; });
          });
 }
 

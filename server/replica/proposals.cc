@@ -17,7 +17,7 @@ namespace pb = kvd::internal;
 
 constexpr size_t kProposalOverhead = 256;   // A proposal's memory besides its command.
 constexpr std::ptrdiff_t kForwardsMax = 4;  // Maximum batches in flight to the leader.
-constexpr size_t kWritesInFlight = 2;  // Submit waits while this many log writes are in flight.
+constexpr size_t kWritesInFlightMax = 2;  // Submit waits while this many log writes are in flight.
 constexpr size_t kForwardBytesMax = size_t{4} << 20;  // The size limit of one forwarded batch.
 
 // All replies to a forwarded batch must fit into one 64 MiB peer message, or they are all lost.
@@ -156,7 +156,7 @@ void Proposals::Submit() {
   // With one write syncing and another queued, a third would only wait too, so let proposals
   // accumulate into one larger append. They wait for at most one tick, because the followers can
   // commit them even if the local disk hangs.
-  if (may_wait_for_disk_ && core_.AwaitedWrites() >= kWritesInFlight) {
+  if (may_wait_for_disk_ && core_.AwaitedWrites() >= kWritesInFlightMax) {
     COVER("replica.proposals_gather");
     return;
   }
@@ -235,10 +235,14 @@ void Proposals::AppendQueued() {
     }
     proposal.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
     const bool may_retry = !proposal.leader_only;
-    appended_.emplace_hint(
-        appended_.end(), std::pair(result.first.term, index),
-        Appended{may_retry ? core_.log().At(index) : nullptr, suffix.size(), proposal.origin,
-                 proposal.awaits_apply, proposal.deadline, std::move(proposal.completion), now});
+    appended_.emplace_hint(appended_.end(), std::pair(result.first.term, index),
+                           Appended{.entry = may_retry ? core_.log().At(index) : nullptr,
+                                    .suffix_bytes = suffix.size(),
+                                    .origin = proposal.origin,
+                                    .awaits_apply = proposal.awaits_apply,
+                                    .deadline = proposal.deadline,
+                                    .completion = std::move(proposal.completion),
+                                    .appended_at = now});
     ++index;
   }
   queued_.erase(queued_.begin(), queued_.begin() + std::ssize(taken));
@@ -360,12 +364,12 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
   const absl::Duration now = loop_.Now();
   std::vector<Applier::Work> work;
   work.reserve(entries.size());
-  const std::pair before(queued_.size(), forwards_.size());
-  std::optional<std::vector<raft::FollowerStatus>> current_followers;
+  const std::pair sizes_before(queued_.size(), forwards_.size());
+  std::optional<std::vector<raft::FollowerStatus>> followers_keeping_up;
   const auto origin_will_apply = [&](MemberId origin) {
     if (origin == 0) return false;
-    if (!current_followers) current_followers = FollowersThatKeepUp(core_);
-    return std::ranges::count(*current_followers, origin, &raft::FollowerStatus::id) > 0;
+    if (!followers_keeping_up) followers_keeping_up = FollowersThatKeepUp(core_);
+    return std::ranges::count(*followers_keeping_up, origin, &raft::FollowerStatus::id) > 0;
   };
   for (EntryPtr& entry : entries) {
     const Position at = entry->position();
@@ -393,7 +397,8 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
   if (!work.empty()) RetryLostForwards(work.back().entry->term);
   // Submit has already run in this batch, so run it again if there are new retries or fewer batches
   // in flight.
-  if (!queued_.empty() && before != std::pair(queued_.size(), forwards_.size())) loop_.WakeUp();
+  const bool sizes_changed = sizes_before != std::pair(queued_.size(), forwards_.size());
+  if (!queued_.empty() && sizes_changed) loop_.WakeUp();
   return work;
 }
 

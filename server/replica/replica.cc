@@ -23,31 +23,32 @@ namespace pb = kvd::internal;
 constexpr size_t kReadsMax = 100'000;  // The limit on pending reads.
 constexpr absl::Duration kRaiseVersionTimeout = absl::Seconds(10);
 // How long a restarted member listens for a leader before it campaigns (raft::Options).
-constexpr absl::Duration kStartupWait = absl::Milliseconds(600);
+constexpr absl::Duration kStartupDelay = absl::Milliseconds(600);
 // The highest cluster version of 0.3.0. With --lease-reads, a 0.3.0 leader serves reads for 300 ms
 // after a quorum has acknowledged a heartbeat, relying on those voters' promise not to elect anyone
 // else. It stops taking leases once a voter runs a later release, whose handshake lacks that
 // promise, but this member's previous process may have made it just before the restart. So until
-// the cluster version is higher, a restarted member withholds its vote for kStartupWait: twice the
+// the cluster version is higher, a restarted member withholds its vote for kStartupDelay: twice the
 // lease, for clock drift.
 constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader delays announcing a commit index, so that the next append can carry it. A
 // sequential client sends its next command within 1 ms, so followers wake once per command, not
 // twice.
-constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
+constexpr absl::Duration kCommitNoticeDelay = absl::Milliseconds(1);
 // How long a read waits for the fastest voters before asking all. A shorter delay costs wake-ups.
-constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
+constexpr absl::Duration kReadRoundDelay = absl::Milliseconds(5);
 // An idle leader skips every second heartbeat, because they dominate an idle cluster's CPU time.
-constexpr int kIdleTicks = 2;
+constexpr int kIdleHeartbeatTicks = 2;
 
 ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machine) {
-  options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
-  options.raft.read_round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
+  options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNoticeDelay);
+  options.raft.read_round_delay = absl::ToInt64Nanoseconds(kReadRoundDelay);
   // Slow down idle heartbeats only if five of them still fit into an election timeout.
-  if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
+  if (options.raft.election_ticks >= 5 * kIdleHeartbeatTicks)
+    options.raft.idle_heartbeat_ticks = kIdleHeartbeatTicks;
   // Add one tick to the startup wait, because the first tick may fire immediately.
   options.raft.startup_ticks =
-      1 + static_cast<int>(absl::Ceil(kStartupWait, options.tick) / options.tick);
+      1 + static_cast<int>(absl::Ceil(kStartupDelay, options.tick) / options.tick);
   options.raft.withhold_votes_at_startup = machine.cluster_version() <= kLastLeaseReadsVersion;
   return options;
 }
@@ -238,9 +239,10 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
   // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. Once
   // committed, it would block all later commands if no member is healthy.
   std::string command_copy = proposal.command;
+  absl::Status can_apply = CheckApplies();
   auto on_result = [add, waiting = std::move(proposal),
-                    verdict = CheckApplies()](const absl::Status& result) mutable {
-    verdict.Update(result);
+                    verdict = std::move(can_apply)](const absl::Status& dry_run) mutable {
+    verdict.Update(dry_run);  // Keeps the first error.
     if (verdict.ok()) return add(waiting);
     waiting.completion.Answer({.error = ReplicaError::kNone, .reply = std::move(verdict)});
   };
@@ -392,7 +394,7 @@ void Replica::AfterBatch() {
   flusher_->UpdateFlow();
   // Raise the version before Submit, so that a new cluster has its version before it runs the
   // requests that were waiting for its first leader.
-  if (raise_term_ != core_.term()) RaiseClusterVersion();
+  if (version_check_term_ != core_.term()) RaiseClusterVersion();
   proposals_->Submit();
   reads_->StartRound();
   changes_->Advance();
@@ -553,8 +555,8 @@ uint32_t Replica::VersionOfAllMembers() const {
 void Replica::RaiseClusterVersion() {
   const bool leads = core_.status().role == raft::Role::kLeader;
   if (!options_.raise_cluster_version || !leads || shutdown_) return;
-  const bool is_new_term = raise_term_ != core_.term();
-  raise_term_ = core_.term();
+  const bool is_new_term = version_check_term_ != core_.term();
+  version_check_term_ = core_.term();
   if (!is_new_term && loop_->Now() < raise_deadline_) return;
   const uint32_t version = VersionOfAllMembers();
   std::optional<std::string> command = options_.raise_cluster_version(version);

@@ -13,7 +13,7 @@
 namespace kv {
 namespace {
 
-constexpr int kFailuresCounted = 9;  // Caps the backoff after failed transfers at 2^9 ticks.
+constexpr int kBackoffExponentMax = 9;  // Caps the backoff after failed transfers at 2^9 ticks.
 
 }  // namespace
 
@@ -82,7 +82,7 @@ void Snapshots::OnSent(MemberId to, Position at, const std::string& path, bool d
   }
   core_.SnapshotFailed(to);
   // Back off exponentially before the core may retry, because a snapshot reads the whole state.
-  failures_[to] = std::min(failures_[to] + 1, kFailuresCounted);
+  failures_[to] = std::min(failures_[to] + 1, kBackoffExponentMax);
   loop_.PostAfter(options_.tick * (1 << failures_[to]), end);
 }
 

@@ -82,7 +82,8 @@ Index StatusBoard::AcknowledgedBy(MemberId member) const {
 
 absl::Duration StatusBoard::leaderless(absl::Duration now) const {
   const int64_t since = leaderless_since_.load();
-  return since < 0 ? absl::ZeroDuration() : now - absl::Nanoseconds(since);
+  const bool has_leader = since < 0;
+  return has_leader ? absl::ZeroDuration() : now - absl::Nanoseconds(since);
 }
 
 }  // namespace kv

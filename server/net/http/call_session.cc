@@ -23,12 +23,12 @@ namespace {
 constexpr size_t kStatusBytesMax = 2 << 10;
 // If a call holds at least 1/64 of its connection's memory, Shed drops only that call, so that one
 // large request doesn't cost the client all its watches.
-constexpr int64_t kHeavyCall = 64;
+constexpr int64_t kHeavyCallDivisor = 64;
 constexpr size_t kQuotedBytesMax = 64;      // How much of a header an error may quote.
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
 // A connection can have 100,000 calls, and cancelling all at once would stall other clients.
 constexpr size_t kCancelsPerBatch = 1024;
-constexpr absl::Duration kResponseTime = absl::Minutes(1);
+constexpr absl::Duration kUnreadResponseAgeMax = absl::Minutes(1);
 
 absl::Status Shortened(const absl::Status& status) {
   const std::string_view text = Message(status);
@@ -462,9 +462,10 @@ void CallSession::Fail(HttpCall& call, const absl::Status& status) {
   call.ended_ = true;
   call.last_progress_ = loop_->now();
   // Reset the stream if no status can be sent: a message is half sent, or flow control blocks it.
+  const bool partly_sent = call.sent_bytes > 0 || call.framed_bytes > 0;
   const bool blocked =
       call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
-  if (call.sent_bytes > 0 || call.framed_bytes > 0 || blocked) return ResetStream(call);
+  if (partly_sent || blocked) return ResetStream(call);
   Cancel(call);
   SubmitStatus(call, Shortened(status));
   call.Recount();
@@ -543,7 +544,7 @@ CallSession::Unsent CallSession::Tick() {
     HttpCall& call = *calls_[i];
     if (call.out_.message) {
       unsent.any = true;
-      const bool is_stalled = now >= call.out_since_ + kResponseTime ||
+      const bool is_stalled = now >= call.out_since_ + kUnreadResponseAgeMax ||
                               (now >= call.last_progress_ + kStallTime && IsOwnWindowClosed(call));
       if (is_stalled) {
         unsent.stalled_bytes +=
@@ -575,8 +576,8 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   }
   // An unread response normally needs no timeout, because the memory budget evicts its client if
   // necessary. A server-streaming call does need one, because it can also pin old database files.
-  const bool holds_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
-  const bool must_read = call.out_.message ? holds_files : call.ended_;
+  const bool may_pin_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
+  const bool must_read = call.out_.message ? may_pin_files : call.ended_;
   const absl::Duration timeout =
       call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
   if (must_read && now >= call.last_progress_ + timeout) {
@@ -604,17 +605,18 @@ std::string_view CallSession::user() const {
 
 bool CallSession::Shed() {
   HttpCall* heaviest = nullptr;
-  int64_t dropped_bytes = 0;  // The memory of cancelled calls, which their services will soon free.
+  // The memory of cancelled calls, which their services will soon free.
+  int64_t cancelled_bytes = 0;
   for (const auto& call : calls_) {
     if (call->cancelled_) {
       // A finished call doesn't count: it keeps its memory until the client reads or times out.
-      if (call->running_) dropped_bytes += call->bytes();
+      if (call->running_) cancelled_bytes += call->bytes();
     } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
       heaviest = call.get();
     }
   }
   const int64_t bytes = connection_->memory()->bytes();
-  if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
+  if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCallDivisor) {
     // A running call gets DEADLINE_EXCEEDED, because its write may have been applied and because
     // etcd clients retry a read immediately on UNAVAILABLE. Streams need UNAVAILABLE to be resumed.
     StatusCode code = StatusCode::kResourceExhausted;
@@ -629,7 +631,7 @@ bool CallSession::Shed() {
     return true;
   }
   // No call is worth dropping. Keep the connection if half its memory is about to be freed anyway.
-  return dropped_bytes >= bytes / 2;
+  return cancelled_bytes >= bytes / 2;
 }
 
 }  // namespace kv::api

@@ -9,11 +9,12 @@
 namespace kv::api {
 namespace {
 
-constexpr int64_t kAnonymousPart = 16;  // Anonymous connections may always keep 1/16 of the budget.
-constexpr int64_t kResponsePart = 8;    // Responses may always use 1/8 of the budget.
+// Anonymous connections may always keep 1/16 of the budget.
+constexpr int64_t kAnonymousShareDivisor = 16;
+constexpr int64_t kResponseShareDivisor = 8;  // Responses may always use 1/8 of the budget.
 // When choosing a victim under rule 3 (client_memory.h), the memory of a slow reader is multiplied
 // by this factor.
-constexpr int64_t kUnreadFactor = 8;
+constexpr int64_t kSlowReaderWeight = 8;
 // A response up to this size is never delayed, because the waiting call would use as much memory.
 constexpr int64_t kTinyBytes = 4 << 10;
 constexpr int64_t kSmallBytes = 64 << 10;
@@ -27,8 +28,8 @@ void MemoryBudget::Add(int64_t bytes) {
 }
 
 void MemoryBudget::Review() {
-  const bool was_short = was_short_.exchange(false);
-  if (was_short) Enforce(/*evict_slow_readers=*/true);
+  const bool response_waited = response_waited_.exchange(false);
+  if (response_waited) Enforce(/*evict_slow_readers=*/true);
   const MutexLock lock(mutex_);
   std::erase_if(clients_, [](const auto& client) { return client.second.use_count() == 1; });
 }
@@ -47,7 +48,8 @@ void MemoryBudget::Enforce(bool evict_slow_readers) {
         others += each->bytes();
       }
     }
-    const int64_t anonymous_max = std::max(bytes_max_ / 2 - others, bytes_max_ / kAnonymousPart);
+    const int64_t anonymous_max =
+        std::max(bytes_max_ / 2 - others, bytes_max_ / kAnonymousShareDivisor);
     PickLargest(/*anonymous=*/true, anonymous - anonymous_max, victims);
     PickLargest(/*anonymous=*/false, others + std::min(anonymous, anonymous_max) - bytes_max_,
                 victims);
@@ -148,7 +150,7 @@ ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_
 int64_t ConnectionMemory::Weight() const {
   constexpr int64_t kAgeMax = 1 << 20;
   if (anonymous_) return bytes() * std::min(budget_->connections_opened_ - serial_, kAgeMax);
-  return keeps_reading_ ? bytes() : kUnreadFactor * bytes();
+  return keeps_reading_ ? bytes() : kSlowReaderWeight * bytes();
 }
 
 void ConnectionMemory::SetClient(uint64_t client) {
@@ -193,7 +195,7 @@ bool ConnectionMemory::HasRoom(size_t bytes) {
   const std::shared_ptr<MemoryBudget::Responses> client = client_responses();
   if (client == nullptr) return true;  // Rule 2 limits anonymous connections.
   const int64_t own = (*client)[size_class];
-  const int64_t reserve = budget.bytes_max_ / kResponsePart;
+  const int64_t reserve = budget.bytes_max_ / kResponseShareDivisor;
   const int64_t fair_share = reserve / (std::max(budget.recipients_[size_class].load(), 0) + 1);
   if (own + wanted <= fair_share) return true;
   // The client's own responses count twice, so the more it holds, the sooner it waits (Choudhury
@@ -201,7 +203,7 @@ bool ConnectionMemory::HasRoom(size_t bytes) {
   const int64_t room = std::max((budget.bytes_max_ - budget.held_bytes()) / 2, reserve);
   if (own + budget.responses_[size_class] <= room) return true;
   waited_ = true;
-  budget.was_short_ = true;
+  budget.response_waited_ = true;
   return false;
 }
 

@@ -70,7 +70,7 @@ class MemoryBudget {
   Responses responses_{};  // Total, excluding anonymous connections.
   // The number of clients with unread responses, per size class.
   std::array<std::atomic<int>, 2> recipients_{};
-  std::atomic<bool> was_short_ = false;  // A response has had to wait since the last Review.
+  std::atomic<bool> response_waited_ = false;  // A response has had to wait since the last Review.
   std::atomic<int64_t> connections_opened_ = 0;
   Mutex mutex_;
   // The candidates for shedding memory. A connection is removed while it is shedding.

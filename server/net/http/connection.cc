@@ -22,7 +22,7 @@ namespace {
 
 constexpr int kReadsMax = 4;               // The most reads per connection and loop batch.
 constexpr size_t kSendBytesMax = 1 << 20;  // The most output per connection and loop batch.
-constexpr absl::Duration kClosingTime = absl::Seconds(1);
+constexpr absl::Duration kClosingTimeout = absl::Seconds(1);
 // Input is fed to the session in pieces of this size, so that a time slice can end between them.
 // They are small because, with gzip, even one piece can expand to a maximum-size request.
 constexpr size_t kPieceBytes = 2 << 10;
@@ -33,15 +33,15 @@ constexpr size_t kUncheckedBytes = 64 << 10;
 // Less buffered output than this is not counted as response memory, to avoid updating the counters
 // that all threads share.
 constexpr size_t kLargeBufferBytes = 4 << 10;
-// The minimum read rate: within each kReadingPause, a client must receive kReadingBytes, and at
-// least 1/kReadingPart of its responses. That is 32 KiB a second, and everything within about a
-// minute.
-constexpr absl::Duration kReadingPause = CallSession::kStallTime;
-constexpr int64_t kReadingBytes = 64 << 10;
-constexpr int64_t kReadingPart = 32;
+// The minimum read rate: within each kReadRateInterval, a client must receive kReadRateBytesMin,
+// and at least 1/kReadRateDivisor of its responses. That is 32 KiB a second, and everything within
+// about a minute.
+constexpr absl::Duration kReadRateInterval = CallSession::kStallTime;
+constexpr int64_t kReadRateBytesMin = 64 << 10;
+constexpr int64_t kReadRateDivisor = 32;
 constexpr int kUnsentBytesMax = 64 << 10;
 // Shed closes a connection whose socket buffers hold at least this fraction (1/8) of its memory.
-constexpr int64_t kHeavyPart = 8;
+constexpr int64_t kHeavySocketDivisor = 8;
 
 size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): ioctl's type.
   int bytes = 0;
@@ -199,7 +199,7 @@ void HttpConnection::Send() {
   }
   if (socket_.unsent_bytes() == 0 && session_->finished()) {
     stage_ = Stage::kClosing;
-    CloseAt(loop_->now() + kClosingTime);
+    CloseAt(loop_->now() + kClosingTimeout);
     shutdown(fd(), SHUT_WR);
   }
   sent_bytes_ += total;
@@ -252,7 +252,7 @@ void HttpConnection::Tick() {
     Recount();
   }
   // Cap the elapsed time, because a late tick means that this loop stalled, not the client.
-  const absl::Duration elapsed = std::min(loop_->now() - ticked_at_, kReadingPause / 2);
+  const absl::Duration elapsed = std::min(loop_->now() - ticked_at_, kReadRateInterval / 2);
   ticked_at_ = loop_->now();
   slow_for_ += elapsed;
   starved_for_ = memory_->TakeWaited() ? starved_for_ + elapsed : absl::ZeroDuration();
@@ -262,14 +262,15 @@ void HttpConnection::Tick() {
   }
   const CallSession::Unsent unsent = session_->Tick();
   const bool has_unread_output = unsent.any || unread_bytes_ > 0;
-  const int64_t required_bytes = std::max(kReadingBytes, memory_->response_bytes() / kReadingPart);
+  const int64_t required_bytes =
+      std::max(kReadRateBytesMin, memory_->response_bytes() / kReadRateDivisor);
   if (!has_unread_output || progress_bytes_ >= required_bytes) {
     progress_bytes_ = 0;
     slow_for_ = absl::ZeroDuration();
   }
   // A client is a slow reader if it stays below the minimum rate, or if it reads only some streams
   // and leaves most of its response bytes stalled.
-  memory_->SetKeepsReading(slow_for_ < kReadingPause &&
+  memory_->SetKeepsReading(slow_for_ < kReadRateInterval &&
                            unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }
 
@@ -292,7 +293,7 @@ void HttpConnection::Shed() {
   }
   ReportRejection("client memory");
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
-  const bool socket_holds_much = buffered >= memory_->bytes() / kHeavyPart;
+  const bool socket_holds_much = buffered >= memory_->bytes() / kHeavySocketDivisor;
   if (socket_holds_much || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
     return Abort();
   }

@@ -11,7 +11,7 @@
 namespace kv::api {
 namespace {
 
-constexpr size_t kEarlyBytesMax = 16 << 10;  // Limits buffered pipelined requests.
+constexpr size_t kPipelinedBytesMax = 16 << 10;  // Limits buffered pipelined requests.
 
 // The close frame carries no reason, because the last message has already reported the error.
 std::string CloseFrameFor(const absl::Status& status) {
@@ -33,16 +33,16 @@ bool Http1Session::Receive(std::string_view bytes) {
 
 void Http1Session::Parse() {
   if (input_.empty() || (draining_ && call_ == nullptr)) return;
-  if (frames_ == nullptr) {
+  if (websocket_ == nullptr) {
     const size_t used = parser_->Parse(input_);
     input_.substr(used).swap(input_);  // Unlike erase, frees the old buffer.
   }
-  if (frames_ != nullptr) frames_->Parse(std::exchange(input_, {}));
+  if (websocket_ != nullptr) websocket_->Parse(std::exchange(input_, {}));
 }
 
 // Keeps reading while a service runs, because only a read detects that the client disconnected.
 bool Http1Session::wants_input() const {
-  if (input_.size() >= kEarlyBytesMax) return false;
+  if (input_.size() >= kPipelinedBytesMax) return false;
   if (call_ == nullptr) return !draining_ && input_.empty();
   if (call_->in_closed_) return call_->running_;
   return !call_->running_ || call_->in_.count() == 0;
@@ -90,7 +90,7 @@ void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
 }
 
 void Http1Session::OnRequestEnd() {
-  if (frames_ == nullptr) OnEndOfStream(*call_);
+  if (websocket_ == nullptr) OnEndOfStream(*call_);
 }
 
 void Http1Session::OnRequestRejected(int code, std::string_view reason) {
@@ -112,7 +112,7 @@ void Http1Session::Upgrade() {
   chunked_ = false;
   framing_ += handshake_.Response();
   websocket::Parser::Listener* const listener = this;
-  frames_ = std::make_unique<websocket::Parser>(listener, JsonBytesMax());
+  websocket_ = std::make_unique<websocket::Parser>(listener, JsonBytesMax());
 }
 
 void Http1Session::OnMessageData(std::string_view bytes) {
@@ -126,11 +126,11 @@ void Http1Session::OnMessageEnd() {
 }
 
 void Http1Session::OnPing(std::string_view payload) {
-  pong_ = websocket::FrameHeader(websocket::Opcode::kPong, payload.size()).append(payload);
+  pong_frame_ = websocket::FrameHeader(websocket::Opcode::kPong, payload.size()).append(payload);
 }
 
 void Http1Session::OnCloseFrame(uint16_t code, std::string_view reason) {
-  close_ = websocket::CloseFrame(code, reason);
+  close_frame_ = websocket::CloseFrame(code, reason);
   // Set a deadline, in case the client never reads the close frame.
   connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);
 }
@@ -161,11 +161,11 @@ bool Http1Session::FillOutput() {
   while (out.size() < out.capacity()) {
     if (!framing_.empty()) {
       framing_.erase(0, Write(framing_));
-    } else if (!pong_.empty() && !in_chunk_) {
-      framing_.swap(pong_);
-    } else if (call_ != nullptr && call_->out_.message && (close_.empty() || in_chunk_)) {
+    } else if (!pong_frame_.empty() && !in_chunk_) {
+      framing_.swap(pong_frame_);
+    } else if (call_ != nullptr && call_->out_.message && (close_frame_.empty() || in_chunk_)) {
       WriteMessage(*call_);
-    } else if (call_ != nullptr && (call_->out_.status || !close_.empty())) {
+    } else if (call_ != nullptr && (call_->out_.status || !close_frame_.empty())) {
       EndResponse();
     } else {
       break;
@@ -184,8 +184,8 @@ size_t Http1Session::Write(std::string_view bytes) {
 // Sends each stream message as exactly one chunk or frame, because some clients don't reassemble.
 void Http1Session::WriteMessage(HttpCall& call) {
   std::string_view message = *call.out_.message;
-  if (frames_ != nullptr && message.ends_with('\n')) message.remove_suffix(1);
-  if ((chunked_ || frames_ != nullptr) && !in_chunk_) {
+  if (websocket_ != nullptr && message.ends_with('\n')) message.remove_suffix(1);
+  if ((chunked_ || websocket_ != nullptr) && !in_chunk_) {
     in_chunk_ = true;
     framing_ += chunked_ ? fmt::format("{:x}\r\n", message.size())
                          : websocket::FrameHeader(websocket::Opcode::kText, message.size());
@@ -202,7 +202,8 @@ void Http1Session::WriteMessage(HttpCall& call) {
 
 void Http1Session::EndResponse() {
   if (chunked_) framing_ += "0\r\n\r\n";
-  if (frames_ != nullptr) framing_ += close_.empty() ? CloseFrameFor(*call_->out_.status) : close_;
+  if (websocket_ != nullptr)
+    framing_ += close_frame_.empty() ? CloseFrameFor(*call_->out_.status) : close_frame_;
   if (!call_->in_closed_ || call_->running_) draining_ = true;
   OnStreamClose(*std::exchange(call_, nullptr));
   if (draining_) return;

@@ -68,10 +68,10 @@ class Http1Session final : public CallSession,
   bool reset_ = false;     // The response cannot be completed.
 
   websocket::Handshake handshake_;
-  std::unique_ptr<websocket::Parser> frames_;  // Null unless the connection has upgraded.
+  std::unique_ptr<websocket::Parser> websocket_;  // Null unless the connection has upgraded.
   // Control frames to send once the current frame is complete. Only the latest ping gets a pong.
-  std::string pong_;
-  std::string close_;
+  std::string pong_frame_;
+  std::string close_frame_;
 };
 
 }  // namespace kv::api

@@ -12,8 +12,8 @@ namespace {
 
 constexpr size_t kQueuedFramesMax = 10'000;
 constexpr size_t kTightOutputBytes = 66 << 10;  // Four full frames.
-constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
-constexpr std::string_view kHoldsTheMost =
+constexpr absl::Duration kFloodCloseTimeout = absl::Seconds(1);
+constexpr std::string_view kOutOfMemoryReason =
     "the server has no memory left for clients, and this connection holds the most";
 
 }  // namespace
@@ -58,9 +58,10 @@ void Http2Session::Drain() {
 
 void Http2Session::OnFlood(std::string_view reason) {
   // Shed also ends up here, but HttpConnection has already reported that case.
-  if (reason != kHoldsTheMost) connection_->ReportRejection("pings, resets and similar frames");
+  if (reason != kOutOfMemoryReason)
+    connection_->ReportRejection("pings, resets and similar frames");
   draining_ = true;
-  connection_->CloseAt(loop_->now() + kFloodClosingTime);
+  connection_->CloseAt(loop_->now() + kFloodCloseTimeout);
   OnClose();
   SendSoon();
 }
@@ -88,7 +89,7 @@ CallSession::Unsent Http2Session::Tick() {
 
 bool Http2Session::Shed() {
   if (endpoint_.flooded()) return false;
-  if (!CallSession::Shed()) endpoint_.RejectFlood(kHoldsTheMost);
+  if (!CallSession::Shed()) endpoint_.RejectFlood(kOutOfMemoryReason);
   return true;
 }
 

@@ -19,21 +19,22 @@ namespace {
 
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
-constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
+constexpr absl::Duration kStoppingTickInterval = absl::Milliseconds(20);
 // The tick interval while responses use much memory. It is short, because the memory of a drained
 // socket is only released at a tick.
-constexpr absl::Duration kFastTick = absl::Milliseconds(50);
-constexpr absl::Duration kBusyTime = absl::Milliseconds(5);  // The time per batch for `busy_`.
-constexpr size_t kOpenPerClosed = 256;  // At the limit, a loop closes 1/256 of its connections.
+constexpr absl::Duration kFastTickInterval = absl::Milliseconds(50);
+constexpr absl::Duration kBusyTimePerBatch =
+    absl::Milliseconds(5);                // The time per batch for `busy_`.
+constexpr size_t kEvictionDivisor = 256;  // At the limit, a loop closes 1/256 of its connections.
 // Anonymous connections are evicted first only while they exceed 1/16 of all connections.
-constexpr size_t kAnonymousConnectionsPart = 16;
+constexpr size_t kAnonymousConnectionsDivisor = 16;
 
 // The totals of all loops of the process.
 std::atomic<int> open_connections = 0;
 std::atomic<uint64_t> shortages = 0;
 
 // Returns the interval for checking timeouts: 1/16 of the shortest timeout, from 10 ms to 1 s.
-absl::Duration TickOf(const HttpOptions& options) {
+absl::Duration TickIntervalFor(const HttpOptions& options) {
   const absl::Duration shortest =
       std::min({options.handshake_timeout, options.idle_call_timeout, options.handler_timeout,
                 options.keepalive_interval, options.keepalive_timeout});
@@ -58,7 +59,7 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       methods_(methods),
       routes_(routes),
       budget_(std::move(budget)),
-      tick_(TickOf(options)),
+      tick_interval_(TickIntervalFor(options)),
       open_max_(ComputeDescriptorBudget().clients - static_cast<int>(HandshakesMax(options))),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
@@ -90,23 +91,23 @@ void HttpLoop::AddConnection(tls::Established connection, Serves serves) {
     MakeRoom();
     connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection), serves));
     ++open_connections;
-    TickAfter(tick_);
+    TickAfter(tick_interval_);
   });
 }
 
 void HttpLoop::ConnectionClosed() {
-  ++closed_;
+  ++closed_count_;
   --open_connections;
 }
 
 void HttpLoop::MakeRoom() {
   // A server with `connections_max`, such as the admin port, ignores the process-wide limit.
-  const size_t open = connections_.size() - closed_;
+  const size_t open = connections_.size() - closed_count_;
   const bool is_full = options_.connections_max != SIZE_MAX ? open >= options_.connections_max
                                                             : open_connections >= open_max_;
   if (!is_full || open == 0) return;
   // Close several connections at once, to amortize the scan over all connections below.
-  const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
+  const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kEvictionDivisor, 1));
   // Anonymous connections go first, unless they are few. Otherwise idle ones go before busy ones.
   const auto count_open = [this](auto matches) {
     return std::ranges::count_if(connections_,
@@ -115,7 +116,7 @@ void HttpLoop::MakeRoom() {
   std::function<bool(const HttpConnection&)> is_evictable = [](const HttpConnection& connection) {
     return connection.memory()->anonymous();
   };
-  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousConnectionsPart))
+  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousConnectionsDivisor))
     is_evictable = &HttpConnection::idle;
   if (count_open(is_evictable) < count) is_evictable = [](const HttpConnection&) { return true; };
   // Close the oldest connections of the clients that have the most. Idle and busy ones are counted
@@ -181,9 +182,9 @@ void HttpLoop::FinishBatch() {
   const bool own_thread = !event_loop_->IsInline();
   if (own_thread) ContinueBusy();
   RunDeferredAndSend();
-  if (own_thread && closed_ > 0) RemoveClosed();
-  if (!connections_.empty() && budget_->has_many_responses()) TickAfter(kFastTick);
-  if (!busy_.empty() || !deferred_.empty() || !sending_.empty() || closed_ > 0) {
+  if (own_thread && closed_count_ > 0) RemoveClosed();
+  if (!connections_.empty() && budget_->has_many_responses()) TickAfter(kFastTickInterval);
+  if (!busy_.empty() || !deferred_.empty() || !sending_.empty() || closed_count_ > 0) {
     event_loop_->PostAfter(absl::ZeroDuration(), [] {});  // Wakes the loop for another batch.
   } else if (stage_ == Stage::kStopping && connections_.empty() && running_calls_ == 0) {
     stage_ = Stage::kStopped;
@@ -197,7 +198,7 @@ void HttpLoop::FinishBatch() {
 
 void HttpLoop::ContinueBusy() {
   const absl::Duration began = Clock();
-  for (size_t left = busy_.size(); left > 0 && Clock() - began < kBusyTime; --left) {
+  for (size_t left = busy_.size(); left > 0 && Clock() - began < kBusyTimePerBatch; --left) {
     HttpConnection* const connection = busy_.front();
     busy_.pop_front();
     connection->Continue();
@@ -214,7 +215,7 @@ void HttpLoop::RunDeferred(absl::Duration until) {
 // Runs until nothing is deferred and each connection has sent what it can in this batch. A stream
 // can defer new work with each message that it sends, so deferred work has a time limit.
 void HttpLoop::RunDeferredAndSend() {
-  const absl::Duration until = Clock() + kBusyTime;
+  const absl::Duration until = Clock() + kBusyTimePerBatch;
   RunDeferred(until);
   while (!sending_.empty() && !event_loop_->MustYield()) {
     sending_.front()->Send();
@@ -228,7 +229,7 @@ void HttpLoop::RemoveClosed() {
   std::erase_if(busy_, closed);
   std::erase_if(sending_, closed);
   std::erase_if(connections_, closed);
-  closed_ = 0;
+  closed_count_ = 0;
 }
 
 // Makes sure that the next tick comes within `delay`.
@@ -241,16 +242,17 @@ void HttpLoop::TickAfter(absl::Duration delay) {
 }
 
 void HttpLoop::Tick() {
-  // Yield when the time slice is used up, and resume at `ticked_` in the next batch.
+  // Yield when the time slice is used up, and resume at `next_to_tick_` in the next batch.
   const absl::Duration began = Clock();
   tick_at_ = absl::InfiniteDuration();
-  while (ticked_ < connections_.size()) {
-    connections_[ticked_++]->Tick();
+  while (next_to_tick_ < connections_.size()) {
+    connections_[next_to_tick_++]->Tick();
     if (TimeSliceUsedUp(began)) return TickAfter(absl::ZeroDuration());
   }
-  ticked_ = 0;
+  next_to_tick_ = 0;
   budget_->Review();
-  if (!connections_.empty()) TickAfter(stage_ == Stage::kServing ? tick_ : kStoppingTick);
+  if (!connections_.empty())
+    TickAfter(stage_ == Stage::kServing ? tick_interval_ : kStoppingTickInterval);
 }
 
 }  // namespace kv::api

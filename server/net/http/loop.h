@@ -113,14 +113,15 @@ class HttpLoop {
   const RpcMethods* const methods_;
   const HttpRoutes* const routes_;
   const std::shared_ptr<MemoryBudget> budget_;
-  const absl::Duration tick_;
+  const absl::Duration tick_interval_;
   const int open_max_;  // The limit for the connections of all loops of the process.
 
   // Only the loop's thread uses the fields below.
   Stage stage_ = Stage::kServing;
   std::vector<std::shared_ptr<void>> listeners_;
   std::vector<std::unique_ptr<HttpConnection>> connections_;  // The oldest comes first.
-  size_t closed_ = 0;  // How many of `connections_` are closed. The end of a batch removes them.
+  // How many of `connections_` are closed. The end of a batch removes them.
+  size_t closed_count_ = 0;
   std::deque<HttpConnection*> sending_;
   std::deque<HttpConnection*> busy_;
   std::deque<Loop::Task> deferred_;
@@ -129,7 +130,7 @@ class HttpLoop {
   std::optional<absl::Duration> now_;
   bool responded_ = false;                             // A call got a response in this batch.
   absl::Duration tick_at_ = absl::InfiniteDuration();  // The uptime of the next tick.
-  size_t ticked_ = 0;  // How many of `connections_` the current tick has visited.
+  size_t next_to_tick_ = 0;  // How many of `connections_` the current tick has visited.
   LogLimit shortage_log_{.interval = absl::Minutes(1)};
   int64_t unreported_bytes_ = 0;
   size_t running_calls_ = 0;  // This includes calls whose connection is closed.

@@ -46,7 +46,7 @@ absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
                                MessageDeframer& messages) {
   while (!bytes.empty()) {
     size_t skipped = 0;
-    if (done_) {
+    if (ignores_rest_) {
       skipped = bytes.size();
     } else if (depth_ == 0) {
       skipped = std::min(bytes.find_first_not_of(" \t\r\n"), bytes.size());
@@ -80,23 +80,23 @@ size_t JsonSplitter::Scan(std::string_view bytes) {
     }
     // Stop at invalid JSON. That includes single quotes: protobuf accepts them, so they could hide
     // brackets from the depth count.
-    done_ = (depth_ == 0 && *at != '{') || depth_ > kJsonDepthMax || *at == '\'';
+    ignores_rest_ = (depth_ == 0 && *at != '{') || depth_ > kJsonDepthMax || *at == '\'';
     in_string_ = *at == '"';
     if (*at == '{' || *at == '[') ++depth_;
     if (*at == '}' || *at == ']') --depth_;
-    if (done_) depth_ = 0;
+    if (ignores_rest_) depth_ = 0;
     if (depth_ == 0) return static_cast<size_t>(at - bytes.begin()) + 1;
   }
   return bytes.size();
 }
 
 void JsonSplitter::Finish(MessageDeframer& messages) {
-  if (text_.empty() && !many_ && !done_) text_.append("{}");
+  if (text_.empty() && !accepts_many_ && !ignores_rest_) text_.append("{}");
   if (!text_.empty()) Emit(messages);
 }
 
 void JsonSplitter::Emit(MessageDeframer& messages) {
-  if (!many_) done_ = true;
+  if (!accepts_many_) ignores_rest_ = true;
   received_ = 0;
   messages.AddWhole(std::exchange(text_, {}));
 }

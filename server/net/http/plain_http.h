@@ -22,7 +22,7 @@ namespace kv::api {
 class JsonSplitter {
  public:
   // Treats the body as a stream of objects. By default, text after the first object is ignored.
-  void AcceptMany() { many_ = true; }
+  void AcceptMany() { accepts_many_ = true; }
   // Adds complete objects to `messages`. Fails if an object exceeds `bytes_max`.
   absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
   void Finish(MessageDeframer& messages);  // An empty body counts as {}, except in a stream.
@@ -37,8 +37,8 @@ class JsonSplitter {
   int depth_ = 0;
   bool in_string_ = false;
   bool escaped_ = false;
-  bool many_ = false;
-  bool done_ = false;  // The rest of the body is ignored.
+  bool accepts_many_ = false;
+  bool ignores_rest_ = false;  // The rest of the body is ignored.
 };
 
 // The state that a plain call has in addition to a gRPC call.

@@ -12,7 +12,8 @@
 namespace kv::api {
 namespace {
 
-constexpr absl::Duration kAcceptPause = absl::Milliseconds(100);  // The delay after accept fails.
+// The delay after accept fails.
+constexpr absl::Duration kAcceptRetryDelay = absl::Milliseconds(100);
 
 struct Accepting : std::enable_shared_from_this<Accepting> {
   Accepting(Descriptor socket, OnAccept callback)
@@ -28,7 +29,7 @@ struct Accepting : std::enable_shared_from_this<Accepting> {
       } else if (errno != ECONNABORTED && errno != EINTR) {
         accept(absl::ResourceExhaustedError(std::strerror(errno)));
         paused = true;
-        loop.PostAfter(kAcceptPause, [weak = weak_from_this(), &loop] {
+        loop.PostAfter(kAcceptRetryDelay, [weak = weak_from_this(), &loop] {
           if (const auto self = weak.lock()) {
             self->paused = false;
             self->AcceptAll(loop);

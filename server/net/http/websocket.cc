@@ -35,7 +35,7 @@ uint64_t FromBigEndian(std::string_view bytes) {
 }
 
 // Whether a close frame may carry `code`: those in section 7.4, and later IANA additions.
-bool MayBeSent(uint64_t code) {
+bool IsValidCloseCode(uint64_t code) {
   return (code >= 1000 && code <= 1003) || (code >= 1007 && code <= 1014) ||
          (code >= 3000 && code <= 4999);
 }
@@ -116,7 +116,7 @@ void Parser::ReadHeader() {
     return Close(kProtocolError, "the frame has a reserved bit or opcode");
   if (is_control && (!is_final_ || length > kShortLengthMax))
     return Close(kProtocolError, "a control frame must be one fragment of at most 125 bytes");
-  if (!is_control && message_.has_value() != (opcode_ == Opcode::kContinuation))
+  if (!is_control && message_type_.has_value() != (opcode_ == Opcode::kContinuation))
     return Close(kProtocolError, "only the first fragment of a message must have its type");
   size_t length_bytes = 0;
   if (length > kShortLengthMax) length_bytes = length == 126 ? 2 : 8;
@@ -127,7 +127,7 @@ void Parser::ReadHeader() {
     if (payload_left_ > message_bytes_max_ - message_bytes_)
       return Close(kMessageTooBig, fmt::format("a message may have {} bytes", message_bytes_max_));
     message_bytes_ += payload_left_;
-    message_ = message_.value_or(opcode_);
+    message_type_ = message_type_.value_or(opcode_);
   }
   if (payload_left_ == 0) EndFrame();
 }
@@ -137,31 +137,32 @@ void Parser::ReadPayload(std::string payload) {
   for (char& byte : payload) byte = static_cast<char>(byte ^ mask[mask_offset_++ % kMaskBytes]);
   payload_left_ -= payload.size();
   if (opcode_ >= Opcode::kClose) {
-    control_ += payload;
+    control_payload_ += payload;
   } else {
-    payload.insert(0, partial_);
-    const size_t valid = message_ == Opcode::kText ? Utf8Bytes(payload) : payload.size();
+    payload.insert(0, partial_utf8_);
+    const size_t valid = message_type_ == Opcode::kText ? Utf8Bytes(payload) : payload.size();
     listener_->OnMessageData(std::string_view(payload).substr(0, valid));
     if (payload.size() - valid >= kCharacterBytesMax) return Close(kInvalidPayload, kNotUtf8);
-    partial_ = payload.substr(valid);
+    partial_utf8_ = payload.substr(valid);
   }
   if (payload_left_ == 0) EndFrame();
 }
 
 void Parser::EndFrame() {
   header_.clear();
-  const std::string control = std::exchange(control_, {});
+  const std::string control = std::exchange(control_payload_, {});
   if (opcode_ == Opcode::kPing) return listener_->OnPing(control);
   if (opcode_ == Opcode::kClose) {
     if (control.empty()) return Close(kNormalClosure, "");
     const uint64_t code = FromBigEndian(control.substr(0, 2));
-    if (!MayBeSent(code)) return Close(kProtocolError, "the close frame has an invalid code");
+    if (!IsValidCloseCode(code))
+      return Close(kProtocolError, "the close frame has an invalid code");
     if (Utf8Bytes(control.substr(2)) < control.size() - 2) return Close(kInvalidPayload, kNotUtf8);
     return Close(static_cast<uint16_t>(code), "");
   }
   if (opcode_ == Opcode::kPong || !is_final_) return;
-  if (!partial_.empty()) return Close(kInvalidPayload, kNotUtf8);
-  message_.reset();
+  if (!partial_utf8_.empty()) return Close(kInvalidPayload, kNotUtf8);
+  message_type_.reset();
   message_bytes_ = 0;
   listener_->OnMessageEnd();
 }

@@ -77,11 +77,11 @@ class Parser {
   bool is_final_ = false;
   uint64_t payload_left_ = 0;
   size_t mask_offset_ = 0;
-  std::string control_;  // The payload of a control frame.
+  std::string control_payload_;  // The payload of a control frame.
 
-  std::optional<Opcode> message_;  // The type of the message that has begun.
+  std::optional<Opcode> message_type_;  // The type of the message that has begun.
   uint64_t message_bytes_ = 0;
-  std::string partial_;  // An incomplete UTF-8 sequence at the end of the text so far.
+  std::string partial_utf8_;  // An incomplete UTF-8 sequence at the end of the text so far.
 };
 
 }  // namespace kv::api::websocket

@@ -24,7 +24,7 @@ namespace kv::tls {
 namespace {
 
 // Renew a self-signed certificate this long before it expires, ahead of the expiry warnings.
-constexpr absl::Duration kRenewBefore = absl::Hours(30 * 24);
+constexpr absl::Duration kRenewalLeadTime = absl::Hours(30 * 24);
 
 std::string Date(absl::Time time) {
   return absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", time, absl::UTCTimeZone());
@@ -54,7 +54,8 @@ void Credentials::Reload() {
   const std::shared_ptr<const Context> current = context();
   if (current == nullptr) return;
   // Ignore a failed renewal. UpdateWarnings reports the certificate once it has expired.
-  if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
+  if (current->certificates_expire() < absl::Now() + kRenewalLeadTime)
+    RenewSelfSigned().IgnoreError();
   const absl::StatusOr<Files> before = std::exchange(last_read_, Read());
   // Use changed files once two consecutive reads agree. UpdateWarnings reports any error.
   if (last_read_ == before && last_read_ != last_tried_) Use(last_read_).IgnoreError();
@@ -66,7 +67,8 @@ absl::Status Credentials::RenewSelfSigned() const {
   const std::string& path = options_.settings.cert_file;
   const auto old = ParseCertificates(ReadKeyFile(path).value_or(File()));
   const bool still_valid =
-      old.ok() && TimeOf(X509_get0_notAfter(old->front().get())) >= absl::Now() + kRenewBefore &&
+      old.ok() &&
+      TimeOf(X509_get0_notAfter(old->front().get())) >= absl::Now() + kRenewalLeadTime &&
       std::ranges::all_of(options_.hosts, [&old](const std::string& host) {
         return IsValidFor(*old->front(), host);
       });
@@ -97,8 +99,8 @@ absl::Status Credentials::Use(const absl::StatusOr<Files>& files) {
   last_tried_ = files;
   const absl::StatusOr<std::shared_ptr<const Context>> made =
       files.ok() ? Context::Make(options_.settings, options_.protocol, *files) : files.status();
-  result_ = made.status();
-  RETURN_IF_ERROR(result_);
+  last_use_status_ = made.status();
+  RETURN_IF_ERROR(last_use_status_);
   {
     const MutexLock lock(mutex_);
     context_ = *made;
@@ -118,9 +120,9 @@ std::vector<std::string> Credentials::FindWarnings() const {
   const Settings& settings = options_.settings;
   const absl::Time now = absl::Now();
   std::vector<std::string> found;
-  if (!result_.ok()) {
+  if (!last_use_status_.ok()) {
     found.push_back(fmt::format("the {} port keeps its previous TLS files: {}", options_.port,
-                                Message(result_)));
+                                Message(last_use_status_)));
   }
   if (current->certificates_expire() < now) {
     found.push_back(fmt::format("certificate expired: that of the {} port ended at {}; replace it",

@@ -60,7 +60,7 @@ class Credentials {
   const Options options_;
   absl::StatusOr<Files> last_read_;   // The files that the last Reload has read.
   absl::StatusOr<Files> last_tried_;  // The files that the last Use has tried.
-  absl::Status result_;               // The result of the last Use.
+  absl::Status last_use_status_;      // The result of the last Use.
   std::vector<std::string> warnings_;
   std::atomic<bool> tls_required_ = false;
 

@@ -21,11 +21,11 @@ namespace kv::tls {
 namespace {
 
 constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
-constexpr size_t kReceivedMax = 64 << 10;
+constexpr size_t kReceivedBytesMax = 64 << 10;
 // How long a handshake may keep its slot while others wait for one.
-constexpr absl::Duration kSlotStallTime = absl::Seconds(1);
-constexpr absl::Duration kWaitMax = absl::Minutes(1);  // The longest wait for a slot.
-constexpr absl::Duration kTick = absl::Milliseconds(100);
+constexpr absl::Duration kSlotStallTimeout = absl::Seconds(1);
+constexpr absl::Duration kSlotWaitTimeout = absl::Minutes(1);  // The longest wait for a slot.
+constexpr absl::Duration kHandshakeTickInterval = absl::Milliseconds(100);
 // The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
 constexpr uint64_t kOutgoingAddress = UINT64_MAX;
 
@@ -114,7 +114,7 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
     open_[number] = std::move(handshake);
     if (!tick_posted_) {
       tick_posted_ = true;
-      loop_->PostAfter(kTick, [this] { Tick(); });
+      loop_->PostAfter(kHandshakeTickInterval, [this] { Tick(); });
     }
     if (open_.size() > options_.open_max) MakeRoom();
   });
@@ -153,8 +153,11 @@ void Handshaker::OnReady(uint64_t number) {
 
 // Runs one handshake step and reposts itself, so that the loop sees new connections in between.
 void Handshaker::RunNext() {
-  run_posted_ = !ready_.empty();
-  if (!run_posted_) return;
+  if (ready_.empty()) {
+    run_posted_ = false;
+    return;
+  }
+  run_posted_ = true;
   loop_->Post([this] { RunNext(); });
   const auto found = open_.find(ready_.Pop());
   if (found == open_.end()) return;
@@ -208,14 +211,14 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   const ssize_t sent = send(socket.get(), unsent.data(), unsent.size(), MSG_NOSIGNAL);
   if (sent > 0) unsent.erase(0, static_cast<size_t>(sent));
   RETURN_IF_ERROR(status);
-  if (handshake.received <= kReceivedMax) return stream->established() && unsent.empty();
-  return ResourceExhausted("it has sent more than {} bytes", kReceivedMax);
+  if (handshake.received <= kReceivedBytesMax) return stream->established() && unsent.empty();
+  return ResourceExhausted("it has sent more than {} bytes", kReceivedBytesMax);
 }
 
 void Handshaker::AskForSlot(Handshake& handshake) {
   if (handshake.requested_slot) return;
   handshake.requested_slot = true;
-  handshake.deadline = runtime_->Uptime() + kWaitMax;
+  handshake.deadline = runtime_->Uptime() + kSlotWaitTimeout;
   waiting_[handshake.from.number].insert(handshake.number);
   FillSlots();
 }
@@ -260,7 +263,8 @@ void Handshaker::Tick() {
   for (const auto& [number, handshake] : open_) {
     if (now >= handshake->deadline) {
       late.push_back(number);
-    } else if (!handshake->ready && now >= handshake->slot_since.value_or(now) + kSlotStallTime) {
+    } else if (!handshake->ready &&
+               now >= handshake->slot_since.value_or(now) + kSlotStallTimeout) {
       stalled.push_back(number);
     }
   }
@@ -272,7 +276,7 @@ void Handshaker::Tick() {
     Evict(number, absl::DeadlineExceededError("it stalled while other handshakes were waiting"));
   }
   tick_posted_ = !open_.empty();
-  if (tick_posted_) loop_->PostAfter(kTick, [this] { Tick(); });
+  if (tick_posted_) loop_->PostAfter(kHandshakeTickInterval, [this] { Tick(); });
 }
 
 }  // namespace kv::tls

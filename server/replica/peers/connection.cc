@@ -13,16 +13,16 @@ constexpr int kReadsMax = 16;  // After this many reads, yield to the loop's oth
 constexpr size_t kOutputBytes = 64 << 10;
 
 // A caller pings after receiving nothing for this long.
-constexpr absl::Duration kPingAfter = absl::Seconds(2);
+constexpr absl::Duration kPingDelay = absl::Seconds(2);
 // A connection is closed if the callee or the caller, respectively, sends nothing for this long.
-constexpr absl::Duration kCalleeSilence = absl::Seconds(5);
-constexpr absl::Duration kCallerSilence = absl::Seconds(10);
+constexpr absl::Duration kCalleeSilenceTimeout = absl::Seconds(5);
+constexpr absl::Duration kCallerSilenceTimeout = absl::Seconds(10);
 // The time limit for receiving the request headers.
 constexpr absl::Duration kMethodTimeout = absl::Seconds(10);
 // The time limit for receiving each kReadBytes of a message.
 constexpr absl::Duration kMessageTimeout = absl::Minutes(1);
 // The minimum age of a connection before it is reopened to try a new key.
-constexpr absl::Duration kTryNewKey = absl::Seconds(2);
+constexpr absl::Duration kReconnectAgeMin = absl::Seconds(2);
 
 }  // namespace
 
@@ -31,10 +31,10 @@ Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string
                        std::string_view authority)
     : runtime_(runtime),
       send_buffer_bytes_(limits.send_buffer_bytes),
-      begun_(runtime->Uptime()),
+      opened_at_(runtime->Uptime()),
       pipe_(std::move(pipe)),
       stream_(method, limits.message_bytes, authority),
-      last_input_(begun_),
+      last_input_(opened_at_),
       handler_(std::move(handler)) {}
 
 Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits,
@@ -42,11 +42,11 @@ Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limit
     : runtime_(runtime),
       handler_factory_(std::move(handler_factory)),
       send_buffer_bytes_(limits.send_buffer_bytes),
-      begun_(runtime->Uptime()),
+      opened_at_(runtime->Uptime()),
       pipe_(std::move(pipe)),
       origin_(pipe_->origin()),
       stream_(GrpcStream::kCallee, limits.message_bytes),
-      last_input_(begun_),
+      last_input_(opened_at_),
       budget_(std::move(budget)) {}
 
 Connection::~Connection() {
@@ -245,7 +245,7 @@ void Connection::Resume() {
 
 bool Connection::outdated() const {
   MutexLock lock(mutex_);
-  return pipe_->has_old_key() && runtime_->Uptime() - begun_ >= kTryNewKey;
+  return pipe_->has_old_key() && runtime_->Uptime() - opened_at_ >= kReconnectAgeMin;
 }
 
 void Connection::Tick() {
@@ -260,15 +260,15 @@ void Connection::Tick() {
   }
   if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
     Fail(std::move(trusted));
-  } else if (silence >= (is_caller() ? kCalleeSilence : kCallerSilence)) {
+  } else if (silence >= (is_caller() ? kCalleeSilenceTimeout : kCallerSilenceTimeout)) {
     Fail(Unavailable("it has not answered for {}",
                      absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
-  } else if (!is_caller() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
+  } else if (!is_caller() && !stream_.accepted() && now - opened_at_ >= kMethodTimeout) {
     Fail(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));
   } else if (now - last_progress_ >= kMessageTimeout) {
     Fail(absl::DeadlineExceededError("it sends a message too slowly"));
-  } else if (is_caller() && silence >= kPingAfter && !pinged_) {
+  } else if (is_caller() && silence >= kPingDelay && !pinged_) {
     pinged_ = true;
     stream_.Ping();
     Flush();

@@ -99,7 +99,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   Runtime* const runtime_;
   const HandlerFactory handler_factory_;  // Null at the caller.
   const size_t send_buffer_bytes_;
-  const absl::Duration begun_;
+  const absl::Duration opened_at_;
 
   mutable Mutex mutex_;
   const std::unique_ptr<Pipe> pipe_ ABSL_PT_GUARDED_BY(mutex_);
@@ -115,7 +115,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
   // For kMessageTimeout: when its timer last restarted, and the bytes received until then.
-  absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = begun_;
+  absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = opened_at_;
   uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 
   // Only the reading loop uses the fields below.

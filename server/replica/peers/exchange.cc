@@ -16,12 +16,12 @@ namespace pb = kvd::internal;
 
 // The delay before redialing a lost peer: short, because a refused connection triggers a fast
 // failover, but long enough for a dying process to close its port.
-constexpr absl::Duration kRedialLost = absl::Milliseconds(20);
-constexpr absl::Duration kRedial = absl::Milliseconds(100);
-constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
+constexpr absl::Duration kRedialLostDelay = absl::Milliseconds(20);
+constexpr absl::Duration kRedialDelay = absl::Milliseconds(100);
+constexpr absl::Duration kRedialRefusedDelay = absl::Milliseconds(300);
 constexpr absl::Duration kHandshakeTimeout = absl::Seconds(2);
 // An unreachable peer is logged only after this time, because members do not start all at once.
-constexpr absl::Duration kLogUnreachableAfter = absl::Seconds(5);
+constexpr absl::Duration kUnreachableLogDelay = absl::Seconds(5);
 
 // Moves envelopes from the front of `queue` to `batch`, until `bytes` has reached `target_bytes`.
 void FillBatch(std::deque<raft::Envelope>& queue, size_t target_bytes, pb::EnvelopeBatch& batch,
@@ -105,15 +105,15 @@ void PeerLink::Open() {
   std::string target;
   {
     MutexLock lock(mutex_);
-    if (closed_ || attempt_ != 0 || NextUrl().empty() || port_->stopping()) return;
-    attempt = ++attempts_;
-    attempt_ = attempt;
+    if (closed_ || current_attempt_ != 0 || NextUrl().empty() || port_->stopping()) return;
+    attempt = ++attempt_count_;
+    current_attempt_ = attempt;
     dialed_ = peer_;
     url_ = NextUrl();
     absl::StatusOr<std::string> found = DialTarget(url_);
     if (!found.ok()) {
       Report(std::string(Message(found.status())));
-      return TryNextUrl(kRedialRefused);
+      return TryNextUrl(kRedialRefusedDelay);
     }
     target = *std::move(found);
   }
@@ -128,7 +128,7 @@ void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connect
   PeerAddress dialed;
   {
     MutexLock lock(mutex_);
-    if (attempt_ != attempt) return;
+    if (current_attempt_ != attempt) return;
     if (!connection.ok()) return FailAttempt(connection.status());
     connection_ = *connection;
     dialed = dialed_;
@@ -141,7 +141,7 @@ void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connect
     const std::shared_ptr<PeerLink> link = self.lock();
     if (link == nullptr) return;
     MutexLock lock(link->mutex_);
-    if (link->attempt_ == attempt && !link->accepted_) {
+    if (link->current_attempt_ == attempt && !link->accepted_) {
       link->FailAttempt(absl::UnavailableError("no answer to the handshake"));
     }
   });
@@ -152,7 +152,7 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
   std::string url;
   {
     MutexLock lock(mutex_);
-    if (attempt_ != attempt || accepted_) return;
+    if (current_attempt_ != attempt || accepted_) return;
     dialed = dialed_;
     url = url_;
   }
@@ -161,10 +161,10 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
     bool replaced = false;
     {
       MutexLock lock(mutex_);
-      replaced = attempt_ != attempt;
+      replaced = current_attempt_ != attempt;
       if (!replaced) {
         accepted_ = true;
-        reported_.clear();
+        last_logged_error_.clear();
       }
     }
     if (replaced) return port_->LinkLost(id_);
@@ -173,15 +173,15 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
   }
   OnRefused();  // For example, the peer has restarted and is not ready yet.
   MutexLock lock(mutex_);
-  if (attempt_ != attempt) return;
+  if (current_attempt_ != attempt) return;
   Report(refusal);
-  TryNextUrl(kRedialRefused);
+  TryNextUrl(kRedialRefusedDelay);
 }
 
 void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   {
     MutexLock lock(mutex_);
-    if (attempt_ != attempt) return;
+    if (current_attempt_ != attempt) return;
     if (!accepted_) return FailAttempt(why);
     Disconnect();
     unreachable_since_ = port_->runtime()->Uptime();
@@ -189,7 +189,7 @@ void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   spdlog::warn("lost the connection to member {:x}: {}", id_, Message(why));
   port_->LinkLost(id_);
   port_->PeerLost(id_);
-  DialLater(kRedialLost);
+  DialLater(kRedialLostDelay);
 }
 
 // Reports the peer as down, unless a connection with it is still open and may hold unread messages.
@@ -201,9 +201,9 @@ void PeerLink::OnRefused() {
 }
 
 void PeerLink::FailAttempt(const absl::Status& why) {
-  const bool long_outage = port_->runtime()->Uptime() - unreachable_since_ >= kLogUnreachableAfter;
+  const bool long_outage = port_->runtime()->Uptime() - unreachable_since_ >= kUnreachableLogDelay;
   if (long_outage) Report(std::string(Message(why)));
-  TryNextUrl(kRedial);
+  TryNextUrl(kRedialDelay);
 }
 
 void PeerLink::TryNextUrl(absl::Duration delay) {
@@ -219,8 +219,8 @@ void PeerLink::DialLater(absl::Duration delay) {
 }
 
 void PeerLink::Report(const std::string& why) {
-  if (reported_ == why) return;
-  reported_ = why;
+  if (last_logged_error_ == why) return;
+  last_logged_error_ = why;
   port_->Warn(fmt::format("cannot connect to member {:x} at {}: {}", id_, url_, why));
 }
 
@@ -295,7 +295,7 @@ void PeerLink::SendQueued() {
 }
 
 void PeerLink::Disconnect() {
-  attempt_ = 0;
+  current_attempt_ = 0;
   accepted_ = false;
   if (connection_ != nullptr) connection_->Abort();
   connection_.reset();

@@ -86,15 +86,16 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   size_t next_url_ ABSL_GUARDED_BY(mutex_) = 0;  // Index of the next URL to be tried.
   // The number of the connection attempt that is running or has succeeded, or 0 if there is none.
-  uint64_t attempt_ ABSL_GUARDED_BY(mutex_) = 0;
-  uint64_t attempts_ ABSL_GUARDED_BY(mutex_) = 0;
+  uint64_t current_attempt_ ABSL_GUARDED_BY(mutex_) = 0;
+  uint64_t attempt_count_ ABSL_GUARDED_BY(mutex_) = 0;
   PeerAddress dialed_ ABSL_GUARDED_BY(mutex_);  // The peer that the current attempt calls.
   std::string url_ ABSL_GUARDED_BY(mutex_);     // The URL that the current attempt calls.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;  // Both sides accepted the handshake.
   // When the peer was last connected, or this link was opened.
   absl::Duration unreachable_since_ ABSL_GUARDED_BY(mutex_);
-  std::string reported_ ABSL_GUARDED_BY(mutex_);  // The last connection error that was logged.
+  // The last connection error that was logged.
+  std::string last_logged_error_ ABSL_GUARDED_BY(mutex_);
 
   Outbox outbox_ ABSL_GUARDED_BY(mutex_);
   bool overflowed_ ABSL_GUARDED_BY(mutex_) = false;

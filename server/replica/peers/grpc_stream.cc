@@ -87,15 +87,15 @@ void GrpcStream::Send(std::string message) {
 }
 
 void GrpcStream::Close(const absl::Status& status) {
-  if (closing_) return;
-  closing_ = status;
+  if (close_status_to_send_) return;
+  close_status_to_send_ = status;
   endpoint_.Resume(stream_);
   if (!is_caller_) endpoint_.GoAway();  // Keeps a stray gRPC client from reusing the connection.
 }
 
 api::Http2Endpoint::Body GrpcStream::NextBody(api::Http2Stream&) {
   return {.message = out_.empty() ? nullptr : &out_.front(),
-          .status = closing_ && out_.size() <= 1 ? &*closing_ : nullptr};
+          .status = close_status_to_send_ && out_.size() <= 1 ? &*close_status_to_send_ : nullptr};
 }
 
 void GrpcStream::OnSent(api::Http2Stream&, size_t bytes, bool message_ends) {

@@ -91,7 +91,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
 
   std::deque<std::string> out_;
   size_t unsent_bytes_ = 0;  // The size of `out_`, with the prefixes.
-  std::optional<absl::Status> closing_;
+  std::optional<absl::Status> close_status_to_send_;
 };
 
 }  // namespace kv

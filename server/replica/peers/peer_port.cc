@@ -20,10 +20,11 @@ namespace pb = kvd::internal;
 
 constexpr int kDiskThreads = 2;
 constexpr absl::Duration kDialTimeout = absl::Seconds(2);
-constexpr absl::Duration kTick = absl::Seconds(1);
+constexpr absl::Duration kConnectionTickInterval = absl::Seconds(1);
 constexpr size_t kAcceptedMax = 256;  // The limit for incoming connections.
-constexpr absl::Duration kWarnAgain = absl::Seconds(10);
-constexpr size_t kWarnedMax = 100;  // At most this many warnings are logged within kWarnAgain.
+constexpr absl::Duration kRepeatWarningInterval = absl::Seconds(10);
+// At most this many warnings are logged within kRepeatWarningInterval.
+constexpr size_t kWarningsMax = 100;
 
 LocalIdentity IdentityIn(const pb::Handshake& theirs) {
   return {.cluster_id = theirs.cluster_id(),
@@ -38,7 +39,7 @@ LocalIdentity IdentityIn(const pb::Handshake& theirs) {
 }  // namespace
 
 absl::StatusOr<std::string> DialTarget(std::string_view text) {
-  const absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
   if (url.ok()) return url->has_tls() || url->is_unix() ? url->Text() : url->HostPort();
   return InvalidArgument("peer URL \"{}\" must be http://HOST:PORT or https://HOST:PORT", text);
 }
@@ -159,7 +160,7 @@ void PeerPort::EvictIfFull() {
 }
 
 void PeerPort::TickLater() {
-  loop_->PostAfter(kTick, [this] {
+  loop_->PostAfter(kConnectionTickInterval, [this] {
     for (const auto& connection : OpenConnections()) connection->Tick();
     TickLater();
   });
@@ -179,9 +180,10 @@ void PeerPort::Warn(std::string_view message) {
   const absl::Duration now = runtime_->Uptime();
   {
     MutexLock lock(mutex_);
-    std::erase_if(warned_,
-                  [now](const auto& warning) { return now - warning.second >= kWarnAgain; });
-    if (warned_.size() >= kWarnedMax || warned_.contains(message)) return;
+    std::erase_if(warned_, [now](const auto& warning) {
+      return now - warning.second >= kRepeatWarningInterval;
+    });
+    if (warned_.size() >= kWarningsMax || warned_.contains(message)) return;
     warned_.emplace(message, now);
   }
   spdlog::warn("{}", message);
@@ -237,8 +239,8 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
   if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
     return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
   }
-  const auto newest = newest_.find(theirs.member_id());
-  if (newest != newest_.end() && newest->second.IsOtherLiveProcess(theirs.process())) {
+  const auto newest = newest_incarnations_.find(theirs.member_id());
+  if (newest != newest_incarnations_.end() && newest->second.IsOtherLiveProcess(theirs.process())) {
     return fmt::format(
         "the connection to another process of member {:x} ({}) is still open: if that process has "
         "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
@@ -252,7 +254,7 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
         "remove the member and add it again",
         theirs.member_id(), uuid->second, theirs.name(), theirs.node_uuid());
   }
-  if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid() &&
+  if (newest != newest_incarnations_.end() && newest->second.node_uuid == theirs.node_uuid() &&
       theirs.boot_epoch() < newest->second.boot_epoch) {
     return fmt::format(
         "this is start {} of {}, but start {} was already seen: an old process or an old copy of "
@@ -310,10 +312,10 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
     std::string refusal = CheckIdentity(theirs, acknowledged);
     if (!refusal.empty()) return refusal;
     if (trusted) {
-      newest_[dialed.id] = {.node_uuid = theirs.node_uuid(),
-                            .boot_epoch = theirs.boot_epoch(),
-                            .process = theirs.process(),
-                            .connected = true};
+      newest_incarnations_[dialed.id] = {.node_uuid = theirs.node_uuid(),
+                                         .boot_epoch = theirs.boot_epoch(),
+                                         .process = theirs.process(),
+                                         .connected = true};
     }
   }
   if (options_.connected) options_.connected(dialed.id, true);
@@ -323,10 +325,11 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
 void PeerPort::FillObservation(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
-  const auto newest = newest_.find(theirs.member_id());
-  if (newest != newest_.end() && newest->second.IsOtherLiveProcess(theirs.process())) return;
+  const auto newest = newest_incarnations_.find(theirs.member_id());
+  if (newest != newest_incarnations_.end() && newest->second.IsOtherLiveProcess(theirs.process()))
+    return;
   answer->set_acknowledged_index(acknowledged);
-  if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid()) {
+  if (newest != newest_incarnations_.end() && newest->second.node_uuid == theirs.node_uuid()) {
     answer->set_newest_boot_epoch(newest->second.boot_epoch);
   }
 }
@@ -366,8 +369,8 @@ void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
 void PeerPort::LinkLost(MemberId peer) {
   {
     MutexLock lock(mutex_);
-    const auto newest = newest_.find(peer);
-    if (newest != newest_.end()) newest->second.connected = false;
+    const auto newest = newest_incarnations_.find(peer);
+    if (newest != newest_incarnations_.end()) newest->second.connected = false;
   }
   if (options_.connected) options_.connected(peer, false);
 }

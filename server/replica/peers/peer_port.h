@@ -116,7 +116,7 @@ class PeerPort {
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);
   std::vector<std::string> replaced_urls_ ABSL_GUARDED_BY(mutex_);
   // The newest incarnation of each member that has answered a handshake at a trusted URL.
-  std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
+  std::map<MemberId, Incarnation> newest_incarnations_ ABSL_GUARDED_BY(mutex_);
   // When each recent warning was logged.
   std::map<std::string, absl::Duration, std::less<>> warned_ ABSL_GUARDED_BY(mutex_);
   std::vector<std::weak_ptr<Connection>> connections_ ABSL_GUARDED_BY(mutex_);  // Oldest first.

@@ -23,14 +23,14 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
+constexpr absl::Duration kLookupTickInterval = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // After this time, the next name server is asked.
 constexpr int kLookupTries = 3;  // Tries per name server. The timeout doubles with each round.
-constexpr absl::Duration kLookupIpv4After = absl::Milliseconds(500);
+constexpr absl::Duration kIpv4LookupDelay = absl::Milliseconds(500);
 constexpr int kLookupReads = 16;      // This is enough for a long DNS response over TCP.
 constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without content.
 // TCP_NOTSENT_LOWAT. It is small, because heartbeats cannot overtake bytes that the kernel holds.
-constexpr int kUnsentInKernel = 128 << 10;
+constexpr int kKernelUnsentBytesMax = 128 << 10;
 // TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged this long.
 constexpr int kUnacknowledgedMs = 10'000;
 
@@ -43,7 +43,7 @@ class TcpPipe final : public Pipe {
  public:
   TcpPipe(tls::Established connection, const tls::Credentials* credentials)
       : socket_(std::move(connection)), credentials_(credentials) {
-    socket_.SetOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
+    socket_.SetOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, kKernelUnsentBytesMax);
     socket_.SetOption(IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
   }
 
@@ -69,12 +69,12 @@ class TcpPipe final : public Pipe {
   // Returns 0 until the kernel has taken the whole write, so that only one write is ever buffered.
   std::optional<size_t> Write(std::string_view bytes) override {
     if (socket_.unsent_bytes() == 0) {
-      writing_ = bytes.size();
+      write_size_ = bytes.size();
       if (!socket_.Write(bytes)) return std::nullopt;
     } else if (!socket_.Flush()) {
       return std::nullopt;
     }
-    return socket_.unsent_bytes() == 0 ? writing_ : 0;
+    return socket_.unsent_bytes() == 0 ? write_size_ : 0;
   }
   void Shut() override { socket_.Shut(); }
 
@@ -104,7 +104,7 @@ class TcpPipe final : public Pipe {
   const tls::Credentials* const credentials_;  // May be null.
   std::string unread_;                         // Decrypted input that Read has not returned yet.
   bool ended_ = false;                         // Nothing follows `unread_`.
-  size_t writing_ = 0;                         // The size of the write in progress.
+  size_t write_size_ = 0;                      // The size of the write in progress.
   bool warned_ = false;                        // The expiry of the certificate was logged.
   std::shared_ptr<void> watch_;                // It must be destroyed before the socket.
 };
@@ -166,7 +166,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     Query(AF_UNSPEC);
     // If the lookup is slow, start an IPv4-only one as well. Some name servers never answer IPv6
     // queries, and c-ares would keep waiting for them.
-    loop_->PostAfter(kLookupIpv4After, [self = shared_from_this()] {
+    loop_->PostAfter(kIpv4LookupDelay, [self = shared_from_this()] {
       if (self->lookups_ > 0) self->Query(AF_INET);
     });
     TickLookup();
@@ -203,7 +203,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 
   // Calls c-ares periodically, so that it can time out queries.
   void TickLookup() {
-    loop_->PostAfter(kLookupTick, [self = shared_from_this()] {
+    loop_->PostAfter(kLookupTickInterval, [self = shared_from_this()] {
       if (self->channel_ == nullptr) return;
       ares_process_fd(self->channel_, ARES_SOCKET_BAD, ARES_SOCKET_BAD);
       self->TickLookup();
@@ -239,11 +239,11 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (dialed_ == nullptr) return;
     watch_.reset();
     socket_ = Descriptor(-1);
-    if (next_ == addresses_.size()) {
+    if (next_address_ == addresses_.size()) {
       return End(error_ == ECONNREFUSED ? ConnectionRefused()
                                         : absl::UnavailableError(std::strerror(error_)));
     }
-    const size_t number = next_++;
+    const size_t number = next_address_++;
     const auto* address = reinterpret_cast<const sockaddr*>(addresses_[number].data());
     const auto size = static_cast<socklen_t>(addresses_[number].size());
     socket_ = Descriptor(socket(address->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
@@ -256,7 +256,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
                      [self = shared_from_this(), number] {
                        self->error_ = ETIMEDOUT;
                        // Move on only if this address is still the one being tried.
-                       if (self->next_ == number + 1) self->Connect();
+                       if (self->next_address_ == number + 1) self->Connect();
                      });
   }
 
@@ -290,7 +290,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
 
   std::vector<std::string> addresses_;  // Each has the bytes of a sockaddr.
-  size_t next_ = 0;
+  size_t next_address_ = 0;
   int error_ = 0;  // The errno of the last address that was tried.
   Descriptor socket_{-1};
   std::shared_ptr<void> watch_;
@@ -325,10 +325,13 @@ std::unique_ptr<Pipe> TcpTransport::MakePipe(tls::Established connection) const 
 
 void TcpTransport::Dial(const std::string& target, absl::Duration timeout, Loop& loop,
                         Dialed dialed) {
-  const absl::StatusOr<Url> url = ParseUrlOrSocket(target, 0);
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(target, /*port_min=*/0);
   KV_CHECK(url.ok(), "not host:port: " + target);
-  auto dialing = std::make_shared<Dialing>(
-      Dialing{&AsEventLoop(loop), *url, timeout, std::move(dialed), UsesTls(*url)});
+  auto dialing = std::make_shared<Dialing>(Dialing{.loop = &AsEventLoop(loop),
+                                                   .url = *url,
+                                                   .timeout = timeout,
+                                                   .dialed = std::move(dialed),
+                                                   .tls = UsesTls(*url)});
   loop.Post([this, dialing] { Connect(dialing); });
 }
 
@@ -367,7 +370,7 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
 }
 
 absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {
-  ASSIGN_OR_RETURN(const Url url, ParseUrlOrSocket(text, 0));
+  ASSIGN_OR_RETURN(const Url url, ParseUrlOrSocket(text, /*port_min=*/0));
   if (UsesTls(url) && credentials_ == nullptr) return NoKeys();
   const auto on_socket = [this, url, &loop, accept](absl::StatusOr<Descriptor> socket) {
     if (!socket.ok()) return;

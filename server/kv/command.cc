@@ -99,6 +99,7 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
     if (number == Command::kAuthorizedFieldNumber) command.authorized = value != 0;
     if (number == Command::kContinuesRevokeFieldNumber) command.continues_revoke = value != 0;
+    if (number == Command::kTtlPutsFieldNumber) command.ttl_puts = value != 0;
     if (number == Command::kKeysMaxFieldNumber) command.keys_max = value;
     if (number == Command::kDeletionBytesMaxFieldNumber) command.deletion_bytes_max = value;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);

@@ -44,6 +44,7 @@ struct CommandView {
   uint64_t keys_max = 0;
   uint64_t deletion_bytes_max = 0;
   bool continues_revoke = false;
+  bool ttl_puts = false;
 };
 // Returns nullopt if `bytes` is not a valid Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -16,6 +16,7 @@
 #include "server/kv/command_table.h"
 #include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
+#include "server/kv/ttl_leases.h"
 #include "server/kv/txn.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -149,7 +150,9 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
   return ReplyWithRevision(batch.revision(), etcdserverpb::CompactionResponse());
 }
 
-Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply) {
+Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& committed,
+                     std::vector<LeaseChange>& lease_changes) {
+  const bool wants_reply = committed.wants_reply;
   switch (command.kind) {
     case kvd::internal::PUT: {
       const std::optional<PutView> put = ReadPut(command.body);
@@ -161,7 +164,10 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
       return DoDeleteRange(batch, request, LimitsOf(command), wants_reply);
     }
     case kvd::internal::TXN: {
-      ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::TxnRequest>(command));
+      ASSIGN_OR_RETURN(auto request, BodyOf<etcdserverpb::TxnRequest>(command));
+      if (HasTtlPuts(command)) {
+        RETURN_IF_ERROR(ResolveTtls(batch, committed.entry->index, request, lease_changes));
+      }
       return DoTxn(batch, request, LimitsOf(command), command.over_rate, wants_reply);
     }
     case kvd::internal::COMPACT:
@@ -408,7 +414,7 @@ Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Co
   RETURN_IF_ERROR(CheckAlarms(*pending_.maintenance, command));
   switch (traits->part) {
     case kStore:
-      return ExecuteOnStore(batch, command, committed.wants_reply);
+      return ExecuteOnStore(batch, command, committed, lease_changes);
     case kLeases:
       return DoLeaseCommand(batch, command, committed.entry->position(), pending_.cluster_version,
                             LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),
@@ -432,7 +438,12 @@ Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Co
 
 absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& command) const {
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
-  const auto find = [&batch](int64_t lease, std::string_view from) -> std::optional<std::string> {
+  const auto find = [&](int64_t lease, std::string_view from) -> std::optional<std::string> {
+    if (HasTtlPuts(command)) return std::nullopt;  // `lease` is a TTL.
+    // No client can affect the other keys of a TTL lease, so they need no permission.
+    if (IsTtlLease(lease) && IsTtlLease(batch.FindLease(lease).value_or(Lease()))) {
+      return std::nullopt;
+    }
     std::vector<std::string> keys = batch.AttachedKeys(lease, 1, from);
     if (keys.empty()) return std::nullopt;
     return std::move(keys.front());

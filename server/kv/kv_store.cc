@@ -2,6 +2,7 @@
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/kv/ttl_leases.h"
 
 namespace kv {
 namespace {
@@ -77,7 +78,16 @@ std::shared_ptr<const TokenExpiries> KvStore::token_expiries() const {
 }
 
 Permissions KvStore::PermissionsWithLeases(const Principal& principal) const {
-  return {users(), principal, std::bind_front(&View::FindAttached, Latest())};
+  auto find = [map = mvcc(), view = Latest()](
+                  int64_t lease,
+                  std::string_view from) -> absl::StatusOr<std::optional<std::string>> {
+    // No client can affect the other keys of a TTL lease, so they need no permission.
+    if (IsTtlLease(lease) && IsTtlLease(map->FindLease(lease).value_or(Lease()))) {
+      return std::optional<std::string>();
+    }
+    return view.FindAttached(lease, from);
+  };
+  return {users(), principal, std::move(find)};
 }
 
 raft::Members KvStore::members() const {

@@ -9,6 +9,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/errors.h"
+#include "server/kv/ttl_leases.h"
 #include "server/kv/txn.h"
 
 namespace kv {
@@ -21,12 +22,17 @@ using Kind = LeaseChange::Kind;
 constexpr uint64_t kDeletedKeyOverhead = 1024;
 // From kWorkLimitsVersion on, a deletion uses at most this multiple of its budget in memory.
 constexpr uint64_t kMemoryPerDeletedByte = 4;
+// An upper bound on the size of a deletion event, without its key.
+constexpr uint64_t kDeletionEventBytes = 64;
 // The cluster version that added lease owners.
 constexpr uint32_t kLeaseOwnerVersion = 2;
 
-// Deletes a lease and its keys in one revision, and subtracts their size from `budget`. If the
-// budget runs out, keeps the lease with its remaining keys, updates `lease` and returns false.
+// Deletes a lease and its keys in one revision (several for a large TTL lease), and subtracts their
+// size from `budget`. If the budget runs out, keeps the lease with its remaining keys, updates
+// `lease` and returns false.
 bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
+  const bool splits_revisions = IsTtlLease(lease);
+  uint64_t revision_bytes = 0;
   // Fetch one more key than `budget` allows, to find out whether any keys remain.
   for (const std::string& key :
        batch.AttachedKeys(lease.id, budget / kDeletedKeyOverhead + 2, {}, budget)) {
@@ -43,6 +49,11 @@ bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget)
       bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerDeletedByte);
     }
     budget -= std::min(budget, bytes);
+    revision_bytes += key.size() + kDeletionEventBytes;
+    if (splits_revisions && revision_bytes >= kTtlRevisionBytes) {
+      batch.Finish();
+      revision_bytes = 0;
+    }
   }
   batch.EraseLease(lease.id);
   batch.Finish();
@@ -56,16 +67,21 @@ std::optional<Lease> FindGranted(const Batch& batch, int64_t id, uint64_t grante
   return lease;
 }
 
-Reply Grant(Batch& batch, const CommandView& command, Position at, const LeaseOwner& owner,
-            Changes& changes) {
+Reply Grant(Batch& batch, const CommandView& command, Position at, uint32_t version,
+            const LeaseOwner& owner, Changes& changes) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::LeaseGrantRequest>(command));
   if (request.id() == 0) return ToStatus(api::Error::kLeaseNotFound);
   if (request.ttl() > kLeaseTtlMax) return ToStatus(api::Error::kLeaseTtlTooLarge);
   if (batch.FindLease(request.id())) return ToStatus(api::Error::kLeaseExists);
-  if (owner.limited) {
-    RETURN_IF_ERROR(CheckLeaseShare(owner.name, batch.CountLeasesOf(owner.name), batch.leases()));
+  size_t total = batch.leases();
+  if (version >= kTtlLeaseVersion) {
+    if (IsTtlLease(request.id())) return ReservedLeaseIdError();
+    total -= static_cast<size_t>(batch.CountLeasesOf(std::string(kTtlLeaseOwner)));
   }
-  if (batch.leases() >= kLeasesMax) return ToStatus(api::Error::kTooManyRequests);
+  if (owner.limited) {
+    RETURN_IF_ERROR(CheckLeaseShare(owner.name, batch.CountLeasesOf(owner.name), total));
+  }
+  if (total >= kLeasesMax) return ToStatus(api::Error::kTooManyRequests);
   const Lease lease{
       .id = request.id(), .ttl = request.ttl(), .granted = at.index, .owner = owner.name};
   batch.SetLease(lease);
@@ -81,6 +97,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
   std::optional<Lease> lease = batch.FindLease(request.id());
   const bool continues = command.continues_revoke && version >= kEndedLeaseVersion;
   if (!lease || (continues && !lease->ended())) return ToStatus(api::Error::kLeaseNotFound);
+  if (IsTtlLease(*lease)) return TtlLeaseRevokeError();
   uint64_t budget = kLeaseDeletionBytesMax;
   const bool erased = DeleteLease(batch, *lease, version, budget);
   changes.push_back({.kind = erased ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
@@ -104,6 +121,14 @@ Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t ver
   for (const auto& expired : expiry.leases()) {
     std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;
+    if (IsOpenTtlLease(*lease)) {
+      // Only its window has ended. The new `granted` makes a duplicate of this expiry a no-op.
+      lease->granted = at.index;
+      lease->remaining = lease->ttl;
+      batch.SetLease(*lease);
+      changes.push_back({.kind = Kind::kClosed, .lease = *lease});
+      continue;
+    }
     // The leader proposes the expiry again for the leases that still have keys.
     const bool erased = DeleteLease(batch, *lease, version, budget);
     if (!erased && version < kEndedLeaseVersion) break;
@@ -145,10 +170,17 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
       user, owned, share);
 }
 
+size_t CountClientLeases(const Mvcc& store) {
+  const auto ttl_leases = static_cast<size_t>(store.CountLeasesOf(std::string(kTtlLeaseOwner)));
+  const size_t total = store.lease_count();
+  return total - std::min(total, ttl_leases);  // Leases may expire between the two reads.
+}
+
 Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
                      uint32_t cluster_version, const LeaseOwner& owner, Changes& changes) {
   using enum kvd::internal::Kind;
-  if (command.kind == LEASE_GRANT) return Grant(batch, command, at, owner, changes);
+  if (command.kind == LEASE_GRANT)
+    return Grant(batch, command, at, cluster_version, owner, changes);
   if (command.kind == LEASE_REVOKE) return Revoke(batch, command, cluster_version, changes);
   if (command.kind == LEASE_EXPIRE) return Expire(batch, command, at, cluster_version, changes);
   return Checkpoint(batch, command, at, changes);

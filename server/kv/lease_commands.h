@@ -31,7 +31,15 @@ inline constexpr uint32_t kEndedLeaseVersion = 4;
 // The effect of a command on a lease, for the leader's Lessor.
 struct LeaseChange {
   // kPartlyRevoked means that a revoke or an expiry has deleted only some of the lease's keys.
-  enum class Kind : uint8_t { kGranted, kPartlyRevoked, kRevoked, kExpired, kCheckpointed };
+  // kClosed means that the TTL of a TTL lease has started (ttl_leases.h).
+  enum class Kind : uint8_t {
+    kGranted,
+    kPartlyRevoked,
+    kRevoked,
+    kExpired,
+    kCheckpointed,
+    kClosed
+  };
   Kind kind = Kind::kGranted;
   Lease lease;  // The new state, or the last one if the lease is gone.
 };
@@ -50,6 +58,9 @@ inline constexpr int64_t kSharedLeases = 1'000'000;
 // application works without configuration and still leaves room for the next one. Changing this
 // rule requires a new cluster version.
 absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total);
+
+// Returns the number of leases that count toward the limits, which excludes TTL leases.
+size_t CountClientLeases(const Mvcc& store);
 
 // Applies a LEASE_* command to the batch, possibly creating several revisions, and appends its
 // effects to `changes`. `at` is the position of the log entry.

@@ -196,6 +196,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
   for (const LeaseChange& change : changes) {
     switch (change.kind) {
       case LeaseChange::Kind::kGranted:
+      case LeaseChange::Kind::kClosed:
         // A lease granted under an earlier leader may already have a checkpoint.
         if (const std::optional<Lease> lease = store_.mvcc()->FindLease(change.lease.id)) {
           lessor_.Granted(WithNewestCheckpoint(*lease), Now());

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/coverage.h"
+#include "server/kv/ttl_leases.h"
 
 namespace kv {
 namespace {
@@ -41,7 +42,8 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
     Granted(lease, now);
     if (lease.ended()) continue;
     Entry& entry = leases_.at(lease.id);
-    const int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
+    int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
+    if (IsOpenTtlLease(lease)) left = 0;  // Its window might be almost over, so close it.
     // Add an election timeout, because the log may lag the old leader's renewals by that much.
     Set(entry, absl::Seconds(left) + election_timeout_, now);
   }
@@ -60,6 +62,7 @@ void Lessor::Granted(const Lease& lease, absl::Duration now) {
   }
   Entry& entry = leases_[lease.id] = {.lease = lease};
   if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints = 1;
+  if (IsOpenTtlLease(lease)) return Set(entry, TtlWindow(lease.ttl), now);
   Set(entry, absl::Seconds(lease.ended() ? 0 : lease.ttl), now);
 }
 
@@ -81,6 +84,11 @@ std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
   const auto at = leases_.find(id);
   if (at == leases_.end()) return std::nullopt;
   Entry& entry = at->second;
+  if (IsTtlLease(entry.lease)) {
+    const std::optional<int64_t> left = SecondsLeft(id, now);
+    if (!left) return std::nullopt;
+    return Renewal{.ttl = *left, .clears = std::nullopt};
+  }
   if (entry.taken || entry.deadline <= now) return std::nullopt;
   Renewal renewal{.ttl = entry.lease.ttl, .clears = std::nullopt};
   if (entry.checkpoints > entry.cleared) {
@@ -101,7 +109,9 @@ void Lessor::Cleared(const Lease& lease, uint64_t after) {
 
 std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const {
   const auto at = leases_.find(id);
-  if (at == leases_.end() || at->second.taken || at->second.deadline <= now) return std::nullopt;
+  if (at == leases_.end()) return std::nullopt;
+  if (IsOpenTtlLease(at->second.lease)) return at->second.lease.ttl;
+  if (at->second.taken || at->second.deadline <= now) return std::nullopt;
   return absl::ToInt64Seconds(WithoutDriftMargin(at->second.deadline - now));
 }
 
@@ -170,7 +180,8 @@ void Lessor::Set(Entry& entry, absl::Duration left, absl::Duration now) {
 void Lessor::ScheduleCheckpoint(Entry& entry, absl::Duration now) {
   checkpoints_.erase({entry.checkpoint, entry.lease.id});
   entry.checkpoint = now + CheckpointInterval(entry.lease);
-  if (entry.checkpoint >= entry.deadline) {
+  // A checkpoint would close an open TTL lease, and leave it only the rest of its window.
+  if (entry.checkpoint >= entry.deadline || IsOpenTtlLease(entry.lease)) {
     entry.checkpoint = absl::InfiniteDuration();
   } else {
     checkpoints_.emplace(entry.checkpoint, entry.lease.id);

@@ -10,6 +10,8 @@
 // 8% unless `maxslewrate` is lowered. With excess drift, an unrenewed lease expires early, so two
 // lock holders may overlap. Data, and leases that are renewed in time, don't depend on clocks.
 //
+// The deadline of an open TTL lease is the end of its window (ttl_leases.h).
+//
 // All times are Runtime::Uptime values. Not thread-safe; owned by LeaseManager.
 #pragma once
 
@@ -49,7 +51,8 @@ class Lessor {
 
   // Renew resets the lease to its full TTL. Returns nullopt if the lease is missing or expired. If
   // `clears` is set, commit that checkpoint before answering the client. Otherwise a new leader
-  // would start from an older checkpoint and expire the lease early.
+  // would start from an older checkpoint and expire the lease early. A TTL lease is not
+  // renewed, and reports the time that it has left.
   struct Renewal {
     int64_t ttl = 0;
     std::optional<Lease> clears;    // The checkpoint that restores the full TTL.

@@ -5,6 +5,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
+#include "server/kv/ttl_leases.h"
 
 namespace kv {
 
@@ -74,11 +75,12 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
         if (!next.lease) next.lease = change.lease;
         break;
       case kRevoke:
+        if (exists && IsTtlLease(*next.lease)) break;  // The revoke will be rejected.
         if (exists && !change.authorized) next.known = false;
         next.ended = next.lease.has_value();
         break;
       case kExpire:
-        if (is_same) next.ended = true;
+        if (is_same && !IsOpenTtlLease(*next.lease)) next.ended = true;
         break;
       case kCheckpoint:
         if (is_same && !next.lease->ended()) next.lease->remaining = change.lease.remaining;

@@ -258,6 +258,19 @@ bool Batch::HasLease(int64_t id) const {
   return at != store_.leases_.end() && !at->second.ended();
 }
 
+std::optional<int64_t> Batch::FindLeaseIf(int64_t first, int64_t end,
+                                          bool (*matches)(const Lease&)) const {
+  for (auto at = leases_.lower_bound(first); at != leases_.end() && at->first < end; ++at) {
+    if (at->second && matches(*at->second)) return at->first;
+  }
+  const MutexLock lock(store_.state_mutex_);
+  const auto stored_end = store_.leases_.lower_bound(end);
+  for (auto at = store_.leases_.lower_bound(first); at != stored_end; ++at) {
+    if (matches(at->second) && !leases_.contains(at->first)) return at->first;
+  }
+  return std::nullopt;
+}
+
 int64_t Batch::CountLeasesOf(const std::string& owner) const {
   const auto at = lease_owners_.find(owner);
   return store_.CountLeasesOf(owner) + (at != lease_owners_.end() ? at->second : 0);

@@ -85,7 +85,7 @@ struct Lease {
   int64_t remaining = 0;  // The seconds left at the latest checkpoint, or 0 for the whole TTL.
   uint64_t granted = 0;   // The grant's log index, which distinguishes reuses of an ID.
   // The user who requested the lease. Empty if the lease was granted without authentication, before
-  // cluster version 2, or by etcd.
+  // cluster version 2, or by etcd. TTL leases have a fixed name (server/kv/ttl_leases.h).
   std::string owner = {};
   friend bool operator==(const Lease&, const Lease&) = default;
 };

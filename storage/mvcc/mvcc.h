@@ -319,6 +319,9 @@ class Batch {
   // These functions only change the lease table. Keys are attached by Put and detached on deletion.
   std::optional<Lease> FindLease(int64_t id) const;
   bool HasLease(int64_t id) const;  // Whether the lease exists and is not being revoked.
+  // Returns the ID of any lease in [first, end) that `matches`.
+  std::optional<int64_t> FindLeaseIf(int64_t first, int64_t end,
+                                     bool (*matches)(const Lease&)) const;
   size_t leases() const { return lease_count_; }
   int64_t CountLeasesOf(const std::string& owner) const;
   void SetLease(const Lease& lease);

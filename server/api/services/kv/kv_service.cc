@@ -24,6 +24,7 @@
 #include "server/kv/kv_backend.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/range.h"
+#include "server/kv/ttl_leases.h"
 #include "server/kv/txn.h"
 #include "server/net/http/client_memory.h"
 
@@ -201,14 +202,18 @@ WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& c
 
 template <typename Request, typename Response>
 void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                     Received<Request> request, const AdmittedWrite& admitted,
+                     Received<Request> request, const AdmittedWrite& admitted, bool ttl_puts,
                      Done<Encoded<Response>> done) {
   auto kind = kvd::internal::DELETE_RANGE;
   if constexpr (std::is_same_v<Request, PutRequest>) kind = kvd::internal::PUT;
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
   std::string command = EncodeCommand(kind, std::move(request.bytes));
   command += admitted.rate_charges;
-  if (admitted.limits) command += EncodeLimits(*admitted.limits, parts.store.cluster_version());
+  // The min_version of TTL puts implies that the command has limits. The last min_version counts.
+  if (admitted.limits || ttl_puts) {
+    command += EncodeLimits(admitted.limits.value_or(WorkLimits()), parts.store.cluster_version());
+  }
+  if (ttl_puts) command += EncodeTtlPuts();
   parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
                                  std::move(done));
 }
@@ -235,7 +240,7 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
 
 template <typename Response, typename Request>
 Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttle& throttle,
-                                          Call call, Received<Request> request) {
+                                          Call call, Received<Request> request, bool ttl_puts) {
   const absl::Duration began = parts.runtime.Uptime();
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
   ReadScheduler::Request read_request = ReadScheduler::Long(call);
@@ -255,13 +260,13 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
   call.timeout -= parts.runtime.Uptime() - began;
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
-    ProposeAdmitted(parts, throttle, call, std::move(request), admitted, std::move(done));
+    ProposeAdmitted(parts, throttle, call, std::move(request), admitted, ttl_puts, std::move(done));
   });
 }
 
 template <typename Request, typename Response>
 void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                  Received<Request> request, Done<Encoded<Response>> done) {
+                  Received<Request> request, Done<Encoded<Response>> done, bool ttl_puts = false) {
   const std::shared_ptr<const Quotas> quotas = parts.store.quotas();
   if (quotas != nullptr) {
     done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
@@ -271,9 +276,11 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
   }
   if (const auto admitted =
           AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
-    return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, std::move(done));
+    return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, ttl_puts,
+                           std::move(done));
   }
-  DryRunThenPropose<Response>(parts, throttle, call, std::move(request)).Start(std::move(done));
+  DryRunThenPropose<Response>(parts, throttle, call, std::move(request), ttl_puts)
+      .Start(std::move(done));
 }
 
 // Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a
@@ -384,9 +391,25 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
+  HandleTxn(call, std::move(request), /*ttl_puts=*/false, std::move(done));
+}
+
+void KvService::TxnWithTtls(const Call& call, Received<TxnRequest> request,
+                            Done<Encoded<TxnResponse>> done) {
+  if (parts_.store.cluster_version() >= kTtlLeaseVersion) {
+    return HandleTxn(call, std::move(request), /*ttl_puts=*/true, std::move(done));
+  }
+  std::move(done)(absl::FailedPreconditionError(
+      "TTLs need all members to run kvd 0.4.0 or later, so the request was not applied; finish the "
+      "upgrade, which \"kvctl status\" shows"));
+}
+
+void KvService::HandleTxn(const Call& call, Received<TxnRequest> request, bool ttl_puts,
+                          Done<Encoded<TxnResponse>> done) {
   absl::Status status = CheckTxn(request.message, parts_.options.txn_ops_max);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RejectOrRetry(&KvService::Txn, call, std::move(request), std::move(done));
+    return RejectOrRetry(ttl_puts ? &KvService::TxnWithTtls : &KvService::Txn, call,
+                         std::move(request), std::move(done));
   }
   const bool only_reads = IsReadOnlyTxn(request.message);
   if (!only_reads) {
@@ -411,7 +434,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
     const bool serializable = IsSerializableTxn(request.message);
     return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
   }
-  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done), ttl_puts);
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,

@@ -42,6 +42,11 @@ class KvService {
                    Done<Encoded<etcdserverpb::DeleteRangeResponse>> done);
   void Txn(const Call& call, Received<etcdserverpb::TxnRequest> request,
            Done<Encoded<etcdserverpb::TxnResponse>> done);
+  // Like Txn, but the `lease` of each put is a TTL in seconds (0 for none), and `ignore_lease` on a
+  // missing key is a plain put. Fails with FAILED_PRECONDITION, having done nothing, while the
+  // cluster version is below kTtlLeaseVersion.
+  void TxnWithTtls(const Call& call, Received<etcdserverpb::TxnRequest> request,
+                   Done<Encoded<etcdserverpb::TxnResponse>> done);
   void Compact(const Call& call, Received<etcdserverpb::CompactionRequest> request,
                Done<Encoded<etcdserverpb::CompactionResponse>> done);
   void RangeStream(const Call& call, etcdserverpb::RangeRequest request,
@@ -52,6 +57,8 @@ class KvService {
                    Writer<Response>* writer);
 
  private:
+  void HandleTxn(const Call& call, Received<etcdserverpb::TxnRequest> request, bool ttl_puts,
+                 Done<Encoded<etcdserverpb::TxnResponse>> done);
   // Handles a write that failed the permission check, possibly against stale state. Catches up with
   // the leader and checks again, then either rejects the write or retries it through `method`.
   template <typename Request, typename Response>

@@ -18,6 +18,7 @@
 #include "server/api/services/middleware/authenticator.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/lease_manager.h"
+#include "server/kv/ttl_leases.h"
 #include "server/net/http/client_memory.h"
 
 namespace kv::api {
@@ -287,7 +288,7 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
     return ToStatus(Error::kTooManyRequests);
   }
   // The state machine enforces this limit too. Checking here keeps a flood out of the log.
-  return CheckLeaseShare(principal.user, owned, parts.store.mvcc()->lease_count());
+  return CheckLeaseShare(principal.user, owned, CountClientLeases(*parts.store.mvcc()));
 }
 
 // Lists the leases of a non-root user, ordered by ID. A lease without an owner is listed if it has
@@ -332,6 +333,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     });
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
+  if (IsTtlLease(request.id())) co_return ReservedLeaseIdError();
   if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
     // Read-only users must not be able to fill the log with failing grants, so check first that the
     // ID is free.
@@ -345,6 +347,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     // As in etcd, an id that the server chooses is positive. It must not be predictable, because
     // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
     if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
+    if (IsTtlLease(request.id())) continue;
     auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
         call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
@@ -363,7 +366,9 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
       const Permissions permissions = parts_.store.PermissionsWithLeases(call.principal);
       RETURN_IF_ERROR(permissions.CheckUser());
       RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kWrite, request.id()));
-      return parts_.store.mvcc()->FindLease(request.id()).has_value();
+      const std::optional<Lease> lease = parts_.store.mvcc()->FindLease(request.id());
+      if (lease && IsTtlLease(*lease)) return TtlLeaseRevokeError();
+      return lease.has_value();
     };
     CO_ASSIGN_OR_RETURN(const bool exists,
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
@@ -406,10 +411,17 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   if (call.phases != nullptr) call.phases->Add(read.phases);
   CO_RETURN_IF_ERROR(ToStatus(read.error));
   CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckAuthenticated());
-  const LeaseResult remaining = co_await Await<LeaseResult>(
-      [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
-  CO_RETURN_IF_ERROR(ToStatus(remaining.error));
-  const std::optional<int64_t> seconds = remaining.seconds.front();  // Empty for an unknown lease.
+  std::optional<int64_t> seconds;  // Empty for an unknown lease.
+  const std::optional<Lease> applied = parts_.store.mvcc()->FindLease(id);
+  if (applied && IsOpenTtlLease(*applied)) {
+    // Its TTL hasn't started, and the leader may not have applied the put that created it.
+    seconds = applied->ttl;
+  } else {
+    const LeaseResult remaining = co_await Await<LeaseResult>(
+        [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
+    CO_RETURN_IF_ERROR(ToStatus(remaining.error));
+    seconds = remaining.seconds.front();
+  }
   ReadScheduler::Request read_request = ReadScheduler::Long(call);
   if (!request.keys() || !seconds) read_request.kind = ReadScheduler::Kind::kPoint;
   const auto describe = [&](const ShouldContinue& should_continue)

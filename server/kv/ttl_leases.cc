@@ -1,0 +1,114 @@
+#include "server/kv/ttl_leases.h"
+
+#include <algorithm>
+#include <bit>
+#include <optional>
+
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+
+namespace kv {
+namespace {
+
+// An ID consists of this prefix ("kttl"), the class in 11 bits, and a slot in 21 bits.
+constexpr int64_t kTtlIdPrefix = 0x6b74746c;
+constexpr int64_t kSlotsPerTtlClass = int64_t{1} << 21;
+// A class is a TTL with at most this many significant bits.
+constexpr int kTtlClassBits = 7;
+
+// Returns the number of low bits that are zero in the classes around `ttl`.
+int DroppedTtlBits(int64_t ttl) {
+  const int width = 64 - std::countl_zero(static_cast<uint64_t>(ttl));
+  return std::max(width - kTtlClassBits, 0);
+}
+
+int64_t FirstIdOfTtlClass(int64_t rounded_ttl) {
+  const int dropped = DroppedTtlBits(rounded_ttl);
+  const int64_t number = (int64_t{dropped} << (kTtlClassBits - 1)) + (rounded_ttl >> dropped);
+  return (kTtlIdPrefix << 32) + number * kSlotsPerTtlClass;
+}
+
+// Returns the ID of the open lease for `ttl`, which it grants if necessary.
+int64_t EnsureOpenTtlLease(Batch& batch, Index index, int64_t ttl,
+                           std::vector<LeaseChange>& changes) {
+  const int64_t rounded = RoundUpTtl(ttl);
+  const int64_t first = FirstIdOfTtlClass(rounded);
+  // A class has at most one open lease, so all members find the same one.
+  const std::optional<int64_t> open_id =
+      batch.FindLeaseIf(first, first + kSlotsPerTtlClass, IsOpenTtlLease);
+  if (open_id) return *open_id;
+  // Start at the log index, so that an ID that a client has read is rarely reused.
+  auto slot = static_cast<int64_t>(index % uint64_t{kSlotsPerTtlClass});
+  while (batch.FindLease(first + slot)) slot = (slot + 1) % kSlotsPerTtlClass;
+  const Lease lease{
+      .id = first + slot, .ttl = rounded, .granted = index, .owner = std::string(kTtlLeaseOwner)};
+  batch.SetLease(lease);
+  changes.push_back({.kind = LeaseChange::Kind::kGranted, .lease = lease});
+  return lease.id;
+}
+
+}  // namespace
+
+bool IsTtlLease(int64_t id) { return id >> 32 == kTtlIdPrefix; }
+
+bool IsTtlLease(const Lease& lease) {
+  return IsTtlLease(lease.id) && lease.owner == kTtlLeaseOwner;
+}
+
+bool IsOpenTtlLease(const Lease& lease) { return lease.remaining == 0 && IsTtlLease(lease); }
+
+absl::Status ReservedLeaseIdError() {
+  return InvalidArgument(
+      "lease IDs that start with {:x} are reserved for keys with a TTL; choose another ID",
+      kTtlIdPrefix);
+}
+
+absl::Status TtlLeaseRevokeError() {
+  return absl::FailedPreconditionError(
+      "the lease is shared by keys with a TTL and can't be revoked; delete your keys instead");
+}
+
+int64_t RoundUpTtl(int64_t ttl) {
+  const int64_t step = int64_t{1} << DroppedTtlBits(ttl);
+  return (ttl + step - 1) / step * step;
+}
+
+absl::Duration TtlWindow(int64_t ttl) {
+  return std::max(absl::Milliseconds(400), absl::Seconds(ttl) / 50);
+}
+
+std::string EncodeTtlPuts() {
+  kvd::internal::Command more;
+  more.set_min_version(kTtlLeaseVersion);
+  more.set_ttl_puts(true);
+  return more.SerializeAsString();
+}
+
+bool HasTtlPuts(const CommandView& command) {
+  // Members that run 0.3.0 ignore the field, so it counts only in commands that they reject.
+  return command.ttl_puts && command.min_version >= kTtlLeaseVersion &&
+         command.kind == kvd::internal::TXN;
+}
+
+absl::Status ResolveTtls(Batch& batch, Index index, etcdserverpb::TxnRequest& request,
+                         std::vector<LeaseChange>& changes) {
+  for (auto* ops : {request.mutable_success(), request.mutable_failure()}) {
+    for (etcdserverpb::RequestOp& op : *ops) {
+      if (op.has_request_txn()) {
+        RETURN_IF_ERROR(ResolveTtls(batch, index, *op.mutable_request_txn(), changes));
+      }
+      if (!op.has_request_put()) continue;
+      etcdserverpb::PutRequest& put = *op.mutable_request_put();
+      if (put.ignore_lease() && batch.Get(put.key()) == nullptr) put.set_ignore_lease(false);
+      const int64_t ttl = put.lease();
+      if (ttl < 0 || ttl > kKeyTtlMax) {
+        return InvalidArgument("the TTL must be between 1 and {} seconds", kKeyTtlMax);
+      }
+      if (ttl > 0) put.set_lease(EnsureOpenTtlLease(batch, index, ttl, changes));
+    }
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace kv

@@ -1,0 +1,48 @@
+"""Tests the TTLs of kvd.v1, and what etcd clients can do with the leases behind them."""
+
+import time
+
+from kvdtest.cluster import await_condition
+from kvdtest.users import DENIED, READWRITE, Client
+
+
+def put(client, key, ttl):
+    """Puts a key with a TTL, and returns its lease."""
+    client.do("/kvd.v1.KV/PutWithTtl", key=key, value="v", ttl_seconds=ttl)
+    return client.do("KV/Range", key=key).kvs[0].lease
+
+
+def test_a_key_expires_after_its_ttl_while_other_puts_continue(new_cluster):
+    clients = [Client(member) for member in new_cluster(3).start().members]
+    sent = time.monotonic()
+    clients[0].do("/kvd.v1.KV/PutWithTtl", key="a", value="v", ttl_seconds=1)
+
+    def expired():
+        for client in clients:
+            client.do("/kvd.v1.KV/PutWithTtl", key="busy", value="v", ttl_seconds=1)
+        return not clients[1].do("KV/Range", key="a").kvs
+
+    await_condition("the key to expire", expired)
+    assert time.monotonic() - sent >= 1
+    await_condition("the leases to end", lambda: not clients[0].do("Lease/LeaseLeases").leases)
+
+
+def test_users_share_a_lease_but_cannot_disturb_each_other(new_cluster):
+    nobody = Client(new_cluster(1, ["--bcrypt-cost=4"]).start().members[0])
+    for name in "ann", "bob":
+        nobody.add_user(name, (READWRITE, f"{name}/", f"{name}0"))
+    root = nobody.enable()
+    ann, bob = nobody.login("ann"), nobody.login("bob")
+    ttl = 2**20  # It needs no rounding, and its lease stays open for hours.
+    lease = put(ann, "ann/a", ttl)
+    assert put(bob, "bob/a", ttl) == lease
+    bob.do("KV/Put", key="bob/a", value="changed", lease=lease)
+    bob.do("KV/Put", key="bob/a", value="again", ignore_lease=True)
+
+    for client in root, bob:
+        assert "can't be revoked" in client.ask("Lease/LeaseRevoke", ID=lease)
+        assert "reserved" in client.ask("Lease/LeaseGrant", ID=lease + 1, TTL=60)
+        assert client.do("Lease/LeaseTimeToLive", ID=lease).TTL == ttl
+    assert bob.ask("Lease/LeaseTimeToLive", ID=lease, keys=True) == DENIED
+    assert not bob.do("Lease/LeaseLeases").leases
+    assert ann.do("/kvd.v1.KV/GetTtl", key="ann/a").ttl_seconds == ttl

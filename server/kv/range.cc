@@ -49,12 +49,14 @@ class ResponseBuilder {
                   std::string* encoded = nullptr)
       : request_(request), bytes_max_(bytes_max), response_(response), encoded_(encoded) {}
 
+  void IncludeLeases() { with_leases_ = true; }
+
   absl::Status Add(std::string_view key, RecordView record) {
     KV_CHECK(request_.keys_only() || record.has_value(), "a value was not read for a response");
     if (request_.keys_only()) {
       record.value = "";
       // Omit the lease, as etcd 3.7 does for keys_only unless it sorts by value.
-      if (request_.sort_target() != RangeRequest::VALUE) record.lease = 0;
+      if (request_.sort_target() != RangeRequest::VALUE && !with_leases_) record.lease = 0;
     }
     bytes_ += BytesInResponse(request_, key, record);
     RETURN_IF_ERROR(CheckFits(bytes_));
@@ -75,6 +77,7 @@ class ResponseBuilder {
   RangeResponse& response_;
   std::string* const encoded_;
   uint64_t bytes_ = 0;
+  bool with_leases_ = false;
 };
 
 // A key-value in the sort buffer.
@@ -342,6 +345,7 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
   const int64_t limit = request_->limit();
   const bool keys_only = request_->keys_only();
   ResponseBuilder builder(*request_, kResponseBytesMax, page, encoded);
+  if (with_leases_) builder.IncludeLeases();
   ValueReader values = view_.NewValueReader(std::bind_front(&ResponseBuilder::Add, &builder));
   KeyIterator iterator = view_.NewIterator(rest_, Direction::kAscending);
   bool last = true;

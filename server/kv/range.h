@@ -95,6 +95,9 @@ class RangePages {
 
   Revision revision() const { return view_.revision(); }  // All pages have this revision.
 
+  // Makes a keys_only read in key order report the keys' leases, which etcd omits.
+  void IncludeLeases() { with_leases_ = true; }
+
   // The memory held by sorted key-values that haven't been returned yet.
   uint64_t sorted_bytes() const { return sorted_bytes_; }
 
@@ -116,6 +119,7 @@ class RangePages {
   const uint64_t sort_bytes_max_;
   const KeyRange range_;
   KeyRange rest_;
+  bool with_leases_ = false;
   int64_t sent_ = 0;
   std::unique_ptr<etcdserverpb::RangeResponse> sorted_;
   uint64_t sorted_bytes_ = 0;

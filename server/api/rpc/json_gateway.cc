@@ -311,7 +311,8 @@ void JsonGateway::AddTo(RpcMethods& methods) {
                    .start = start,
                    .format = method->server_streaming() ? kJsonLines : kJson,
                    .authenticate = found->second.authenticate,
-                   .timeout = found->second.timeout});
+                   .timeout = found->second.timeout,
+                   .translate = found->second.translate});
   }
   const auto not_found = [](const std::shared_ptr<RpcCall>& call, const std::string&) {
     call->Send(OnlyStatus(absl::NotFoundError("Not Found")));

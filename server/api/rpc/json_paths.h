@@ -1,4 +1,4 @@
-// The HTTP paths of etcd's JSON API.
+// The HTTP paths of the JSON API: etcd's, followed by kvd's own.
 #pragma once
 
 #include <array>
@@ -64,7 +64,20 @@ inline constexpr auto kJsonPaths = std::to_array<JsonPath>({
     {"election/observe", "v3electionpb.Election.Observe"},
     {"election/resign", "v3electionpb.Election.Resign"},
 
-    // The remaining paths exist only in kvd, for the console.
+    // The native API.
+    {"kvd/kv/put", "kvd.v1.KV.Put"},
+    {"kvd/kv/putwithttl", "kvd.v1.KV.PutWithTtl"},
+    {"kvd/kv/get", "kvd.v1.KV.Get"},
+    {"kvd/kv/batchget", "kvd.v1.KV.BatchGet"},
+    {"kvd/kv/getttl", "kvd.v1.KV.GetTtl"},
+    {"kvd/kv/delete", "kvd.v1.KV.Delete"},
+    {"kvd/kv/deleteprefix", "kvd.v1.KV.DeletePrefix"},
+    {"kvd/kv/batch", "kvd.v1.KV.Batch"},
+    {"kvd/kv/scan", "kvd.v1.KV.Scan"},
+    {"kvd/kv/watch", "kvd.v1.KV.Watch"},
+    {"kvd/kv/authenticate", "kvd.v1.KV.Authenticate"},
+
+    // The remaining paths are for the console.
     {"kvd/activity", "kvd.v1.Admin.Activity"},
     {"kvd/browse/children", "kvd.v1.Browse.Children"},
     {"kvd/browse/search", "kvd.v1.Browse.Search"},

@@ -89,10 +89,14 @@ void ServiceSet::Stop() {
 }
 
 RpcService ServiceSet::Add(const std::string& name) {
+  return Add(name, std::bind_front(&Authenticator::Guard, &authenticator_));
+}
+
+RpcService ServiceSet::Add(const std::string& name, AccessGuard guard) {
   health_.AddService(name);
   reflection_.AddService(name);
-  return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_,
-                    std::bind_front(&Authenticator::Guard, &authenticator_), &tracer_);
+  return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_, std::move(guard),
+                    &tracer_);
 }
 
 void ServiceSet::AddStoreServices() {
@@ -104,11 +108,12 @@ void ServiceSet::AddStoreServices() {
   kv.AddUnary("KV/Compact", &kv_, &KvService::Compact);
   kv.AddServerStream("KV/RangeStream", &kv_, &KvService::RangeStream);
 
-  RpcService native = Add("kvd.v1.KV");
-  native.AddUnary("KV/Put", &native_kv_, &NativeKvService::Put);
-  native.AddUnary("KV/Get", &native_kv_, &NativeKvService::Get);
-  native.AddUnary("KV/Delete", &native_kv_, &NativeKvService::Delete);
-  native.AddServerStream("KV/Scan", &native_kv_, &NativeKvService::Scan);
+  RpcService native =
+      Add("kvd.v1.KV", [this](const Method& rule, RpcMetrics* metrics, RpcMethod method) {
+        return native_kv_.WithNativeErrors(rule,
+                                           authenticator_.Guard(rule, metrics, std::move(method)));
+      });
+  native_kv_.AddTo(native);
 
   RpcService lease = Add("etcdserverpb.Lease");
   lease.AddUnary("Lease/LeaseGrant", &lease_, &LeaseService::Grant);

@@ -52,6 +52,7 @@ class ServiceSet {
 
  private:
   RpcService Add(const std::string& name);
+  RpcService Add(const std::string& name, AccessGuard guard);
   void AddStoreServices();
   void AddOperatorServices();
   void Refresh();
@@ -97,7 +98,6 @@ class ServiceSet {
                  *parts_.backend, *parts_.metrics, reads_, space_, quota_reporter_, waiting_,
                  parts_.admin.monitor}};
   QuotaService quotas_{{options_, context_, *parts_.store, reads_, quota_reporter_}};
-  NativeKvService native_kv_{&context_, &kv_};
   BrowseService browse_{{*parts_.runtime, *parts_.store, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};
   LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
@@ -109,6 +109,8 @@ class ServiceSet {
   ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store}};
   WatchService watch_{
       {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
+  NativeKvService native_kv_{
+      {options_, context_, *parts_.replica, *parts_.store, kv_, lease_, watch_, auth_}};
   InProcessClient inner_{&kv_, &lease_};
   const LockParts lock_parts_{context_, waiting_, inner_, hub_};
   LockService lock_{lock_parts_};

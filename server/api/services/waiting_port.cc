@@ -1,5 +1,7 @@
 #include "server/api/services/waiting_port.h"
 
+#include <fmt/format.h>
+
 #include <string_view>
 #include <utility>
 
@@ -7,10 +9,12 @@
 #include "absl/strings/str_split.h"
 #include "base/status.h"
 #include "base/status_tag.h"
+#include "proto/kvd/v1/kv.pb.h"
 #include "server/api/auth/jwt.h"
 #include "server/api/auth/secrets.h"
 #include "server/api/auth/service_accounts.h"
 #include "server/api/rpc/errors.h"
+#include "server/api/services/kv/native_errors.h"
 #include "server/api/services/middleware/rpc_service.h"
 
 namespace kv::api {
@@ -102,6 +106,11 @@ absl::Status WaitingPort::Start(const HttpOptions& port) {
         OnlyStatus(kTryAnotherMemberTag.AddTo(Unavailable("{}{}", kNoMemberHere, reason_()))));
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = reject});
+  const auto* native = kvd::v1::PutRequest::descriptor()->file()->FindServiceByName("KV");
+  for (int i = 0; i < native->method_count(); ++i) {
+    methods.emplace(fmt::format("/{}/{}", native->full_name(), native->method(i)->name()),
+                    RpcMethod{.takes_stream = true, .start = reject, .translate = NativeErrors()});
+  }
   HttpOptions options;
   options.listen_urls = port.listen_urls;
   options.tls = port.tls;

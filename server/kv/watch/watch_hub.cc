@@ -298,7 +298,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   if (watcher.one_key) watcher.range.end = {};
   watcher.stream = &stream;
   watcher.hold = std::move(spec.hold);
-  watcher.begun = spec.start <= state.revision;
+  watcher.begun = spec.start <= state.revision || spec.progress_before_start;
   watcher.next = spec.start == 0 ? state.revision + 1 : spec.start;
   watcher.previous = spec.previous;
   watcher.puts = spec.puts;

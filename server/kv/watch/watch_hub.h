@@ -49,6 +49,7 @@ struct WatchSpec {
   bool deletions = true;
   bool fragments = false;
   bool progress_notify = false;
+  bool progress_before_start = false;    // Unlike etcd, report progress before `start` exists.
   bool token_expired = false;            // The stream's token has expired, so reject the watcher.
   std::shared_ptr<void> hold = nullptr;  // Freed with the watcher, e.g. its memory charge.
 };

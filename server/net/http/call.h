@@ -56,6 +56,8 @@ struct RpcMethod {
   // Whether to fill in Call::metadata for this gRPC method. Only gRPC's interoperability tests need
   // it (tests/system/transport).
   bool has_metadata = false;
+  // If set, rewrites each error just before it is sent, including those of the transport itself.
+  std::function<absl::Status(const absl::Status& error)> translate = nullptr;
 };
 
 struct PathHash {

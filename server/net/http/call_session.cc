@@ -45,6 +45,11 @@ absl::Status ForEtcdClient(const absl::Status& status) {
   return absl::UnavailableError("there is no connection available");
 }
 
+absl::Status Translated(const RpcMethod* method, const absl::Status& status) {
+  return status.ok() || method == nullptr || !method->translate ? status
+                                                                : method->translate(status);
+}
+
 const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
   const auto found = methods.find(path);
   return found == methods.end() ? nullptr : &found->second;
@@ -320,7 +325,7 @@ void CallSession::OnAuthenticated(HttpCall& call, const absl::Status& status) {
   } else {
     // Many HTTP clients don't read until they have sent the whole body, so postpone the error.
     // Route sends it once the body has arrived.
-    call.rejection_ = status;
+    call.rejection_ = Translated(call.method_, status);
     call.method_ = nullptr;
     DropInput(call);
   }
@@ -404,6 +409,7 @@ void CallSession::Deliver(HttpCall& call, ResponsePart outgoing) {
     return;
   }
   call.ended_ = ends;
+  if (ends && !outgoing.status->ok()) outgoing.status = Translated(call.method_, *outgoing.status);
   if (ends && call.from_etcd_client_) outgoing.status = ForEtcdClient(*outgoing.status);
   if (ends) outgoing.status = Shortened(*outgoing.status);
   call.last_progress_ = call.out_since_ = loop_->now();
@@ -467,7 +473,7 @@ void CallSession::Fail(HttpCall& call, const absl::Status& status) {
       call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
   if (partly_sent || blocked) return ResetStream(call);
   Cancel(call);
-  SubmitStatus(call, Shortened(status));
+  SubmitStatus(call, Shortened(Translated(call.method_, status)));
   call.Recount();
   SendSoon();
 }

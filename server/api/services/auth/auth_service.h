@@ -43,6 +43,8 @@ class AuthService {
 
   // Registers the methods and starts polling --auth-root-password-file and --auth-users-file.
   void Start(RpcService& rpcs);
+  void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request,
+                    Done<etcdserverpb::AuthenticateResponse> done);
   // Starts a periodic task that records token use and, on the leader, rotates the signing key. It
   // runs until authentication is disabled.
   void StartTokenMaintenance();
@@ -56,7 +58,6 @@ class AuthService {
   using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
   using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
 
-  void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
   void AwaitCurrentUsers(const Call& call, etcdserverpb::AuthenticateRequest request,
                          LoggedIn done);
   void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,

@@ -134,6 +134,19 @@ absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                  response_bytes_max, should_continue);
 }
 
+// `Result` is the encoded response, or a RangeResponse for KvService::ReadKey.
+template <typename Result, typename Request>
+absl::StatusOr<Result> ReadResultFromDisk(const KvService::Parts& parts, const Request& request,
+                                          [[maybe_unused]] size_t response_bytes_max,
+                                          const ShouldContinue& should_continue) {
+  if constexpr (std::is_same_v<Result, RangeResponse>) {
+    return parts.store.Range(request, parts.context.UnpagedBytesMax(), should_continue,
+                             MeterOf(should_continue));
+  } else {
+    return ReadFromDisk(parts, request, response_bytes_max, should_continue);
+  }
+}
+
 // Whether the client memory budget has room for the response to a single-key read.
 bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& response) {
   const size_t bytes = response.kvs().empty() ? 0 : response.kvs(0).value().size();
@@ -146,14 +159,14 @@ bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& re
 // revocation.
 //
 // When one read index releases a burst of reads, the size limit is lowered to protect the loop.
-template <typename Request, typename Response>
+template <typename Request, typename Result>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
-            Done<Encoded<Response>> done) {
+            Done<Result> done) {
   auto answer = [=, &parts, read_request = ReadScheduler::Long(call), principal = call.principal,
                  bytes_max = call.response_bytes_max, request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
-    std::optional<absl::StatusOr<Response>> cached;
+    std::optional<absl::StatusOr<RangeResponse>> cached;
     if constexpr (std::is_same_v<Request, RangeRequest>) {
       // It is a burst if earlier linearizable reads are still queued on the raft loop.
       const bool burst = !serializable && parts.replica.answers_delayed();
@@ -163,12 +176,17 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
     }
     status = parts.context.PermissionsOf(principal).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
-    if (cached && cached->ok())
-      return std::move(done)(EncodeResponse(parts.context, *std::move(cached)));
+    if (cached && cached->ok()) {
+      if constexpr (std::is_same_v<Result, RangeResponse>) {
+        return std::move(done)(*std::move(cached));
+      } else if constexpr (std::is_same_v<Request, RangeRequest>) {
+        return std::move(done)(EncodeResponse(parts.context, *std::move(cached)));
+      }
+    }
     if (IsPointRead(request)) read_request.kind = ReadScheduler::Kind::kPoint;
     auto read = [&parts, bytes_max, principal = std::move(principal), request = std::move(request)](
-                    const ShouldContinue& should_continue) -> absl::StatusOr<Encoded<Response>> {
-      auto response = ReadFromDisk(parts, request, bytes_max, should_continue);
+                    const ShouldContinue& should_continue) -> absl::StatusOr<Result> {
+      auto response = ReadResultFromDisk<Result>(parts, request, bytes_max, should_continue);
       RETURN_IF_ERROR(parts.context.PermissionsOf(principal).Check(request));
       return response;
     };
@@ -176,6 +194,17 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
   };
   if (serializable) return answer(absl::OkStatus());
   parts.context.Read(call, std::move(answer));
+}
+
+template <typename Result>
+void CheckAndAnswer(const KvService::Parts& parts, const Call& call, RangeRequest request,
+                    Done<Result> done) {
+  const bool rejected = !request.serializable() && parts.context.learner();
+  absl::Status status = rejected ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  parts.metrics.CountRange();
+  const bool serializable = request.serializable();
+  Answer(parts, call, serializable, std::move(request), std::move(done));
 }
 
 Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
@@ -337,12 +366,11 @@ class CompactionWait final : public WaitingCall,
 }  // namespace
 
 void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
-  const bool rejected = !request.serializable() && parts_.context.learner();
-  absl::Status status = rejected ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
-  if (!status.ok()) return std::move(done)(std::move(status));
-  parts_.metrics.CountRange();
-  const bool serializable = request.serializable();
-  Answer(parts_, call, serializable, std::move(request), std::move(done));
+  CheckAndAnswer(parts_, call, std::move(request), std::move(done));
+}
+
+void KvService::ReadKey(const Call& call, RangeRequest request, Done<RangeResponse> done) {
+  CheckAndAnswer(parts_, call, std::move(request), std::move(done));
 }
 
 template <typename Request, typename Response>

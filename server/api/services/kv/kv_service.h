@@ -36,6 +36,10 @@ class KvService {
 
   void Range(const Call& call, etcdserverpb::RangeRequest request,
              Done<Encoded<etcdserverpb::RangeResponse>> done);
+  // Like Range for a single key, but leaves the response unencoded, which saves two copies for a
+  // caller that converts it. The header has only the revision.
+  void ReadKey(const Call& call, etcdserverpb::RangeRequest request,
+               Done<etcdserverpb::RangeResponse> done);
   void Put(const Call& call, Received<etcdserverpb::PutRequest> request,
            Done<Encoded<etcdserverpb::PutResponse>> done);
   void DeleteRange(const Call& call, Received<etcdserverpb::DeleteRangeRequest> request,
@@ -54,7 +58,7 @@ class KvService {
   // Streams the result of a validated request in pages. Defined in page_stream.h.
   template <typename Response, typename Shape>
   Task<> SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
-                   Writer<Response>* writer);
+                   Writer<Response>* writer, bool with_leases = false);
 
  private:
   void HandleTxn(const Call& call, Received<etcdserverpb::TxnRequest> request, bool ttl_puts,

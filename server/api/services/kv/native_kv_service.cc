@@ -1,71 +1,144 @@
 #include "server/api/services/kv/native_kv_service.h"
 
+#include <algorithm>
+#include <functional>
+#include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
+#include "base/log_limit.h"
 #include "base/status.h"
-#include "server/api/services/common/in_process_client.h"
+#include "base/text.h"
 #include "server/api/services/common/responses.h"
+#include "server/api/services/kv/native_errors.h"
 #include "server/api/services/kv/page_stream.h"
+#include "server/kv/ttl_leases.h"
 
 namespace kv::api {
 namespace {
 
+namespace v1 = kvd::v1;
 using etcdserverpb::DeleteRangeRequest;
 using etcdserverpb::DeleteRangeResponse;
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
-using kvd::v1::DeleteRequest;
-using kvd::v1::DeleteResponse;
-using kvd::v1::GetRequest;
-using kvd::v1::GetResponse;
-using kvd::v1::ScanRequest;
-using kvd::v1::ScanResponse;
 
-constexpr std::string_view kEnd("\0", 1);  // etcd's range end for "up to the last key".
+// The smallest key. As a range end, it means "up to the last key".
+constexpr std::string_view kZeroByte("\0", 1);
 
-// The error of a write whose if_mod_revision did not match. Nothing was changed.
-absl::Status ConditionFailed(int64_t expected, int64_t store_revision) {
-  if (expected == 0) {
-    return FailedPrecondition(
-        "the key already exists at revision {}; read it and pass its mod_revision", store_revision);
+// Requires `key` to have this mod_revision. If it doesn't, the transaction reads the actual one.
+// That reveals nothing new, because the comparison itself needs read permission.
+void AddCondition(TxnRequest& txn, const std::string& key, Revision mod_revision) {
+  etcdserverpb::Compare& compare = *txn.add_compare();
+  compare.set_target(etcdserverpb::Compare::MOD);
+  compare.set_result(etcdserverpb::Compare::EQUAL);
+  compare.set_key(key);
+  compare.set_mod_revision(mod_revision);
+  RangeRequest& read = *txn.add_failure()->mutable_request_range();
+  read.set_key(key);
+  read.set_keys_only(true);
+}
+
+// Describes the first of the `conditions` that did not hold.
+absl::Status ConditionFailed(const std::vector<std::pair<std::string, Revision>>& conditions,
+                             const TxnResponse& response) {
+  auto condition = conditions.begin();
+  for (const etcdserverpb::ResponseOp& read : response.responses()) {
+    const auto& [key, expected] = *condition++;
+    const auto& found = read.response_range().kvs();
+    const Revision actual = found.empty() ? 0 : found.Get(0).mod_revision();
+    if (actual == expected) continue;
+    if (actual == 0) {
+      return FailedPrecondition("key {} does not exist; nothing was changed", QuoteForLog(key));
+    }
+    if (expected == 0) {
+      return FailedPrecondition("key {} already exists, with mod_revision {}; nothing was changed",
+                                QuoteForLog(key), actual);
+    }
+    return FailedPrecondition("key {} has mod_revision {}, not {}; nothing was changed",
+                              QuoteForLog(key), actual, expected);
   }
-  return FailedPrecondition(
-      "the key's mod_revision at revision {} is not {}; read the key and try again", store_revision,
-      expected);
+  return absl::InternalError("a transaction failed although its conditions hold");
 }
 
-void FillPair(mvccpb::KeyValue* kv, kvd::v1::Pair* pair) {
-  pair->set_key(std::move(*kv->mutable_key()));
-  pair->set_value(std::move(*kv->mutable_value()));
-  pair->set_create_revision(kv->create_revision());
-  pair->set_mod_revision(kv->mod_revision());
-  pair->set_version(kv->version());
+// Moves a PutWithTtlRequest or a BatchRequest::Put into `txn`.
+template <typename ExpiringPut>
+absl::Status AddExpiringPut(TxnRequest& txn, ExpiringPut& from) {
+  if (from.expiry_case() == ExpiringPut::kTtlSeconds &&
+      (from.ttl_seconds() < 1 || from.ttl_seconds() > kKeyTtlMax)) {
+    return InvalidArgument("ttl_seconds must be from 1 to {}", kKeyTtlMax);
+  }
+  etcdserverpb::PutRequest& put = *txn.add_success()->mutable_request_put();
+  put.set_key(std::move(*from.mutable_key()));
+  put.set_value(std::move(*from.mutable_value()));
+  put.set_lease(from.ttl_seconds());
+  put.set_ignore_lease(from.keep_ttl());
+  return absl::OkStatus();
 }
 
-absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
+absl::StatusOr<TxnRequest> BatchToTxn(v1::BatchRequest batch) {
+  if (batch.writes().empty()) return InvalidArgument("a batch needs at least one write");
+  TxnRequest txn;
+  for (const v1::BatchRequest::Condition& condition : batch.conditions()) {
+    AddCondition(txn, condition.key(), condition.mod_revision());
+  }
+  std::set<std::string> keys;
+  for (v1::BatchRequest::Write& write : *batch.mutable_writes()) {
+    if (!write.has_put() && !write.has_delete_()) {
+      return InvalidArgument("each write of a batch must be a put or a delete");
+    }
+    const std::string& key = write.has_put() ? write.put().key() : write.delete_().key();
+    if (!keys.insert(key).second) {
+      return InvalidArgument("the batch writes key {} more than once", QuoteForLog(key));
+    }
+    if (write.has_put()) {
+      RETURN_IF_ERROR(AddExpiringPut(txn, *write.mutable_put()));
+    } else {
+      txn.add_success()->mutable_request_delete_range()->set_key(key);
+    }
+  }
+  return txn;
+}
+
+// Returns a callback that responds with just the revision of a write.
+template <typename Response>
+auto WithRevisionOnly() {
+  return [](const auto& written) {
+    Response response;
+    response.set_revision(written.header().revision());
+    return response;
+  };
+}
+
+void MoveToPair(mvccpb::KeyValue& from, v1::Pair& pair) {
+  pair.set_key(std::move(*from.mutable_key()));
+  pair.set_value(std::move(*from.mutable_value()));
+  pair.set_create_revision(from.create_revision());
+  pair.set_mod_revision(from.mod_revision());
+  pair.set_version(from.version());
+  pair.set_expires(from.lease() != 0);
+}
+
+// An empty `first` or `end` leaves that side unbounded.
+RangeRequest RangeBetween(std::string_view first, std::string_view end) {
   RangeRequest range;
-  switch (scan.range_case()) {
-    case ScanRequest::kPrefix:
-      range.set_key(scan.prefix());
-      range.set_range_end(EndOfPrefix(scan.prefix()));
-      break;
-    case ScanRequest::kSpan:
-      range.set_key(scan.span().first());
-      range.set_range_end(scan.span().end());
-      break;
-    case ScanRequest::RANGE_NOT_SET:
-      return InvalidArgument("a scan needs a prefix or a span; an empty prefix selects all keys");
+  range.set_key(std::string(first.empty() ? kZeroByte : first));
+  range.set_range_end(std::string(end.empty() ? kZeroByte : end));
+  return range;
+}
+
+absl::StatusOr<RangeRequest> ScanToRange(const v1::ScanRequest& scan) {
+  if (scan.range_case() == v1::ScanRequest::RANGE_NOT_SET) {
+    return InvalidArgument("a scan needs a prefix or a span; an empty prefix selects all keys");
   }
-  if (range.key().empty()) range.set_key(std::string(kEnd));
-  if (range.range_end().empty()) range.set_range_end(std::string(kEnd));
-  if (scan.limit() < 0 || scan.revision() < 0) {
-    return InvalidArgument(
-        "limit and revision must not be negative; 0 means no limit, and the newest revision");
-  }
+  if (scan.limit() < 0) return InvalidArgument("limit must not be negative; 0 means no limit");
+  RangeRequest range = scan.has_span() ? RangeBetween(scan.span().first(), scan.span().end())
+                                       : RangeBetween(scan.prefix(), EndOfPrefix(scan.prefix()));
   range.set_limit(scan.limit());
   range.set_revision(scan.revision());
   range.set_keys_only(scan.keys_only());
@@ -73,94 +146,336 @@ absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
   return range;
 }
 
-absl::StatusOr<GetResponse> ToGetResponse(RangeResponse range) {
-  const int64_t revision = range.header().revision();
-  if (range.kvs().empty()) return NotFound("key not found at revision {}", revision);
-  GetResponse response;
-  response.set_revision(revision);
-  FillPair(range.mutable_kvs(0), response.mutable_pair());
-  return response;
+absl::StatusOr<RangeRequest> WatchToRange(const v1::WatchRequest& watch) {
+  if (watch.after_revision() < 0) return InvalidArgument("after_revision must not be negative");
+  if (watch.target_case() == v1::WatchRequest::kPrefix) {
+    return RangeBetween(watch.prefix(), EndOfPrefix(watch.prefix()));
+  }
+  if (watch.key().empty()) {
+    return InvalidArgument("a watch needs a key or a prefix; an empty prefix selects all keys");
+  }
+  RangeRequest range;
+  range.set_key(watch.key());
+  return range;
 }
 
-ScanResponse ToScanned(RangeResponse page, Revision revision, bool) {
-  ScanResponse response;
-  response.set_revision(revision);
-  for (mvccpb::KeyValue& kv : *page.mutable_kvs()) FillPair(&kv, response.add_pairs());
-  return response;
+absl::Status KeyNotFoundAt(Revision revision) {
+  return NotFound("key not found at revision {}", revision);
 }
 
 }  // namespace
 
-void NativeKvService::Put(const Call& call, kvd::v1::PutRequest request,
-                          Done<kvd::v1::PutResponse> done) {
-  etcdserverpb::PutRequest put;
-  put.set_key(request.key());
-  put.set_value(std::move(*request.mutable_value()));
-  const auto answer = [](const auto& put_or_txn) {
-    kvd::v1::PutResponse response;
-    response.set_revision(put_or_txn.header().revision());
+void NativeKvService::AddTo(RpcService& rpcs) {
+  rpcs.AddUnary("KV/Put", this, &NativeKvService::Put);
+  rpcs.AddUnary("KV/PutWithTtl", this, &NativeKvService::PutWithTtl);
+  rpcs.AddUnary("KV/Get", this, &NativeKvService::Get);
+  rpcs.AddUnary("KV/BatchGet", this, &NativeKvService::BatchGet);
+  rpcs.AddUnary("KV/GetTtl", this, &NativeKvService::GetTtl);
+  rpcs.AddUnary("KV/Delete", this, &NativeKvService::Delete);
+  rpcs.AddUnary("KV/DeletePrefix", this, &NativeKvService::DeletePrefix);
+  rpcs.AddUnary("KV/Batch", this, &NativeKvService::WriteBatch);
+  rpcs.AddServerStream("KV/Scan", this, &NativeKvService::Scan);
+  rpcs.AddServerStream("KV/Watch", this, &NativeKvService::Watch);
+  rpcs.AddUnary("KV/Authenticate", this, &NativeKvService::Authenticate);
+}
+
+RpcMethod NativeKvService::WithNativeErrors(const Method& rule, RpcMethod method) const {
+  const std::string_view name = rule.name();
+  const bool writes = name.starts_with("Put") || name.starts_with("Delete") || name == "Batch";
+  method.translate = NativeErrors{.writes = writes,
+                                  .request_bytes_max = parts_.options.request_bytes_max,
+                                  .txn_ops_max = parts_.options.txn_ops_max};
+  if (!writes) return method;
+  method.start = [this, start = std::move(method.start)](std::shared_ptr<RpcCall> call,
+                                                         std::string message) {
+    // Stop waiting for a leader shortly before the client's deadline, so that the client learns
+    // that its write was not applied.
+    if (parts_.replica.leader() == 0) {
+      absl::Duration& timeout = call->call().timeout;
+      timeout -= std::min(timeout / 4, absl::Milliseconds(500));
+    }
+    start(std::move(call), std::move(message));
+  };
+  return method;
+}
+
+absl::Status NativeKvService::CheckServes(bool allow_stale) const {
+  if (allow_stale) return absl::OkStatus();
+  if (parts_.context.learner()) return ToStatus(Error::kNotSupportedForLearner);
+  // Test leader() first, because it is much cheaper.
+  const bool lost = parts_.replica.leader() == 0 && parts_.context.LeaderLost();
+  return lost ? ToStatus(Error::kNoLeader) : absl::OkStatus();
+}
+
+absl::Status NativeKvService::CheckRead(int64_t revision, bool allow_stale) const {
+  if (revision < 0) return InvalidArgument("revision must not be negative; 0 means the newest");
+  return CheckServes(allow_stale);
+}
+
+void NativeKvService::Commit(const Call& call, TxnRequest txn, Done<TxnResponse> done) {
+  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
+  std::vector<std::pair<std::string, Revision>> conditions;
+  for (const etcdserverpb::Compare& compare : txn.compare()) {
+    conditions.emplace_back(compare.key(), compare.mod_revision());
+  }
+  auto check = [conditions =
+                    std::move(conditions)](TxnResponse response) -> absl::StatusOr<TxnResponse> {
+    if (!response.succeeded()) return ConditionFailed(conditions, response);
     return response;
   };
-  if (!request.has_if_mod_revision()) {
-    return kv_->Put(call, Receive(std::move(put)),
-                    Converted<etcdserverpb::PutResponse>(std::move(done), answer));
-  }
-  const int64_t expected = request.if_mod_revision();
-  TxnRequest txn = IfPutAt(request.key(), expected);
-  *txn.add_success()->mutable_request_put() = std::move(put);
-  const auto convert = [=](const TxnResponse& response) -> absl::StatusOr<kvd::v1::PutResponse> {
-    if (!response.succeeded()) return ConditionFailed(expected, response.header().revision());
-    return answer(response);
-  };
-  kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
+  const bool has_ttls = std::any_of(txn.success().begin(), txn.success().end(), [](const auto& op) {
+    return op.request_put().lease() != 0 || op.request_put().ignore_lease();
+  });
+  Done<Encoded<TxnResponse>> checked = Converted<TxnResponse>(std::move(done), std::move(check));
+  if (has_ttls) return parts_.kv.TxnWithTtls(call, Receive(std::move(txn)), std::move(checked));
+  parts_.kv.Txn(call, Receive(std::move(txn)), std::move(checked));
 }
 
-void NativeKvService::Get(const Call& call, GetRequest request, Done<GetResponse> done) {
-  if (request.revision() < 0) {
-    return std::move(done)(InvalidArgument("revision must not be negative; 0 means the newest"));
+void NativeKvService::Put(const Call& call, Received<v1::PutRequest> request,
+                          Done<v1::PutResponse> done) {
+  etcdserverpb::PutRequest put;
+  put.set_key(std::move(*request.message.mutable_key()));
+  put.set_value(std::move(*request.message.mutable_value()));
+  const auto respond = WithRevisionOnly<v1::PutResponse>();
+  if (request.message.has_if_mod_revision()) {
+    TxnRequest txn;
+    AddCondition(txn, put.key(), request.message.if_mod_revision());
+    *txn.add_success()->mutable_request_put() = std::move(put);
+    return Commit(call, std::move(txn), Mapped<TxnResponse>(std::move(done), respond));
   }
+  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
+  // Without a condition, both APIs encode a put identically, so the client's bytes are reused.
+  static_assert(int{v1::PutRequest::kKeyFieldNumber} == etcdserverpb::PutRequest::kKeyFieldNumber);
+  static_assert(int{v1::PutRequest::kValueFieldNumber} ==
+                etcdserverpb::PutRequest::kValueFieldNumber);
+  parts_.kv.Put(call, {.message = std::move(put), .bytes = std::move(request.bytes)},
+                Converted<etcdserverpb::PutResponse>(std::move(done), respond));
+}
+
+void NativeKvService::PutWithTtl(const Call& call, v1::PutWithTtlRequest request,
+                                 Done<v1::PutResponse> done) {
+  if (request.expiry_case() != v1::PutWithTtlRequest::kTtlSeconds && !request.keep_ttl()) {
+    return std::move(done)(
+        InvalidArgument("set ttl_seconds or keep_ttl, or use Put for a key that doesn't expire"));
+  }
+  TxnRequest txn;
+  if (request.has_if_mod_revision()) AddCondition(txn, request.key(), request.if_mod_revision());
+  absl::Status status = AddExpiringPut(txn, request);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  Commit(call, std::move(txn),
+         Mapped<TxnResponse>(std::move(done), WithRevisionOnly<v1::PutResponse>()));
+}
+
+void NativeKvService::Get(const Call& call, v1::GetRequest request, Done<v1::GetResponse> done) {
+  absl::Status status = CheckRead(request.revision(), request.allow_stale());
+  if (!status.ok()) return std::move(done)(std::move(status));
   RangeRequest range;
-  range.set_key(request.key());
+  range.set_key(std::move(*request.mutable_key()));
   range.set_revision(request.revision());
   range.set_serializable(request.allow_stale());
-  kv_->Range(call, std::move(range), Converted<RangeResponse>(std::move(done), ToGetResponse));
+  const auto respond = [](RangeResponse read) -> absl::StatusOr<v1::GetResponse> {
+    if (read.kvs().empty()) return KeyNotFoundAt(read.header().revision());
+    v1::GetResponse response;
+    response.set_revision(read.header().revision());
+    MoveToPair(*read.mutable_kvs(0), *response.mutable_pair());
+    return response;
+  };
+  parts_.kv.ReadKey(call, std::move(range), Mapped<RangeResponse>(std::move(done), respond));
 }
 
-void NativeKvService::Delete(const Call& call, DeleteRequest request, Done<DeleteResponse> done) {
+void NativeKvService::BatchGet(const Call& call, v1::BatchGetRequest request,
+                               Done<v1::BatchGetResponse> done) {
+  absl::Status status = CheckRead(request.revision(), request.allow_stale());
+  if (!status.ok()) return std::move(done)(std::move(status));
+  TxnRequest txn;
+  for (std::string& key : *request.mutable_keys()) {
+    RangeRequest& range = *txn.add_success()->mutable_request_range();
+    range.set_key(std::move(key));
+    range.set_revision(request.revision());
+    range.set_serializable(request.allow_stale());
+  }
+  // A transaction without operations would be served as a stale read.
+  if (request.keys().empty() && !request.allow_stale()) txn.add_success()->mutable_request_txn();
+  const auto respond = [](TxnResponse reads) {
+    v1::BatchGetResponse response;
+    response.set_revision(reads.header().revision());
+    for (etcdserverpb::ResponseOp& read : *reads.mutable_responses()) {
+      for (mvccpb::KeyValue& found : *read.mutable_response_range()->mutable_kvs()) {
+        MoveToPair(found, *response.add_pairs());
+      }
+    }
+    return response;
+  };
+  parts_.kv.Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), respond));
+}
+
+Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlRequest request) {
+  CO_RETURN_IF_ERROR(CheckServes());
+  RangeRequest range;
+  range.set_key(request.key());
+  range.set_keys_only(true);
+  range.set_sort_target(RangeRequest::VALUE);  // Otherwise keys_only omits the lease, as in etcd.
+  v1::GetTtlResponse response;
+  etcdserverpb::LeaseTimeToLiveRequest query;
+  // If the lease ends between the two steps, the key was deleted or overwritten, so read it again.
+  while (true) {
+    const absl::StatusOr<RangeResponse> read = co_await Await<absl::StatusOr<RangeResponse>>(
+        [&](auto done) { parts_.kv.ReadKey(call, range, std::move(done)); });
+    CO_RETURN_IF_ERROR(read.status());
+    if (read->kvs().empty()) co_return KeyNotFoundAt(read->header().revision());
+    const int64_t lease = read->kvs(0).lease();
+    if (lease == 0) co_return response;
+    if (lease == query.id()) {  // The key is about to be deleted.
+      response.set_ttl_seconds(0);
+      co_return response;
+    }
+    query.set_id(lease);
+    const auto encoded = co_await parts_.lease.TimeToLive(call, query);
+    CO_RETURN_IF_ERROR(encoded.status());
+    etcdserverpb::LeaseTimeToLiveResponse remaining;
+    CO_RETURN_IF_ERROR(Decode(encoded->bytes, &remaining));
+    if (remaining.ttl() < 0) continue;
+    response.set_ttl_seconds(remaining.ttl());
+    co_return response;
+  }
+}
+
+void NativeKvService::Delete(const Call& call, v1::DeleteRequest request,
+                             Done<v1::DeleteResponse> done) {
   DeleteRangeRequest deletion;
   deletion.set_key(request.key());
-  const auto answer = [](bool deleted, int64_t revision) {
-    DeleteResponse response;
-    response.set_deleted(deleted);
+  const auto respond = [](const DeleteRangeResponse& deleted, Revision revision) {
+    v1::DeleteResponse response;
+    response.set_deleted(deleted.deleted() > 0);
     response.set_revision(revision);
     return response;
   };
-  if (!request.has_if_mod_revision()) {
-    const auto convert = [answer](const DeleteRangeResponse& response) {
-      return answer(response.deleted() > 0, response.header().revision());
-    };
-    return kv_->DeleteRange(call, Receive(std::move(deletion)),
-                            Converted<DeleteRangeResponse>(std::move(done), convert));
+  if (request.has_if_mod_revision()) {
+    TxnRequest txn;
+    AddCondition(txn, request.key(), request.if_mod_revision());
+    *txn.add_success()->mutable_request_delete_range() = std::move(deletion);
+    return Commit(call, std::move(txn),
+                  Mapped<TxnResponse>(std::move(done), [respond](const TxnResponse& response) {
+                    return respond(response.responses(0).response_delete_range(),
+                                   response.header().revision());
+                  }));
   }
-  const int64_t expected = request.if_mod_revision();
-  TxnRequest txn = IfPutAt(request.key(), expected);
-  *txn.add_success()->mutable_request_delete_range() = std::move(deletion);
-  const auto convert = [=](const TxnResponse& response) -> absl::StatusOr<DeleteResponse> {
-    const int64_t revision = response.header().revision();
-    if (!response.succeeded()) return ConditionFailed(expected, revision);
-    return answer(response.responses(0).response_delete_range().deleted() > 0, revision);
+  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
+  const auto convert = [respond](const DeleteRangeResponse& response) {
+    return respond(response, response.header().revision());
   };
-  kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
+  parts_.kv.DeleteRange(call, Receive(std::move(deletion)),
+                        Converted<DeleteRangeResponse>(std::move(done), convert));
 }
 
-void NativeKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResponse>* writer) {
-  if (!request.allow_stale() && context_->learner()) {
-    return writer->Finish(ToStatus(Error::kNotSupportedForLearner));
+void NativeKvService::DeletePrefix(const Call& call, v1::DeletePrefixRequest request,
+                                   Done<v1::DeletePrefixResponse> done) {
+  if (request.prefix().empty()) {
+    return std::move(done)(
+        InvalidArgument("the prefix must not be empty, because that would delete all keys"));
   }
-  absl::StatusOr<RangeRequest> range = ToRange(request);
+  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
+  DeleteRangeRequest deletion;
+  deletion.set_key(request.prefix());
+  deletion.set_range_end(EndOfPrefix(request.prefix()));
+  const auto respond = [](const DeleteRangeResponse& deleted) {
+    v1::DeletePrefixResponse response;
+    response.set_deleted(deleted.deleted());
+    response.set_revision(deleted.header().revision());
+    return response;
+  };
+  parts_.kv.DeleteRange(call, Receive(std::move(deletion)),
+                        Converted<DeleteRangeResponse>(std::move(done), respond));
+}
+
+void NativeKvService::WriteBatch(const Call& call, v1::BatchRequest request,
+                                 Done<v1::BatchResponse> done) {
+  absl::StatusOr<TxnRequest> txn = BatchToTxn(std::move(request));
+  if (!txn.ok()) return std::move(done)(txn.status());
+  Commit(call, *std::move(txn),
+         Mapped<TxnResponse>(std::move(done), WithRevisionOnly<v1::BatchResponse>()));
+}
+
+void NativeKvService::Scan(const Call& call, v1::ScanRequest request,
+                           Writer<v1::ScanResponse>* writer) {
+  absl::StatusOr<RangeRequest> range = ScanToRange(request);
+  absl::Status status = range.status();
+  status.Update(CheckRead(request.revision(), request.allow_stale()));
+  if (!status.ok()) return writer->Finish(std::move(status));
+  const auto shape = [end = range->range_end()](RangeResponse page, Revision revision, bool last) {
+    v1::ScanResponse response;
+    response.set_revision(revision);
+    if (last) response.set_more(page.more());
+    if (page.more()) {  // The page that reaches the limit is never empty.
+      response.mutable_remaining()->set_first(page.kvs(page.kvs_size() - 1).key() + '\0');
+      if (end != kZeroByte) response.mutable_remaining()->set_end(end);
+    }
+    for (mvccpb::KeyValue& found : *page.mutable_kvs()) MoveToPair(found, *response.add_pairs());
+    return response;
+  };
+  parts_.kv.SendPages(call, *std::move(range), shape, writer, /*with_leases=*/true)
+      .Start(std::bind_front(&Writer<v1::ScanResponse>::Finish, writer));
+}
+
+void NativeKvService::Watch(const Call& call, v1::WatchRequest request,
+                            Writer<WatchService::Response>* writer) {
+  absl::StatusOr<RangeRequest> range = WatchToRange(request);
   if (!range.ok()) return writer->Finish(range.status());
-  kv_->SendPages(call, *std::move(range), ToScanned, writer)
-      .Start(std::bind_front(&Writer<ScanResponse>::Finish, writer));
+  KeyRange keys = KeyRange::FromRequest(range->key(), range->range_end());
+  // `call` is valid until the writer finishes.
+  BeginWatch(call, std::move(request), *std::move(range), writer)
+      .Start([this, &call, writer, keys = std::move(keys)](absl::StatusOr<Revision> after) mutable {
+        if (!after.ok()) return writer->Finish(after.status());
+        parts_.watch.SendChanges(call, std::move(keys), *after, writer);
+      });
+}
+
+Task<Revision> NativeKvService::BeginWatch(const Call& call, v1::WatchRequest request,
+                                           RangeRequest range,
+                                           Writer<WatchService::Response>* writer) {
+  CO_RETURN_IF_ERROR(CheckServes());
+  Revision after = 0;
+  if (request.send_contents()) {
+    const auto shape = [&after](RangeResponse page, Revision revision, bool last) {
+      after = revision;
+      v1::WatchResponse part;
+      if (last) part.set_revision(revision);
+      for (mvccpb::KeyValue& found : *page.mutable_kvs()) MoveToPair(found, *part.add_contents());
+      return WatchService::Response{part.SerializeAsString()};
+    };
+    Task<> contents = parts_.kv.SendPages(call, std::move(range), shape, writer);
+    CO_RETURN_IF_ERROR(co_await std::move(contents));
+    co_return after;
+  }
+  // Catch up first, because the client may have got its revision from a member that is ahead.
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(range));
+  const AppliedState state = parts_.store.applied_state();
+  const bool resumes = request.start_case() == v1::WatchRequest::kAfterRevision;
+  after = resumes ? request.after_revision() : state.revision;
+  if (after > state.revision) co_return ToStatus(Error::kFutureRevision);
+  if (after + 1 < state.compacted) co_return ToStatus(Error::kCompacted);
+  v1::WatchResponse first;
+  first.set_revision(after);
+  const bool taken = co_await Await<bool>([&](auto on_written) {
+    writer->Write(WatchService::Response{first.SerializeAsString()}, std::move(on_written));
+  });
+  if (!taken) co_return CanceledError();
+  co_return after;
+}
+
+void NativeKvService::Authenticate(const Call& call, v1::AuthenticateRequest request,
+                                   Done<v1::AuthenticateResponse> done) {
+  etcdserverpb::AuthenticateRequest login;
+  login.set_name(std::move(*request.mutable_user()));
+  login.set_password(std::move(*request.mutable_password()));
+  const auto respond = [](const etcdserverpb::AuthenticateResponse& logged_in) {
+    v1::AuthenticateResponse response;
+    response.set_token(logged_in.token());
+    return response;
+  };
+  parts_.auth.Authenticate(call, std::move(login),
+                           Mapped<etcdserverpb::AuthenticateResponse>(std::move(done), respond));
 }
 
 }  // namespace kv::api

@@ -18,9 +18,10 @@ namespace kv::api {
 
 // `shape(page, revision, last)` builds the message for a page. All pages are read at one revision,
 // and only the last has a header. The caller must finish the stream with the returned status.
+// For `with_leases`, see RangePages::IncludeLeases.
 template <typename Response, typename Shape>
 Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
-                            Writer<Response>* writer) {
+                            Writer<Response>* writer, bool with_leases) {
   parts_.metrics.CountRange();
   if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   HeldMemory held(call.memory);
@@ -41,6 +42,7 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
     // Check permissions after OpenRange, so that data written after a revocation is never sent.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(request));
     ASSIGN_OR_RETURN(pages, std::move(opened));
+    if (with_leases) pages->IncludeLeases();
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages->Next(page));
     held.Resize(last ? 0 : pages->sorted_bytes());

@@ -53,6 +53,15 @@ Operation ToOperation(const kvd::v1::SalvageRequest& r) { return {kRead, r.key()
 Operation ToOperation(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
 Operation ToOperation(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
 Operation ToOperation(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
+Operation ToOperation(const kvd::v1::PutWithTtlRequest& r) { return {kPut, r.key()}; }
+Operation ToOperation(const kvd::v1::GetTtlRequest& r) { return {kRead, r.key()}; }
+Operation ToOperation(const kvd::v1::DeletePrefixRequest& r) {
+  return OnPrefix(kDelete, r.prefix());
+}
+Operation ToOperation(const kvd::v1::WatchRequest& r) {
+  if (r.target_case() == kvd::v1::WatchRequest::kPrefix) return OnPrefix(kRead, r.prefix());
+  return {kRead, r.key()};
+}
 Operation ToOperation(const kvd::v1::ScanRequest& r) {
   if (!r.has_span()) return OnPrefix(kRead, r.prefix());
   const std::string_view end = r.span().end();
@@ -63,6 +72,18 @@ void List(const auto& request, Operations& list) { list.push_back(ToOperation(re
 
 void List(const etcdserverpb::LeaseTimeToLiveRequest& request, Operations& list) {
   if (request.keys()) list.push_back(OnPrefix(kRead, "", request.id()));
+}
+
+void List(const kvd::v1::BatchGetRequest& batch, Operations& list) {
+  for (const std::string& key : batch.keys()) list.push_back({kRead, key});
+}
+
+void List(const kvd::v1::BatchRequest& batch, Operations& list) {
+  for (const auto& condition : batch.conditions()) list.push_back({kCompare, condition.key()});
+  for (const auto& write : batch.writes()) {
+    if (write.has_put()) list.push_back({kPut, write.put().key()});
+    if (write.has_delete_()) list.push_back({kDelete, write.delete_().key()});
+  }
 }
 
 void List(const etcdserverpb::TxnRequest& txn, Operations& list) {
@@ -108,6 +129,8 @@ ListOperations OperationsOf(const google::protobuf::Descriptor* type) {
       etcdserverpb::LeaseTimeToLiveRequest, v3lockpb::LockRequest, v3lockpb::UnlockRequest,
       v3electionpb::CampaignRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
       v3electionpb::LeaderRequest, kvd::v1::GetRequest, kvd::v1::PutRequest, kvd::v1::DeleteRequest,
+      kvd::v1::PutWithTtlRequest, kvd::v1::BatchGetRequest, kvd::v1::GetTtlRequest,
+      kvd::v1::DeletePrefixRequest, kvd::v1::BatchRequest, kvd::v1::WatchRequest,
       kvd::v1::ScanRequest, kvd::v1::ChildrenRequest, kvd::v1::ValueRequest, kvd::v1::LeasesRequest,
       kvd::v1::LocksRequest, kvd::v1::SalvageRequest, kvd::v1::SearchRequest>(type);
 }

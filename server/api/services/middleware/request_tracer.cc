@@ -39,7 +39,7 @@ class RequestTracer::Trace final : public CallTrace {
     if (sampled_) AddToSpan(status, message, took);
     if (!status.ok() && Message(status) == Error::kTooManyRequests.text) ReportRejection();
     if (!first) return;
-    if (took >= RecentRejections::kLongWait && method_.method.full_name() == "Auth/Authenticate") {
+    if (took >= RecentRejections::kLongWait && method_.method.name() == "Authenticate") {
       Report(RecentRejections::Kind::kDelayed, "password checks");
     }
     if (entry_) {

@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <atomic>
 #include <deque>
 #include <functional>
@@ -14,6 +15,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "proto/kvd/v1/kv.pb.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/services/middleware/authenticator.h"
 #include "server/net/http/client_memory.h"
@@ -38,6 +40,8 @@ constexpr size_t kFragmentOverhead = size_t{512} << 10;
 constexpr size_t kSharedBytesMin = size_t{16} << 10;  // Smaller batches are cheaper to copy.
 constexpr int64_t kNoId = -1;
 constexpr double kReportJitter = 0.1;
+constexpr absl::Duration kNativeProgressInterval = absl::Seconds(5);
+constexpr absl::Duration kTokenCheckInterval = absl::Seconds(5);
 
 // Formats an error as Go's gRPC library does, because etcd clients compare these strings.
 std::string GoErrorText(std::string_view code, EtcdError error) {
@@ -89,37 +93,44 @@ WatchSpec SpecOf(const WatchCreateRequest& request) {
   return spec;
 }
 
+void FillNativeEvent(const SharedEvent& change, kvd::v1::Event& event) {
+  event.set_type(change.deletion() ? kvd::v1::Event::TYPE_DELETE : kvd::v1::Event::TYPE_PUT);
+  kvd::v1::Pair& pair = *event.mutable_pair();
+  pair.set_key(change.key());
+  pair.set_mod_revision(change.revision());
+  if (change.deletion()) return;
+  const KeyRecord& record = change.record();
+  pair.set_value(record.value);
+  pair.set_create_revision(record.create);
+  pair.set_version(record.version);
+  pair.set_expires(record.lease != 0);
+}
+
 }  // namespace
 
-class WatchService::Stream final : public WaitingCall,
-                                   public WatchSink,
-                                   public std::enable_shared_from_this<Stream> {
+// The sending side of a watch stream in either API: its send queue and its lifetime.
+class WatchService::Sender : public WaitingCall,
+                             public WatchSink,
+                             public std::enable_shared_from_this<Sender> {
  public:
-  Stream(WatchService& service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
-      : WaitingCall(call.require_leader),
-        parts_(service.parts_),
-        last_batches_(service.last_batches_),
+  Sender(const Parts& parts, const Call& call, bool ends_without_leader, Writer<Response>* writer)
+      : WaitingCall(ends_without_leader),
+        parts_(parts),
         principal_(call.principal),
+        token_ended_(parts.authenticator.TokenEnded(call)),
+        memory_(call.memory),
         address_(call.address),
         port_(call.port),
-        token_ended_(parts_.authenticator.TokenEnded(call)),
-        memory_(call.memory),
         queue_memory_(call.memory, 0, HeldMemory::Use::kResponses),
-        reader_(reader),
         writer_(writer) {}
 
   // Registers the stream with the hub. Call it right after the constructor.
   void Open(absl::Duration progress_interval) {
     id_ = parts_.hub.Open(shared_from_this(), progress_interval, principal_);
-  }
-
-  void Begin() {
-    {
-      const MutexLock lock(mutex_);
-      if (ended_) return;
-      writer_->OnCancel([self = shared_from_this()] { self->End(absl::CancelledError()); });
-    }
-    ReadNext();
+    parts_.waiting.Add(shared_from_this());
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    writer_->OnCancel([self = shared_from_this()] { self->End(absl::CancelledError()); });
   }
 
   // Ends the stream. Idempotent; nothing is written or read afterwards.
@@ -138,6 +149,101 @@ class WatchService::Stream final : public WaitingCall,
 
   bool full() const override { return full_; }
   bool HasRoom(size_t bytes) const override { return queue_memory_.HasRoom(queued_bytes_ + bytes); }
+
+  void NameClient(LaggingWatcher& watcher) const override {
+    watcher.address = address_;
+    watcher.port = port_;
+    watcher.user = principal_.user;
+  }
+
+ protected:
+  ClientName client() const { return {address_, port_, principal_.user}; }
+  virtual void OnResumed() {}  // Called when the send queue is no longer full.
+
+  void Enqueue(Response response) {
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    if (!writing_) return Write(std::move(response));
+    SetQueuedBytes(queued_bytes_ + response.size(), own_bytes_ + response.bytes.size());
+    send_queue_.push_back(std::move(response));
+    if (queued_bytes_ >= kFullBytes) full_ = true;
+  }
+
+  // Records a response in the statistics, which attribute all of it to one sampled event's key.
+  void CountEvents(std::span<const SharedEvent* const> events, Revision revision, size_t bytes) {
+    const SharedEvent* const sampled = events[static_cast<size_t>(revision) % events.size()];
+    parts_.activity.Count(ActivityRecorder::Kind::kEvent, client(), sampled->key(), events.size(),
+                          bytes);
+  }
+
+  const Parts& parts_;
+  const Principal principal_;
+  const std::function<bool()> token_ended_;
+  const std::weak_ptr<CallMemory> memory_;
+  WatchHub::StreamId id_ = 0;  // Constant after Open.
+  Mutex mutex_;
+  bool ended_ ABSL_GUARDED_BY(mutex_) = false;
+
+ private:
+  void SetQueuedBytes(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    queued_bytes_ = bytes;
+    own_bytes_ = own_bytes;
+    queue_memory_.Resize(own_bytes / kCountedBytes * kCountedBytes);
+  }
+
+  void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    writing_ = true;
+    writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
+      if (taken) self->OnWritten();  // Otherwise OnCancel ends the stream.
+    });
+  }
+
+  void OnWritten() {
+    {
+      const MutexLock lock(mutex_);
+      writing_ = false;
+      if (ended_ || send_queue_.empty()) return;
+      Response next = std::move(send_queue_.front());
+      send_queue_.pop_front();
+      SetQueuedBytes(queued_bytes_ - next.size(), own_bytes_ - next.bytes.size());
+      Write(std::move(next));
+      if (!full_ || queued_bytes_ > kResumeBytes) return;
+      full_ = false;
+    }
+    parts_.hub.Resume(id_);
+    OnResumed();
+  }
+
+  const std::string address_;
+  const uint16_t port_;
+  HeldMemory queue_memory_;  // Charges send_queue_ to the memory budget. Resized under mutex_.
+
+  // These two are written only under the mutex.
+  std::atomic<bool> full_ = false;
+  std::atomic<size_t> queued_bytes_ = 0;
+
+  Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);  // Valid until Finish.
+  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
+  std::deque<Response> send_queue_ ABSL_GUARDED_BY(mutex_);
+  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `queued_bytes_` without the shared tails.
+};
+
+// A stream of etcdserverpb.Watch, on which the client creates and cancels watchers.
+class WatchService::Stream final : public Sender {
+ public:
+  Stream(WatchService& service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
+      : Sender(service.parts_, call, call.require_leader, writer),
+        last_batches_(service.last_batches_),
+        reader_(reader) {}
+
+  void ReadNext() {
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    reader_->Read([self = Self()](std::optional<Request> request) {
+      // A client may close its side and still receive events. OnCancel reports a disconnect.
+      if (request) self->OnRequest(*request);
+    });
+  }
 
   void Created(int64_t id, Revision revision) override {
     WatchResponse response;
@@ -193,24 +299,15 @@ class WatchService::Stream final : public WaitingCall,
       Response response{
           EncodeAt(header, rest.empty() ? batch.revision : events.back()->revision())};
       AddEvents(events, batch.previous, bytes, response);
-      // The statistics attribute the whole message to the key of one sampled event.
-      const SharedEvent* const sampled = events[static_cast<size_t>(batch.revision) % count];
-      parts_.activity.Count(ActivityRecorder::Kind::kEvent, client(), sampled->key(), count,
-                            response.size());
+      CountEvents(events, batch.revision, response.size());
       Enqueue(std::move(response));
     }
-  }
-
-  void NameClient(LaggingWatcher& watcher) const override {
-    watcher.address = address_;
-    watcher.port = port_;
-    watcher.user = principal_.user;
   }
 
   void Handled() override {
     {
       const MutexLock lock(mutex_);
-      if (full_) {
+      if (full()) {
         reads_on_resume_ = true;
         return;
       }
@@ -219,7 +316,15 @@ class WatchService::Stream final : public WaitingCall,
   }
 
  private:
-  ClientName client() const { return {address_, port_, principal_.user}; }
+  std::shared_ptr<Stream> Self() { return std::static_pointer_cast<Stream>(shared_from_this()); }
+
+  void OnResumed() override {
+    {
+      const MutexLock lock(mutex_);
+      if (!std::exchange(reads_on_resume_, false)) return;
+    }
+    ReadNext();
+  }
 
   void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
     const absl::Status allowed =
@@ -227,15 +332,6 @@ class WatchService::Stream final : public WaitingCall,
                            : parts_.context.PermissionsOf(principal_).CheckRead(spec.range);
     if (entry != nullptr) parts_.audit.Finish(*entry, allowed, {});
     parts_.hub.CreateWatcher(id_, std::move(spec));
-  }
-
-  void ReadNext() {
-    const MutexLock lock(mutex_);
-    if (ended_) return;
-    reader_->Read([self = shared_from_this()](std::optional<Request> request) {
-      // A client may close its side and still receive events. OnCancel reports a disconnect.
-      if (request) self->OnRequest(*request);
-    });
   }
 
   void OnRequest(const Request& request) {
@@ -252,7 +348,7 @@ class WatchService::Stream final : public WaitingCall,
         if (parts_.context.PermissionsOf(principal_).CheckRead(spec.range).ok()) {
           return CreateWatcher(std::move(spec), entry.get());
         }
-        return parts_.context.CatchUp([self = shared_from_this(), entry = std::move(entry),
+        return parts_.context.CatchUp([self = Self(), entry = std::move(entry),
                                        spec = std::move(spec)](const absl::Status&) mutable {
           const MutexLock lock(self->mutex_);  // Blocks End, so the hub stays alive.
           if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
@@ -300,80 +396,81 @@ class WatchService::Stream final : public WaitingCall,
     response.tail = std::make_unique<SharedTail>(*memory, std::move(buffer));
   }
 
-  void Enqueue(Response response) {
-    const MutexLock lock(mutex_);
-    if (ended_) return;
-    if (!writing_) return Write(std::move(response));
-    SetQueuedBytes(queued_bytes_ + response.size(), own_bytes_ + response.bytes.size());
-    send_queue_.push_back(std::move(response));
-    if (queued_bytes_ >= kFullBytes) full_ = true;
-  }
-
-  void SetQueuedBytes(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
-    queued_bytes_ = bytes;
-    own_bytes_ = own_bytes;
-    queue_memory_.Resize(own_bytes / kCountedBytes * kCountedBytes);
-  }
-
-  void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
-    writing_ = true;
-    writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnWritten();  // Otherwise OnCancel ends the stream.
-    });
-  }
-
-  void OnWritten() {
-    bool reads = false;
-    {
-      const MutexLock lock(mutex_);
-      writing_ = false;
-      if (ended_ || send_queue_.empty()) return;
-      Response next = std::move(send_queue_.front());
-      send_queue_.pop_front();
-      SetQueuedBytes(queued_bytes_ - next.size(), own_bytes_ - next.bytes.size());
-      Write(std::move(next));
-      if (!full_ || queued_bytes_ > kResumeBytes) return;
-      full_ = false;
-      reads = std::exchange(reads_on_resume_, false);
-    }
-    parts_.hub.Resume(id_);
-    if (reads) ReadNext();
-  }
-
-  const Parts& parts_;
   std::array<LastBatch, 2>& last_batches_;
-  const Principal principal_;
-  const std::string address_;
-  const uint16_t port_;
-  const std::function<bool()> token_ended_;
-  const std::weak_ptr<CallMemory> memory_;
-  HeldMemory queue_memory_;    // Charges send_queue_ to the memory budget. Resized under mutex_.
-  WatchHub::StreamId id_ = 0;  // Constant after Open.
-
-  // These two are written only under the mutex.
-  std::atomic<bool> full_ = false;
-  std::atomic<size_t> queued_bytes_ = 0;
-
-  Mutex mutex_;
-  // The reader and the writer are valid until Finish.
-  Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
-  Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
-  bool ended_ ABSL_GUARDED_BY(mutex_) = false;
-  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
+  Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);  // Valid until Finish.
   bool reads_on_resume_ ABSL_GUARDED_BY(mutex_) = false;
-  std::deque<Response> send_queue_ ABSL_GUARDED_BY(mutex_);
-  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `queued_bytes_` without the shared tails.
+};
+
+// A stream of kvd.v1.KV/Watch. It has one watcher, and ends with an error when that watcher does.
+class WatchService::NativeStream final : public Sender {
+ public:
+  NativeStream(const Parts& parts, const Call& call, Writer<Response>* writer)
+      : Sender(parts, call, /*ends_without_leader=*/true, writer) {}
+
+  void CreateWatcher(WatchSpec spec) {
+    const MutexLock lock(mutex_);  // Blocks End, so the hub stays alive.
+    if (!ended_) parts_.hub.CreateWatcher(id_, std::move(spec));
+  }
+
+  void Created(int64_t, Revision) override {}
+  void Canceled(int64_t, Revision) override {}
+  void Handled() override {}
+  void Refused(WatchRejection refusal, Revision) override {
+    Fail(ToStatus(refusal == WatchRejection::kTooMany ? Error::kTooManyRequests
+                                                      : Error::kPermissionDenied));
+  }
+  void Compacted(int64_t, Revision) override { End(ToStatus(Error::kCompacted)); }
+  void Failed(int64_t, const absl::Status& status) override { Fail(status); }
+  void Progress(std::optional<int64_t>, Revision revision) override { Send({}, revision); }
+  void OnEvents(const WatchEvents& batch) override { Send(batch.events, batch.revision); }
+
+ private:
+  // Reports invalid credentials in preference to `status`, so that the client authenticates again.
+  void Fail(const absl::Status& status) {
+    absl::Status error = parts_.context.PermissionsOf(principal_).CheckAuthenticated();
+    error.Update(status);
+    End(std::move(error));
+  }
+
+  void Send(std::span<const SharedEvent* const> events, Revision revision) {
+    // Verifying a token is too slow to do for every response.
+    if (const absl::Duration now = parts_.runtime.Uptime(); now >= next_token_check_) {
+      next_token_check_ = now + kTokenCheckInterval;
+      if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
+    }
+    kvd::v1::WatchResponse message;
+    message.set_revision(revision);
+    for (const SharedEvent* change : events) FillNativeEvent(*change, *message.add_events());
+    Response response{message.SerializeAsString()};
+    if (!events.empty()) CountEvents(events, revision, response.size());
+    Enqueue(std::move(response));
+  }
+
+  absl::Duration next_token_check_ = absl::ZeroDuration();  // Only the hub's loop uses it.
 };
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
   const auto stream = std::make_shared<Stream>(*this, call, reader, writer);
-  stream->Open(ProgressInterval());
-  parts_.waiting.Add(stream);
-  stream->Begin();
+  stream->Open(WithJitter(parts_.options.watch_progress_interval));
+  stream->ReadNext();
 }
 
-absl::Duration WatchService::ProgressInterval() const {
-  const absl::Duration interval = parts_.options.watch_progress_interval;
+void WatchService::SendChanges(const Call& call, KeyRange range, Revision after,
+                               Writer<Response>* writer) {
+  WatchSpec spec;
+  const size_t range_bytes = range.first.size() + range.end.size();
+  spec.hold = std::make_shared<HeldMemory>(call.memory, kWatcherBytes + 2 * range_bytes);
+  spec.range = std::move(range);
+  spec.start = after + 1;
+  spec.progress_notify = true;
+  spec.progress_before_start = true;
+  const auto stream = std::make_shared<NativeStream>(parts_, call, writer);
+  stream->Open(
+      WithJitter(std::min(parts_.options.watch_progress_interval, kNativeProgressInterval)));
+  stream->CreateWatcher(std::move(spec));
+}
+
+absl::Duration WatchService::WithJitter(absl::Duration interval) const {
   const double random_fraction = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
   return interval + interval * kReportJitter * random_fraction;
 }

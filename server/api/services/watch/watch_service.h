@@ -1,4 +1,5 @@
-// Implements etcdserverpb.Watch, where clients create watches and receive events on a stream.
+// Implements etcdserverpb.Watch, where clients create watches and receive events on a stream, and
+// sends the changes for kvd.v1.KV/Watch.
 //
 // WatchHub selects the events for each watch, and this service encodes and sends them. Each stream
 // has a bounded send queue for backpressure: while it is full, the hub delivers no events and the
@@ -28,7 +29,7 @@ class Authenticator;
 class WatchService {
  public:
   using Request = etcdserverpb::WatchRequest;
-  using Response = PartlyShared<etcdserverpb::WatchResponse>;
+  using Response = PartlyShared<google::protobuf::Message>;  // The WatchResponse of either API.
 
   struct Parts {
     const Options& options;
@@ -43,9 +44,14 @@ class WatchService {
   explicit WatchService(const Parts& parts) : parts_(parts) {}
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
+  // Streams the changes to `range` as kvd.v1.WatchResponse, and finishes `writer` when that fails.
+  // This member must have applied the revision `after`.
+  void SendChanges(const Call& call, KeyRange range, Revision after, Writer<Response>* writer);
 
  private:
+  class Sender;
   class Stream;
+  class NativeStream;
   // The most recently encoded large batch of events. One entry is enough, because the hub serves
   // the watchers of a range consecutively.
   struct LastBatch {
@@ -53,9 +59,8 @@ class WatchService {
     std::weak_ptr<const std::string> encoded;
   };
 
-  // Returns watch_progress_interval plus up to 10% jitter, so that streams don't all report at the
-  // same time.
-  absl::Duration ProgressInterval() const;
+  // Returns `interval` plus up to 10%, so that streams don't all report progress at the same time.
+  absl::Duration WithJitter(absl::Duration interval) const;
 
   const Parts parts_;
   // Indexed by prev_kv. Only the hub's loop uses them.

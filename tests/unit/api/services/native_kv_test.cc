@@ -6,7 +6,9 @@
 #include <string>
 #include <vector>
 
+#include "proto/etcd/errors.h"
 #include "proto/kvd/v1/kv.grpc.pb.h"
+#include "server/api/services/kv/native_errors.h"
 #include "tests/unit/api/services/lone_member.h"
 
 namespace kv::api {
@@ -65,6 +67,14 @@ class Client {
     }
     return keys;
   }
+  template <typename Request, typename Response>
+  grpc::Status Send(grpc::Status (pb::KV::Stub::*method)(grpc::ClientContext*, const Request&,
+                                                         Response*),
+                    const Request& request, Response* response) {
+    grpc::ClientContext context;
+    return (stub_.get()->*method)(&context, request, response);
+  }
+  pb::KV::Stub& stub() { return *stub_; }
 
  private:
   const std::unique_ptr<pb::KV::Stub> stub_;
@@ -123,8 +133,8 @@ TEST_CASE("put and delete can require a mod_revision") {
   REQUIRE(client.Put("k", "created", &revision, 0).ok());
   grpc::Status status = client.Put("k", "again", nullptr, 0);
   CHECK(status.error_code() == grpc::StatusCode::FAILED_PRECONDITION);
-  CHECK(status.error_message() == "the key already exists at revision " + std::to_string(revision) +
-                                      "; read it and pass its mod_revision");
+  CHECK(status.error_message() == "key \"k\" already exists, with mod_revision " +
+                                      std::to_string(revision) + "; nothing was changed");
   REQUIRE(client.Put("k", "changed", &revision, revision).ok());
   status = client.Put("k", "late", nullptr, revision - 1);
   CHECK(status.error_code() == grpc::StatusCode::FAILED_PRECONDITION);
@@ -205,7 +215,7 @@ TEST_CASE("invalid requests get an error") {
   Client client(member);
   grpc::Status status = client.Put("", "value");
   CHECK(status.error_code() == grpc::StatusCode::INVALID_ARGUMENT);
-  CHECK(status.error_message() == "etcdserver: key is not provided");
+  CHECK(status.error_message() == "the key must not be empty");
   CHECK(client.Put("", "value", nullptr, 0).error_code() == grpc::StatusCode::INVALID_ARGUMENT);
   pb::GetResponse got;
   CHECK(client.Get("k", &got, 1000).error_code() == grpc::StatusCode::OUT_OF_RANGE);
@@ -223,15 +233,110 @@ TEST_CASE("invalid requests get an error") {
   CHECK(client.Scan(future, &pages).error_code() == grpc::StatusCode::OUT_OF_RANGE);
 }
 
+TEST_CASE("a native batch applies all its writes or names the failed condition") {
+  LoneMember member;
+  Client client(member);
+  REQUIRE(client.Put("a", "1").ok());
+  REQUIRE(client.Put("b", "2").ok());
+  pb::BatchRequest batch;
+  batch.add_conditions()->set_key("missing");
+  pb::BatchRequest::Condition& condition = *batch.add_conditions();
+  condition.set_key("a");
+  condition.set_mod_revision(7);
+  batch.add_writes()->mutable_put()->set_key("c");
+  batch.add_writes()->mutable_delete_()->set_key("b");
+  pb::BatchResponse written;
+  CHECK(client.Send(&pb::KV::Stub::Batch, batch, &written).error_message() ==
+        "key \"a\" has mod_revision 2, not 7; nothing was changed");
+  condition.set_mod_revision(2);
+  REQUIRE(client.Send(&pb::KV::Stub::Batch, batch, &written).ok());
+  CHECK(written.revision() == 4);
+
+  pb::BatchGetRequest keys;
+  for (const char* key : {"c", "b", "a"}) keys.add_keys(key);
+  pb::BatchGetResponse read;
+  REQUIRE(client.Send(&pb::KV::Stub::BatchGet, keys, &read).ok());
+  REQUIRE(read.pairs_size() == 2);
+  CHECK(read.pairs(0).key() == "c");
+  CHECK(read.pairs(1).key() == "a");
+
+  batch.add_writes()->mutable_delete_()->set_key("b");
+  CHECK(client.Send(&pb::KV::Stub::Batch, batch, &written).error_code() ==
+        grpc::StatusCode::INVALID_ARGUMENT);
+}
+
+TEST_CASE("a limited scan says how to continue, and DeletePrefix needs a prefix") {
+  LoneMember member;
+  Client client(member);
+  for (const char* key : {"p/1", "p/2", "q"}) REQUIRE(client.Put(key, "v").ok());
+  pb::ScanRequest scan = Prefix("p/");
+  scan.set_limit(1);
+  std::vector<pb::ScanResponse> pages;
+  REQUIRE(client.Scan(scan, &pages).ok());
+  REQUIRE(pages.back().more());
+  *scan.mutable_span() = pages.back().remaining();
+  CHECK(client.Keys(scan) == Keys{"p/2"});
+
+  pb::DeletePrefixRequest deletion;
+  pb::DeletePrefixResponse deleted;
+  CHECK(client.Send(&pb::KV::Stub::DeletePrefix, deletion, &deleted).error_code() ==
+        grpc::StatusCode::INVALID_ARGUMENT);
+  deletion.set_prefix("p/");
+  REQUIRE(client.Send(&pb::KV::Stub::DeletePrefix, deletion, &deleted).ok());
+  CHECK(deleted.deleted() == 2);
+  REQUIRE(client.Scan(scan, &pages).ok());
+  REQUIRE(pages.size() == 1);
+  CHECK(pages[0].has_more());
+  CHECK(!pages[0].more());
+}
+
+TEST_CASE("a native watch sends the contents, then progress while idle, then changes") {
+  LoneMember member({.watch_progress_interval = absl::Milliseconds(10)});
+  Client client(member);
+  REQUIRE(client.Put("p/1", "old").ok());
+  pb::WatchRequest request;
+  request.set_prefix("p/");
+  request.set_send_contents(true);
+  grpc::ClientContext context;
+  const auto stream = client.stub().Watch(&context, request);
+  pb::WatchResponse response;
+  for (const int pairs : {1, 0}) {
+    REQUIRE(stream->Read(&response));
+    CHECK(response.contents_size() == pairs);
+    CHECK(response.revision() == 2);
+  }
+  REQUIRE(client.Put("p/2", "new").ok());
+  while (response.events().empty()) REQUIRE(stream->Read(&response));
+  CHECK(response.events(0).pair().value() == "new");
+  CHECK(response.revision() == 3);
+  context.TryCancel();
+  CHECK(stream->Finish().error_code() == grpc::StatusCode::CANCELLED);
+}
+
+TEST_CASE("native errors state the limit, and whether a write may have been applied") {
+  LoneMember member({.request_bytes_max = 4096});
+  Client client(member);
+  // The service rejects the first size, and the transport the second.
+  for (const size_t bytes : {size_t{5000}, size_t{1} << 20}) {
+    const grpc::Status status = client.Put("k", std::string(bytes, 'v'));
+    CHECK(status.error_code() == grpc::StatusCode::INVALID_ARGUMENT);
+    CHECK(status.error_message().find("the limit is 4096 bytes") != std::string::npos);
+  }
+  const NativeErrors for_write{.writes = true};
+  const NativeErrors for_read{.writes = false};
+  CHECK(absl::IsDeadlineExceeded(for_write(ToStatus(Error::kTimeout))));
+  CHECK(absl::IsUnavailable(for_read(ToStatus(Error::kTimeout))));
+}
+
 TEST_CASE("a learner only serves reads that allow stale data") {
   LoneMember learner({}, Cluster::kAsLearner);
   Client client(learner);
   pb::GetResponse got;
   CHECK(client.Get("k", &got, 0, true).error_code() == grpc::StatusCode::NOT_FOUND);
-  CHECK(client.Get("k", &got).error_message() == "etcdserver: rpc not supported for learner");
+  CHECK(client.Get("k", &got).error_code() == grpc::StatusCode::UNAVAILABLE);
   pb::ScanRequest scan = Prefix("");
   std::vector<pb::ScanResponse> pages;
-  CHECK(client.Scan(scan, &pages).error_message() == "etcdserver: rpc not supported for learner");
+  CHECK(client.Scan(scan, &pages).error_code() == grpc::StatusCode::UNAVAILABLE);
   scan.set_allow_stale(true);
   CHECK(client.Scan(scan, &pages).ok());
 }

@@ -116,6 +116,19 @@ def users_round(servers, seconds):
     return dict(zip((name, name + ", users"), pairs[len(pairs) // 2]))
 
 
+def native_round(servers, seconds, native_first):
+    """Runs each load through both APIs of the same cluster, one right after the other."""
+    servers.await_serving()
+    fill(servers, KEYS)
+    apis = [("", []), (", kvd.v1", ["--native"])]
+    return {
+        name + suffix: row(servers.bench(*arguments, *flags), which)
+        for name, which, arguments in loads(seconds)
+        if name.endswith("100x10")
+        for suffix, flags in (apis[::-1] if native_first else apis)
+    }
+
+
 def one_round(servers, seconds):
     """Measures one client that waits for each answer."""
     servers.await_serving()
@@ -329,6 +342,8 @@ def compare_once(number, kinds, options):
                 answers[kind] |= tls_round(servers, options.seconds)
             elif options.users:
                 answers[kind] = users_round(servers, options.seconds)
+            elif options.native:
+                answers[kind] = native_round(servers, options.seconds, native_first=number % 2 == 1)
             elif options.large:
                 answers[kind] = large_round(servers, options.gigabytes, options.value_bytes)
             elif options.big:
@@ -370,6 +385,9 @@ def main():
     kind.add_argument(
         "--users", action="store_true", help="measure kvd's processor time per get without and with users instead"
     )
+    kind.add_argument(
+        "--native", action="store_true", help="measure kvd's puts and gets through the etcd API and kvd.v1 instead"
+    )
     parser.add_argument("--production", action="store_true", help=PRODUCTION_HELP)
     parser.add_argument(
         "--gigabytes", type=float, default=1, help="with --large: how much to write of each size (default: 1)"
@@ -398,7 +416,7 @@ def main():
     if options.production and (options.tls or options.users):
         parser.error("--tls and --users compare with a cluster that has neither; leave out --production")
     options.members = options.members or (1 if options.api else 3)
-    options.only_kvd |= options.users
+    options.only_kvd |= options.users or options.native
 
     etcd = None if options.only_kvd else find_etcd()
     if etcd is None and not options.only_kvd:
@@ -415,7 +433,7 @@ def main():
 
 
 def report_cost(rounds):
-    """Compares each load with TLS or users to the same load without, in the same round."""
+    """Compares each load with TLS, users or kvd.v1 to the same load without, in the same round."""
     for kind, names in rounds[0].items():
         for name in names:
             plain, _, feature = name.partition(", ")
@@ -446,7 +464,7 @@ def report(rounds, options):
         bad = [code for r in rounds for kind in r for code in r[kind][name][3] if code != "0"]
         if bad:
             print(f"  requests failed, with gRPC status {sorted(set(bad))}")
-    if options.tls or options.users:
+    if options.tls or options.users or options.native:
         report_cost(rounds)
     if options.json:
         pathlib.Path(options.json).write_text(json.dumps(rounds, indent=1))

@@ -18,6 +18,7 @@
 #include <sstream>
 
 #include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/kv.pb.h"
 #include "server/raft/random.h"
 #include "tests/bench/figures.h"
 #include "tests/bench/grpc_load.h"
@@ -37,6 +38,7 @@ struct Options {
   bool sequential = false;
   int64_t ttl = 3600;   // Of granted leases, in seconds.
   bool leased = false;  // Attach each key to the lease with the same number.
+  bool native = false;  // Put and get through kvd.v1.KV.
   bool serializable = false;
   bool count_only = false;
   bool keys_only = false;
@@ -90,7 +92,22 @@ class Workload {
   std::string Key() { return KeyOf(options_, 'k', Number()); }
   static int64_t LeaseOf(uint64_t number) { return static_cast<int64_t>(number) + 1; }
 
+  Request NativePut() {
+    kvd::v1::PutRequest put;
+    put.set_key(Key());
+    put.set_value(Value());
+    return {.path = "/kvd.v1.KV/Put", .message = put.SerializeAsString()};
+  }
+
+  Request NativeGet() {
+    kvd::v1::GetRequest get;
+    get.set_key(Key());
+    get.set_allow_stale(options_.serializable);
+    return {.path = "/kvd.v1.KV/Get", .message = get.SerializeAsString()};
+  }
+
   Request Put() {
+    if (options_.native) return NativePut();
     etcdserverpb::PutRequest put;
     const uint64_t number = Number();
     put.set_key(KeyOf(options_, 'k', number));
@@ -100,6 +117,7 @@ class Workload {
   }
 
   Request Range() {
+    if (options_.native) return NativeGet();
     etcdserverpb::RangeRequest range;
     range.set_key(Key());
     if (options_.whole_range) {
@@ -289,6 +307,14 @@ void AddOptions(CLI::App& app, Options& options) {
       ->check(CLI::IsMember({"written", "others"}));
 }
 
+// Call after the command's other options have been added.
+void AddNative(CLI::App& app, Options& options) {
+  CLI::Option* native = app.add_flag("--native", options.native, "Use kvd.v1.KV, not the etcd API");
+  for (const char* name : {"--leased", "--count-only", "--keys-only", "--whole-range", "--limit"}) {
+    if (CLI::Option* etcd_only = app.get_option_no_throw(name)) native->excludes(etcd_only);
+  }
+}
+
 void AddKubernetes(CLI::App& parent, KubernetesPlan& plan) {
   CLI::App& app = *parent.add_subcommand("kubernetes", "The load of Kubernetes' API servers");
   app.add_option("phase", plan.phase, "What to do")
@@ -351,6 +377,9 @@ int Main(int argc, char** argv) {
       command->add_option("request", options.request_file, "A file with the encoded request")
           ->check(CLI::ExistingFile)
           ->required();
+    }
+    for (const std::string_view has_native : {"put", "range", "mixed"}) {
+      if (has_native == name) AddNative(*command, options);
     }
     command->callback([&options, &result, name] {
       if (options.plan.duration == 0 && options.plan.total == 0) {

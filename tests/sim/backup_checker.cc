@@ -30,6 +30,22 @@ backup::ReplayOptions ScratchDisk::ForReplay(const Cluster& cluster) {
           .open_database = disk.opener()};
 }
 
+std::unique_ptr<KvStateMachine> ScratchDisk::NewMachine(Cluster& cluster) {
+  KvStateMachineOptions options;
+  options.env = disk.env();
+  options.data_dir = "/reference";
+  options.max_cluster_version = cluster.options().max_cluster_version;
+  options.record_cache_bytes = size_t{64} << 10;
+  options.work = [](absl::AnyInvocable<void()&&>) {};
+  options.on_background_error = [](const absl::Status& error) { FailRun(Message(error)); };
+  options.open_database = disk.opener();
+  KV_CHECK(CreateDirectory(options.env, options.data_dir).ok());
+  KV_CHECK(KvStateMachine::Create(options, cluster::kBootstrapPosition,
+                                  cluster.invariants().Configurations().front().members)
+               .ok());
+  return OrFailRun(KvStateMachine::Open(options));
+}
+
 void BackupChecker::AllowClockError(absl::Duration error) {
   clock_error_ = std::max(clock_error_, absl::AbsDuration(error));
 }
@@ -332,18 +348,8 @@ void BackupChecker::Restore(backup::Planner planner, const backup::Target& targe
 // entry by entry, and never a snapshot.
 void BackupChecker::CompareWithLog() {
   ScratchDisk scratch;
-  KvStateMachineOptions options;
-  options.env = scratch.disk.env();
-  options.data_dir = "/reference";
-  options.max_cluster_version = cluster_.options().max_cluster_version;
-  options.record_cache_bytes = size_t{64} << 10;
-  options.work = [](absl::AnyInvocable<void()&&>) {};
-  options.on_background_error = [](const absl::Status& error) { FailRun(Message(error)); };
-  options.open_database = scratch.disk.opener();
-  KV_CHECK(CreateDirectory(options.env, options.data_dir).ok());
+  const std::unique_ptr<KvStateMachine> machine = scratch.NewMachine(cluster_);
   const Position first = cluster::kBootstrapPosition;
-  KV_CHECK(KvStateMachine::Create(options, first, log_.Configurations().front().members).ok());
-  const std::unique_ptr<KvStateMachine> machine = OrFailRun(KvStateMachine::Open(options));
   const std::vector<CommittedCommand> commands = log_.Log();
   auto command = commands.begin();
   Model model;

@@ -21,6 +21,8 @@ absl::Time TimeOfDay(Time time);  // As a true clock shows it.
 // A disk without faults, for a state that belongs to no member.
 struct ScratchDisk {
   backup::ReplayOptions ForReplay(const Cluster& cluster);
+  // Returns a state machine on this disk that is ready for the first entry of the cluster's log.
+  std::unique_ptr<KvStateMachine> NewMachine(Cluster& cluster);
 
   Scheduler scheduler{0};
   SimDisk disk{&scheduler, /*real_rocksdb=*/false};

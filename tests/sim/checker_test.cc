@@ -437,5 +437,48 @@ TEST_CASE("responses to membership requests are compared with the committed conf
   CHECK(fault(other) == "");
 }
 
+// A native put of the key "k" that is sent at `at` and is acknowledged a millisecond later.
+Operation NativePutAt(OperationId id, Time at, int64_t ttl, bool keep_ttl) {
+  Operation put{.id = id,
+                .invoked = at,
+                .returned = at + kMillisecond,
+                .request = {.kind = Kind::kTxn, .method = NativeMethod::kBatch}};
+  put.request.then.push_back({.key = "k", .ttl = ttl, .keeps_lease = keep_ttl});
+  put.outcome = Outcome::kAnswered;
+  put.answer = {.revision = static_cast<int64_t>(id) + 1, .succeeded = true};
+  return put;
+}
+
+TEST_CASE("a key may expire only after the TTL that it still has") {
+  const auto may_expire = [](int64_t second_ttl, bool keep_ttl, Time at) {
+    const Operations history = {NativePutAt(1, 0, 2, false),
+                                NativePutAt(2, kSecond, second_ttl, keep_ttl)};
+    std::vector<CommittedCommand> log = {{.id = 1}, {.id = 2, .at = kSecond}, {.at = at}};
+    log.back().expired_keys[4].emplace_back("k");
+    return !CheckLeases(history, log, {}, 1000).has_value();
+  };
+  CHECK(may_expire(0, true, 2 * kSecond));
+  CHECK_FALSE(may_expire(0, true, 1900 * kMillisecond));
+  CHECK(may_expire(2, false, 3 * kSecond));
+  CHECK_FALSE(may_expire(2, false, 2900 * kMillisecond));
+  CHECK_FALSE(may_expire(0, false, 9 * kSecond));
+}
+
+TEST_CASE("a native get may miss a key only if it overlaps the put") {
+  const auto may_miss = [](Time sent) {
+    const Operation miss{
+        .id = 2,
+        .invoked = sent,
+        .returned = 2 * kSecond,
+        .request = {.kind = Kind::kRange, .key = "k", .method = NativeMethod::kGet},
+        .outcome = Outcome::kAnswered};
+    const Operations history = {NativePutAt(1, 0, 0, false), miss};
+    const std::vector<CommittedCommand> log = {{.id = 1}};
+    return !CheckHistory(history, log).has_value();
+  };
+  CHECK(may_miss(0));
+  CHECK_FALSE(may_miss(kSecond));
+}
+
 }  // namespace
 }  // namespace kv::sim

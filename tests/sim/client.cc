@@ -11,7 +11,9 @@
 #include "proto/etcd/errors.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/lessor.h"
+#include "server/kv/ttl_leases.h"
 #include "storage/disk/disk_error.h"
+#include "tests/sim/native.h"
 
 namespace kv::sim {
 
@@ -20,15 +22,6 @@ using kv::Describe;
 namespace {
 
 using etcdserverpb::Compare;
-
-Row RowOf(const mvccpb::KeyValue& kv) {
-  return {.key = kv.key(),
-          .value = kv.value(),
-          .create = kv.create_revision(),
-          .mod = kv.mod_revision(),
-          .version = kv.version(),
-          .lease = kv.lease()};
-}
 
 void Encode(const Request& request, etcdserverpb::PutRequest* put) {
   put->set_lease(request.lease);
@@ -92,6 +85,7 @@ void Encode(const Request& part, etcdserverpb::RequestOp* op) {
 
 // The path of the request's method, and its message.
 std::pair<std::string_view, std::string> Encode(const Request& request) {
+  if (request.method != NativeMethod::kNone) return EncodeNative(request);
   switch (request.kind) {
     case Kind::kPut: {
       etcdserverpb::PutRequest put;
@@ -268,7 +262,7 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
   auto [path, message] = Encode(operation(id).request);
   const auto response = std::make_shared<std::string>();
   host.port().Open(path, std::move(call), std::move(message),
-                   {.message = [response](const std::string& bytes) { *response = bytes; },
+                   {.message = [response](const std::string& bytes) { *response += bytes; },
                     .ended = [this, id, response](
                                  const absl::Status& status) { Finish(id, status, *response); }});
   return id;
@@ -306,18 +300,18 @@ void History::Renew(Host& host, const std::vector<int64_t>& leases,
 
 void History::Finish(OperationId id, const absl::Status& status, const std::string& response) {
   Operation& operation = operations_[id - 1];
-  const Outcome outcome =
-      IsNotServed(status) || status == CorruptMemberError() || IsDiskError(status)
-          ? Outcome::kRefused
-      : absl::IsUnavailable(status) ? Outcome::kUnknown
-                                    : Outcome::kAnswered;
-  operation.returned = cluster_->scheduler().now();
-  operation.outcome = outcome;
-  --open_;
-  if (outcome == Outcome::kAnswered) {
+  if (operation.request.method != NativeMethod::kNone) {
+    DecodeNative(status, response, operation);
+  } else if (IsNotServed(status) || status == CorruptMemberError() || IsDiskError(status)) {
+    operation.outcome = Outcome::kRefused;
+  } else if (!absl::IsUnavailable(status)) {
+    operation.outcome = Outcome::kAnswered;
     operation.answer = status.ok() ? Decode(operation.request.kind, response) : RefusalOf(status);
-    ++answered_;
   }
+  const Outcome outcome = operation.outcome;
+  operation.returned = cluster_->scheduler().now();
+  --open_;
+  if (outcome == Outcome::kAnswered) ++answered_;
   if (cluster_->tracing()) {
     cluster_->Note(nullptr, fmt::format("response {}: {}", id,
                                         outcome == Outcome::kAnswered ? Describe(operation.answer)
@@ -358,14 +352,21 @@ void Workload::Ask(size_t client) {
   if (stopped_) return;
   Host* host = DrawHost(clients_[client]);
   if (host == nullptr) return Think(client);
-  Request request = Draw();
+  const bool native = options_.native && scheduler_.Below(2) == 0;
+  Send(client, *host, native ? DrawNative() : Draw());
+}
+
+void Workload::Send(size_t client, Host& host, Request request) {
   const Time deadline = scheduler_.Draw(options_.deadline);
-  history_->Issue(*host, std::move(request), absl::Nanoseconds(deadline),
+  history_->Issue(host, std::move(request), absl::Nanoseconds(deadline),
                   [this, client](const Operation& operation) {
                     if (operation.outcome == Outcome::kAnswered) {
                       revision_seen_ = std::max(revision_seen_, operation.answer.revision);
                     }
                     if (operation.request.kind == Kind::kGrant) Granted(operation);
+                    if (operation.request.method != NativeMethod::kNone) {
+                      return AfterNative(client, operation);
+                    }
                     Think(client);
                   });
 }
@@ -510,6 +511,123 @@ Request Workload::Draw() {
   drawn -= options_.grants;
   if (drawn < options_.revokes) return DrawOfLease(Kind::kRevoke);
   return DrawAlarm();
+}
+
+void Workload::AfterNative(size_t client, const Operation& operation) {
+  const Request& request = operation.request;
+  const Answer& answer = operation.answer;
+  for (const Request& part : request.then) {
+    if (!answer.succeeded) break;
+    mod_revisions_[part.key] = part.kind == Kind::kPut ? answer.revision : 0;
+    if (part.ttl > 0 && scheduler_.Below(8) == 0) MeddleWithTtl(part.key);
+  }
+  if (!answer.more || answer.rows.empty() || stopped_) return Think(client);
+  Host* host = DrawHost(clients_[client]);
+  if (host == nullptr) return Think(client);
+  // The scan continues with the member's span, which must yield all keys after the last one.
+  Request rest = request;
+  rest.key = answer.rows.back().key + '\0';
+  rest.remaining = operation.remaining;
+  if (rest.revision == 0) rest.revision = answer.revision;
+  Send(client, *host, std::move(rest));
+}
+
+// Renews and revokes the key's lease through the etcd API for as long as the key has a TTL. These
+// calls are not in the history, so the run fails if they delete a key or keep it from expiring.
+void Workload::MeddleWithTtl(const std::string& key) {
+  constexpr Time kPause = 400 * kMillisecond;
+  const auto meddle = [this, key](const absl::StatusOr<etcdserverpb::RangeResponse>& found) {
+    if (!found.ok() || found->kvs().empty() || !IsTtlLease(found->kvs(0).lease())) return;
+    Host* host = cluster_->DrawServing();
+    if (host == nullptr) return;
+    etcdserverpb::LeaseRevokeRequest request;  // A renewal has the same encoding.
+    request.set_id(found->kvs(0).lease());
+    const bool revokes = !stopped_ && scheduler_.Below(4) == 0;
+    const std::shared_ptr<SimCall> call = host->port().Open(
+        revokes ? "/etcdserverpb.Lease/LeaseRevoke" : "/etcdserverpb.Lease/LeaseKeepAlive",
+        AsRoot(absl::Seconds(1)), request.SerializeAsString(), {});
+    scheduler_.After(kPause, [this, key, call] {
+      call->Cancel();
+      MeddleWithTtl(key);
+    });
+  };
+  Host* reader = cluster_->DrawServing();
+  if (reader == nullptr) return;
+  etcdserverpb::RangeRequest range;
+  range.set_key(key);
+  reader->port().Ask<etcdserverpb::RangeResponse>("/etcdserverpb.KV/Range",
+                                                  AsRoot(absl::Seconds(1)), range, meddle);
+}
+
+// Returns a prefix of one key or of ten.
+std::string Workload::DrawPrefix() {
+  std::string prefix = DrawKey();
+  if (scheduler_.Below(2) == 0) prefix.pop_back();
+  return prefix;
+}
+
+Request Workload::DrawNativePut(bool with_expiry) {
+  Request put{.kind = Kind::kPut, .key = DrawKey(), .value = fmt::format("v{}", ++values_)};
+  if (!with_expiry) return put;
+  constexpr int64_t kTtls[] = {0, 0, 1, 1, 1, 2, 3, 8};
+  put.ttl = kTtls[scheduler_.Below(std::size(kTtls))];
+  put.keeps_lease = put.ttl == 0;
+  return put;
+}
+
+Request Workload::DrawNativeRead(NativeMethod method) {
+  Request read{.kind = Kind::kRange, .key = DrawKey(), .method = method};
+  if (method == NativeMethod::kGetTtl) return read;
+  read.serializable = scheduler_.Permille(options_.serializable_permille);
+  if (scheduler_.Permille(options_.old_revision_permille)) read.revision = DrawRevision();
+  if (method == NativeMethod::kScan) {
+    read.key = DrawPrefix();
+    read.end = scheduler_.Below(2) == 0 ? PrefixEnd(read.key) : "l";
+    read.limit = static_cast<int64_t>(scheduler_.Below(3) * (1 + options_.keys / 8));
+  } else if (method == NativeMethod::kBatchGet) {
+    read.kind = Kind::kTxn;
+    for (const std::string& key : {std::exchange(read.key, {}), DrawKey()}) {
+      if (!read.then.empty() && read.then.front().key == key) continue;
+      read.then.push_back({.kind = Kind::kRange, .key = key, .revision = read.revision});
+    }
+  }
+  return read;
+}
+
+Request Workload::DrawNative() {
+  constexpr NativeMethod kMethods[] = {
+      NativeMethod::kPut,          NativeMethod::kPut,        NativeMethod::kPutWithTtl,
+      NativeMethod::kPutWithTtl,   NativeMethod::kPutWithTtl, NativeMethod::kDelete,
+      NativeMethod::kDeletePrefix, NativeMethod::kBatch,      NativeMethod::kBatch,
+      NativeMethod::kGet,          NativeMethod::kGet,        NativeMethod::kBatchGet,
+      NativeMethod::kGetTtl,       NativeMethod::kScan};
+  const NativeMethod method = kMethods[scheduler_.Below(std::size(kMethods))];
+  if (method == NativeMethod::kGet || method == NativeMethod::kBatchGet ||
+      method == NativeMethod::kGetTtl || method == NativeMethod::kScan) {
+    return DrawNativeRead(method);
+  }
+  Request write{.kind = Kind::kTxn, .method = method};
+  if (method == NativeMethod::kDeletePrefix) {
+    const std::string prefix = DrawPrefix();
+    write.then.push_back({.kind = Kind::kDelete, .key = prefix, .end = PrefixEnd(prefix)});
+    return write;
+  }
+  const bool batch = method == NativeMethod::kBatch;
+  for (int i = 0; i < (batch ? 3 : 1); ++i) {
+    const bool deletes = method == NativeMethod::kDelete || (batch && scheduler_.Below(3) == 0);
+    const bool with_expiry =
+        method == NativeMethod::kPutWithTtl || (batch && scheduler_.Below(3) == 0);
+    Request part =
+        deletes ? Request{.kind = Kind::kDelete, .key = DrawKey()} : DrawNativePut(with_expiry);
+    if (std::ranges::count(write.then, part.key, &Request::key) > 0) continue;
+    if (scheduler_.Below(4) == 0) {
+      const std::string key = batch ? DrawKey() : part.key;
+      write.conditions.push_back(
+          {.key = key, .field = Condition::Field::kMod, .number = mod_revisions_[key]});
+    }
+    write.then.push_back(std::move(part));
+  }
+  return write;
 }
 
 Request Workload::DrawTxn() {

@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 #include <vector>
@@ -64,6 +65,7 @@ struct WorkloadOptions {
   uint64_t old_revision_permille = 150;
   uint64_t range_permille = 300;  // Reads and deletions of several keys.
   bool faithful = false;          // Each client stays with one member as long as that one serves.
+  bool native = false;            // Half of the requests use kvd.v1.KV.
 };
 
 // Random load. Each client sends a request, waits for the response, pauses, and repeats.
@@ -79,7 +81,14 @@ class Workload {
   };
   void Think(size_t client);
   void Ask(size_t client);
+  void Send(size_t client, Host& host, Request request);
   Request Draw();
+  Request DrawNative();
+  Request DrawNativeRead(NativeMethod method);
+  Request DrawNativePut(bool with_expiry);
+  std::string DrawPrefix();
+  void AfterNative(size_t client, const Operation& operation);
+  void MeddleWithTtl(const std::string& key);
   Request DrawTxn();
   Request DrawOfLease(Kind kind);
   Request DrawAlarm();
@@ -98,6 +107,7 @@ class Workload {
   const WorkloadOptions options_;
   std::vector<Client> clients_;
   bool stopped_ = false;
+  std::map<std::string, int64_t> mod_revisions_;  // As last written by a native client.
   uint64_t values_ = 0;
   int64_t revision_seen_ = 1;
   int64_t leases_ = 0;                    // Number of lease ids used so far.

@@ -40,6 +40,34 @@ bool IsRead(const Request& request) {
          std::ranges::all_of(request.otherwise, IsRead);
 }
 
+Row NativeView(Row row) {
+  if (row.lease != 0) row.lease = kTtlLease;
+  return row;
+}
+
+Answer NativeView(const Request& request, Answer answer) {
+  const NativeMethod method = request.method;
+  if (method == NativeMethod::kNone || answer.refusal != Refusal::kNone) return answer;
+  if (!IsRead(request)) {
+    if (!answer.succeeded) return {};
+    const bool counts = method == NativeMethod::kDelete || method == NativeMethod::kDeletePrefix;
+    return {.revision = answer.revision,
+            .count = counts ? answer.parts.front().count : 0,
+            .succeeded = true};
+  }
+  if (method == NativeMethod::kGetTtl) {
+    return {.count = answer.count, .expires = answer.count > 0 && answer.rows.front().lease != 0};
+  }
+  if (method == NativeMethod::kGet && answer.rows.empty()) return {};
+  Answer view{.revision = answer.revision, .more = answer.more};
+  if (method == NativeMethod::kScan && request.revision != 0) view.revision = 0;
+  for (const Row& row : answer.rows) view.rows.push_back(NativeView(row));
+  for (const Answer& part : answer.parts) {
+    for (const Row& row : part.rows) view.rows.push_back(NativeView(row));
+  }
+  return view;
+}
+
 std::string_view Describe(Kind kind) {
   switch (kind) {
     case Kind::kPut:
@@ -64,12 +92,18 @@ std::string_view Describe(Kind kind) {
 
 std::string Describe(const Request& request) {
   std::string text(Describe(request.kind));
+  if (request.method != NativeMethod::kNone) {
+    constexpr std::string_view kNames[] = {"",      "Put", "PutWithTtl", "Delete", "DeletePrefix",
+                                           "Batch", "Get", "BatchGet",   "GetTtl", "Scan"};
+    text = kNames[static_cast<size_t>(request.method)];
+  }
   if (!request.key.empty()) text += " " + request.key;
   if (!request.end.empty()) text += ".." + request.end;
   if (request.kind == Kind::kPut) text += "=" + request.value.substr(0, 16);
   if (request.revision != 0) text += fmt::format(" at {}", request.revision);
   if (request.lease != 0) text += fmt::format(" lease {}", request.lease);
   if (request.ttl != 0) text += fmt::format(" for {} s", request.ttl);
+  if (request.keeps_lease) text += " keep_ttl";
   if (request.kind == Kind::kAlarm) {
     text += fmt::format(" {} of {:x}{}", static_cast<int>(request.alarm.type), request.alarm.member,
                         request.lifts ? " lifted" : "");
@@ -94,6 +128,7 @@ std::string Describe(const Answer& answer) {
   if (answer.refusal == Refusal::kCorrupt) return "corrupt";
   std::string text = fmt::format("revision {} count {}", answer.revision, answer.count);
   if (answer.more) text += " more";
+  if (answer.expires) text += " expires";
   if (answer.succeeded) text += " succeeded";
   for (const Row& row : answer.rows) {
     text += fmt::format(" [{}={} create {} mod {} version {} lease {}]", row.key,
@@ -146,6 +181,11 @@ bool Model::Holds(const Condition& condition) const {
   return false;
 }
 
+bool Model::HasTtl(const std::string& key) const {
+  const Row* row = Current(key);
+  return row != nullptr && row->lease == kTtlLease;
+}
+
 void Model::Put(const Request& request, int64_t at, Answer& answer) {
   const Row* old = Current(request.key);
   if (old != nullptr && request.previous) answer.rows.push_back(*old);
@@ -154,8 +194,9 @@ void Model::Put(const Request& request, int64_t at, Answer& answer) {
           .create = at,
           .mod = at,
           .version = 1,
-          .lease = request.lease};
+          .lease = request.ttl > 0 ? kTtlLease : request.lease};
   if (old != nullptr) {
+    if (request.keeps_lease) row.lease = old->lease;
     if (request.keeps_value) row.value = old->value;
     row.create = old->create;
     row.version = old->version + 1;
@@ -264,14 +305,26 @@ void Model::End(int64_t lease) {
   leases_.erase(lease);
 }
 
-std::vector<int64_t> Model::Expire(const std::vector<std::pair<int64_t, uint64_t>>& leases) {
+// Deletes the keys with a TTL that the command expired at the next revisions.
+void Model::ExpireKeys(const CommittedCommand& command) {
+  while (command.expired_keys.contains(revision_ + 1)) {
+    ++revision_;
+    for (const std::string& key : command.expired_keys.at(revision_)) {
+      SetVersion(key, revision_, std::nullopt);
+    }
+  }
+}
+
+std::vector<int64_t> Model::Expire(const CommittedCommand& command) {
   std::vector<int64_t> ended;
   if (Raised(Alarm::Type::kCorrupt)) return ended;
-  for (const auto& [lease, granted] : leases) {
+  ExpireKeys(command);
+  for (const auto& [lease, granted] : command.expired) {
     const auto found = leases_.find(lease);
     if (found == leases_.end() || found->second.granted != granted) continue;
     End(lease);
     ended.push_back(lease);
+    ExpireKeys(command);
   }
   return ended;
 }
@@ -280,7 +333,7 @@ std::vector<int64_t> Model::ApplyOwn(const CommittedCommand& command) {
   if (command.raised) alarms_.insert(*command.raised);
   if (command.lifted) alarms_.erase(*command.lifted);
   if (command.inner) Apply(*command.inner);
-  return Expire(command.expired);
+  return Expire(command);
 }
 
 Answer Model::Raise(const Request& request) {
@@ -364,6 +417,40 @@ std::string Where(const Operation& operation) {
                      operation.invoked / kMillisecond);
 }
 
+// Whether this is a native read whose response doesn't say at which revision it was served.
+bool IsReadWithoutRevision(const Operation& operation) {
+  return operation.request.method != NativeMethod::kNone && IsRead(operation.request) &&
+         operation.outcome == Outcome::kAnswered && operation.answer.refusal == Refusal::kNone &&
+         operation.answer.revision == 0;
+}
+
+// Checks that only keys with a TTL expired, and none of them early. A second of a TTL lasts at
+// least `second`.
+std::optional<std::string> CheckKeyTtls(const Operations& history,
+                                        const std::vector<CommittedCommand>& committed, Time second,
+                                        Time tolerance) {
+  std::map<std::string, Time> earliest;  // From the last put that set the key's TTL.
+  Model model;
+  for (const CommittedCommand& command : committed) {
+    for (const auto& [revision, keys] : command.expired_keys) {
+      for (const std::string& key : keys) {
+        if (!model.HasTtl(key)) return fmt::format("{} expired although it has no TTL", key);
+        if (command.at >= earliest.at(key) - tolerance) continue;
+        return fmt::format("{} expired {} ms early, at revision {}", key,
+                           (earliest.at(key) - command.at) / kMillisecond, revision);
+      }
+    }
+    model.ApplyOwn(command);
+    if (command.id == 0) continue;
+    const Operation& operation = history[command.id - 1];
+    if (!model.Apply(operation.request, command.index).succeeded) continue;
+    for (const Request& part : operation.request.then) {
+      if (part.ttl > 0) earliest[part.key] = operation.invoked + part.ttl * second;
+    }
+  }
+  return std::nullopt;
+}
+
 class Checker {
  public:
   Checker(const Operations& history, const std::vector<CommittedCommand>& committed)
@@ -398,10 +485,14 @@ class Checker {
       if (!done_.emplace(id, place).second) {
         return Where(operation) + " took effect twice";
       }
-      if (operation.outcome == Outcome::kRefused) {
+      const Answer answer =
+          NativeView(operation.request, model_.Apply(operation.request, committed_[i].index));
+      // Native errors don't reveal whether an alarm stopped the write before or after the log.
+      const bool stopped_by_alarm =
+          operation.request.method != NativeMethod::kNone && answer.refusal != Refusal::kNone;
+      if (operation.outcome == Outcome::kRefused && !stopped_by_alarm) {
         return Where(operation) + " took effect although its client was told that it did not";
       }
-      const Answer answer = model_.Apply(operation.request, committed_[i].index);
       if (operation.outcome == Outcome::kAnswered && answer != operation.answer) {
         return fmt::format("{} returned \"{}\" instead of \"{}\"", Where(operation),
                            Describe(operation.answer), Describe(answer));
@@ -430,7 +521,7 @@ class Checker {
     std::multimap<int64_t, const Operation*> reads;
     for (const Operation& operation : history_) {
       if (operation.outcome != Outcome::kAnswered || !IsRead(operation.request)) continue;
-      if (operation.answer.refusal == Refusal::kNone) {
+      if (operation.answer.refusal == Refusal::kNone && !IsReadWithoutRevision(operation)) {
         reads.emplace(operation.answer.revision, &operation);
       }
     }
@@ -439,6 +530,7 @@ class Checker {
 
   // The model has just reached a revision: compares the reads that were made at it.
   void AnswerReads(int64_t place) {
+    revisions_.push_back(model_.revision());
     first_places_.try_emplace(model_.revision(), place);
     for (; reads_at_ != reads_due_.end() && reads_at_->first <= model_.revision(); ++reads_at_) {
       const Operation& operation = *reads_at_->second;
@@ -449,7 +541,7 @@ class Checker {
       }
       Request plain = operation.request;
       // Whether the revision was already compacted depends on time; CheckRealTime looks at that.
-      Answer answer = ReadIgnoringCompaction(plain);
+      Answer answer = NativeView(plain, ReadIgnoringCompaction(plain));
       if (answer != operation.answer) {
         wrong_read_ = fmt::format("{} returned \"{}\" instead of \"{}\"", Where(operation),
                                   Describe(operation.answer), Describe(answer));
@@ -488,6 +580,20 @@ class Checker {
     return std::nullopt;
   }
 
+  // Whether a read without a revision matches the store at some place from `first` on that was
+  // committed before the read returned.
+  bool MatchesSomePlace(const Operation& read, int64_t first) const {
+    Request range = read.request;
+    const int64_t requested = std::exchange(range.revision, 0);
+    for (auto place = static_cast<size_t>(first); place < revisions_.size(); ++place) {
+      if (place > 0 && committed_[place - 1].at > *read.returned) break;
+      if (requested > revisions_[place]) continue;
+      const Answer answer = model_.Read(range, requested > 0 ? requested : revisions_[place]);
+      if (NativeView(read.request, answer) == read.answer) return true;
+    }
+    return false;
+  }
+
   // In the order of the log, no operation may precede one that had returned before it was sent.
   std::optional<std::string> CheckRealTime() const {
     struct Event {
@@ -498,7 +604,8 @@ class Checker {
     std::vector<Event> events;
     for (const Operation& operation : history_) {
       const bool placed = done_.contains(operation.id) || read_places_.contains(operation.id) ||
-                          operation.answer.refusal != Refusal::kNone;
+                          operation.answer.refusal != Refusal::kNone ||
+                          IsReadWithoutRevision(operation);
       if (!placed) continue;
       events.push_back({.at = operation.invoked, .returns = false, .operation = &operation});
       if (operation.outcome == Outcome::kAnswered && operation.returned) {
@@ -527,6 +634,11 @@ class Checker {
           return fmt::format("{} returned stale data (\"{}\"): {} had already returned",
                              Where(operation), Describe(operation.answer),
                              before == nullptr ? "?" : Where(*before));
+        }
+        if (IsReadWithoutRevision(operation) &&
+            !MatchesSomePlace(operation, operation.request.serializable ? 0 : passed)) {
+          return fmt::format("{} returned \"{}\", which was never true during the call",
+                             Where(operation), Describe(operation.answer));
         }
         if (operation.request.kind == Kind::kRange && !operation.request.serializable &&
             operation.answer.refusal == Refusal::kNone && operation.request.revision > 0 &&
@@ -569,6 +681,7 @@ class Checker {
   std::unordered_map<OperationId, int64_t> done_;         // Places of commands in the log.
   std::unordered_map<OperationId, int64_t> read_places_;  // The earliest possible place of reads.
   std::map<int64_t, int64_t> first_places_;               // The place where each revision began.
+  std::vector<int64_t> revisions_;                        // By place.
   std::vector<std::pair<int64_t, int64_t>> compactions_ = {{0, -1}};
   std::multimap<int64_t, const Operation*> reads_due_;
   std::multimap<int64_t, const Operation*>::const_iterator reads_at_;
@@ -637,7 +750,9 @@ std::optional<std::string> CheckLeases(const Operations& history,
                        renewal.lease, renewal.seconds, renewal.invoked / kMillisecond,
                        renewal.returned / kMillisecond);
   }
-  return std::nullopt;
+  const bool keys_expired = std::ranges::any_of(
+      committed, [](const CommittedCommand& command) { return !command.expired_keys.empty(); });
+  return keys_expired ? CheckKeyTtls(history, committed, second, kTolerance) : std::nullopt;
 }
 
 std::optional<std::string> CheckHistory(const Operations& history,

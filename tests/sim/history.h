@@ -24,6 +24,24 @@ namespace kv::sim {
 enum class Kind : uint8_t { kPut, kDelete, kRange, kTxn, kCompact, kGrant, kRevoke, kAlarm };
 std::string_view Describe(Kind kind);
 
+// The method of kvd.v1.KV that carries a request. kNone: it uses the etcd API.
+enum class NativeMethod : uint8_t {
+  kNone,
+  kPut,
+  kPutWithTtl,
+  kDelete,
+  kDeletePrefix,
+  kBatch,
+  kGet,
+  kBatchGet,
+  kGetTtl,
+  kScan
+};
+
+// Stands for the lease of any key with a TTL, and for every lease in the native API, which shows
+// only whether a key expires.
+inline constexpr int64_t kTtlLease = INT64_MIN;
+
 // A condition of a transaction: compares a field of a key with a number or a value.
 struct Condition {
   enum class Field : uint8_t { kVersion, kCreate, kMod, kValue };
@@ -55,12 +73,15 @@ struct Request {
   bool count_only = false;   // kRange.
   bool serializable = false;
   int64_t lease = 0;                    // kPut: attaches the key to it; kGrant, kRevoke: the lease.
-  int64_t ttl = 0;                      // kGrant: seconds.
+  int64_t ttl = 0;                      // kGrant, native kPut: seconds.
   Alarm alarm{};                        // kAlarm.
   bool lifts = false;                   // kAlarm: clears the alarm instead of raising it.
   std::vector<Condition> conditions{};  // kTxn.
   std::vector<Request> then{};
   std::vector<Request> otherwise{};
+  NativeMethod method = NativeMethod::kNone;
+  bool keeps_lease = false;  // Native kPut: keep_ttl.
+  std::string remaining{};   // kScan: the Operation::remaining to send in place of the range.
 };
 
 // Whether the request is served without the log: a range, or a transaction of ranges.
@@ -103,8 +124,13 @@ struct Answer {
   bool more = false;
   bool succeeded = false;  // kTxn.
   std::vector<Answer> parts{};
+  bool expires = false;  // GetTtl.
   friend bool operator==(const Answer&, const Answer&) = default;
 };
+
+// Return what the native API shows. An answer that doesn't name a revision has revision 0.
+Row NativeView(Row row);
+Answer NativeView(const Request& request, Answer answer);
 
 std::string Describe(const Request& request);
 std::string Describe(const Answer& answer);
@@ -123,7 +149,8 @@ struct Operation {
   std::optional<Time> returned;
   Request request;
   Outcome outcome = Outcome::kUnknown;
-  Answer answer{};  // kAnswered.
+  Answer answer{};          // kAnswered.
+  std::string remaining{};  // The encoded span with which a native scan continues.
 };
 
 using Operations = std::deque<Operation>;
@@ -139,6 +166,7 @@ struct CommittedCommand {
   std::optional<Alarm> raised{};   // By a member itself.
   std::optional<Alarm> lifted{};   // By a member itself.
   std::optional<Request> inner{};  // Of the lock or the election service.
+  std::map<int64_t, std::vector<std::string>> expired_keys{};  // Keys with a TTL, by revision.
 };
 
 // A successful renewal of a lease, as its client saw it.
@@ -161,6 +189,7 @@ class Model {
   Answer Read(const Request& range, int64_t at) const;
 
   bool Holds(const Condition& condition) const;
+  bool HasTtl(const std::string& key) const;
 
   int64_t revision() const { return revision_; }
   int64_t compacted() const { return compacted_; }
@@ -185,7 +214,8 @@ class Model {
   Answer Grant(const Request& request, uint64_t index);
   Answer Revoke(const Request& request);
   Answer Raise(const Request& request);
-  std::vector<int64_t> Expire(const std::vector<std::pair<int64_t, uint64_t>>& leases);
+  std::vector<int64_t> Expire(const CommittedCommand& command);
+  void ExpireKeys(const CommittedCommand& command);
   void End(int64_t lease);
   Refusal CheckAlarms(const Request& request) const;
   bool Raised(Alarm::Type type) const;
@@ -216,7 +246,8 @@ std::optional<std::string> CheckHistory(const Operations& history,
 // Checks that no lease ended too early in true time, counted from its grant or from any renewal,
 // and that no lease was reported alive after it had ended. A member's clock may have run at up to
 // `fastest_clock` thousandths of true time. If that is more than leases are made for, they may end
-// early by the rest. Returns the first violation, or nothing.
+// early by the rest. The same holds for keys with a TTL, counted from when their put was sent.
+// Returns the first violation, or nothing.
 std::optional<std::string> CheckLeases(const Operations& history,
                                        const std::vector<CommittedCommand>& committed,
                                        const std::vector<Renewal>& renewals, int64_t fastest_clock);

@@ -9,6 +9,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
+#include "server/kv/ttl_leases.h"
 #include "tests/unit/raft/describe.h"
 
 namespace kv::sim {
@@ -58,21 +59,24 @@ OperationId OperationOf(std::string_view command) {
   return tag > kFirstTag && tag < 2 * kFirstTag ? tag - kFirstTag : 0;
 }
 
-std::vector<Row> RowsIn(const KvStore& store) {
+Row RowOf(const mvccpb::KeyValue& kv) {
+  return {.key = kv.key(),
+          .value = kv.value(),
+          .create = kv.create_revision(),
+          .mod = kv.mod_revision(),
+          .version = kv.version(),
+          .lease = IsTtlLease(kv.lease()) ? kTtlLease : kv.lease()};
+}
+
+std::vector<Row> RowsIn(const KvStore& store, Revision revision) {
   etcdserverpb::RangeRequest all;
+  all.set_revision(revision);
   all.set_key(std::string(1, '\0'));
   all.set_range_end(std::string(1, '\0'));
   const auto found = store.Range(all);
   KV_CHECK(found.ok(), kv::Describe(found.status()));
   std::vector<Row> held;
-  for (const mvccpb::KeyValue& kv : found->kvs()) {
-    held.push_back({.key = kv.key(),
-                    .value = kv.value(),
-                    .create = kv.create_revision(),
-                    .mod = kv.mod_revision(),
-                    .version = kv.version(),
-                    .lease = kv.lease()});
-  }
+  for (const mvccpb::KeyValue& kv : found->kvs()) held.push_back(RowOf(kv));
   return held;
 }
 

@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "proto/etcd/kv.pb.h"
 #include "server/kv/kv_state_machine.h"
 #include "server/member/cluster/identity.h"
 #include "server/raft/core.h"
@@ -126,7 +127,9 @@ class InvariantChecker {
   std::set<std::pair<std::string, std::string>> adjacent_;  // Pairs of configurations checked.
 };
 
-std::vector<Row> RowsIn(const KvStore& store);  // Its live keys.
+Row RowOf(const mvccpb::KeyValue& kv);
+// Returns the keys at `revision`, or the live keys if it is 0.
+std::vector<Row> RowsIn(const KvStore& store, Revision revision = 0);
 
 // Whether a quorum of `a` and a quorum of `b` can have no member in common.
 bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b);

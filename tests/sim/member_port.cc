@@ -6,6 +6,7 @@
 #include "server/api/services/service_set.h"
 #include "server/member/node.h"
 #include "server/ops/monitor/activity.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
 namespace kv::sim {
@@ -14,8 +15,6 @@ namespace {
 // A watch stream counts its queue in steps of this size.
 constexpr int64_t kUncountedBytesMax = 4 << 10;
 constexpr uint64_t kClientAddresses = 3;  // For the fair queues.
-
-absl::Status ConnectionBroke() { return absl::UnavailableError("the connection broke"); }
 
 api::Services::Parts PartsOf(SimRuntime* runtime, Node* node, api::ActivityRecorder* activity,
                              const PortOptions& port) {
@@ -143,6 +142,11 @@ void SimCall::PassMessage() {
 }
 
 void SimCall::Tell(std::optional<std::string> message, std::optional<absl::Status> status) {
+  // Disk errors stay as they are, because the clients recognize them by their tag.
+  if (translate_ && status && !status->ok() && *status != ConnectionBroke() &&
+      !IsDiskError(*status)) {
+    status = translate_(*status);
+  }
   last_arrival_ = std::max(last_arrival_, scheduler_.now() + scheduler_.Draw({}));
   scheduler_.At(last_arrival_, [self = shared_from_this(), message = std::move(message),
                                 status = std::move(status)] {
@@ -222,6 +226,7 @@ std::shared_ptr<SimCall> MemberPort::Open(std::string_view path, api::Call metad
   const auto call =
       std::make_shared<SimCall>(this, number, std::move(metadata), std::move(receiver));
   calls_[number] = call;
+  call->translate_ = method->second.translate;
   call->call().client_waits =
       api::ClientWaits(std::shared_ptr<const std::atomic<bool>>(call, &call->closed_));
   call->call().memory = std::shared_ptr<api::CallMemory>(call, &call->memory_);

@@ -42,6 +42,8 @@ inline constexpr size_t kLearnersMax = 2;
 // The metadata of a client with the certificate of root.
 api::Call AsRoot(absl::Duration deadline = absl::InfiniteDuration());
 
+inline absl::Status ConnectionBroke() { return absl::UnavailableError("the connection broke"); }
+
 template <typename Message>
 Message Parsed(const std::string& bytes) {
   Message message;
@@ -87,7 +89,8 @@ class SimCall final : public api::RpcCall, public std::enable_shared_from_this<S
   MemberPort* port_;  // Null once the call or its process has ended.
   Scheduler& scheduler_;
   const uint64_t number_;
-  std::shared_ptr<const Receiver> receiver_;  // Null once the call is cancelled.
+  std::shared_ptr<const Receiver> receiver_;                    // Null once the call is cancelled.
+  std::function<absl::Status(const absl::Status&)> translate_;  // See RpcMethod::translate.
   Time last_arrival_ = 0;
   std::shared_ptr<api::MemoryBudget> budget_;
   api::CallMemory memory_;

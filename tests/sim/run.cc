@@ -9,6 +9,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/replica/forward.h"
+#include "tests/sim/native.h"
 
 namespace kv::sim {
 
@@ -64,7 +65,7 @@ RunResult Run::Execute() {
   const WireOptions wild = cluster_.wire().options();
   cluster_.wire().Calm();
   cluster_.Found();
-  if (swarm_.tenants) tenants_.Start();
+  if (swarm_.tenants) tenants_.Start(swarm_.workload.native);
   cluster_.wire().options() = wild;
   workload_.Start();
   watchers_.Start();
@@ -376,7 +377,8 @@ void Run::CheckReads() {
 
 // Checks all histories, and that every member has the keys that the log produces.
 Model Run::CheckContents() {
-  const std::vector<CommittedCommand> committed = cluster_.invariants().Log();
+  std::vector<CommittedCommand> committed = cluster_.invariants().Log();
+  if (swarm_.workload.native) AddExpiredKeys(cluster_, committed);
   const Operations& history = history_.operations();
   if (const auto fault = CheckMemberOperations(
           operators_.operations(), cluster_.invariants().Configurations(), swarm_.members_by_api)) {
@@ -389,6 +391,10 @@ Model Run::CheckContents() {
   }
   Model model = Replayed(history, committed);
   const std::vector<Row> rows = model.Rows();
+  for (const Row& row : rows) {
+    // CheckLeasesEnd has waited for longer than every TTL.
+    if (row.lease == kTtlLease) FailRun(row.key + " has outlived its TTL");
+  }
   Host* leader = cluster_.AwaitLeader().up() ? cluster_.Leader() : nullptr;
   std::optional<uint32_t> hash;
   for (const MemberId id : leader->core().members().All()) {

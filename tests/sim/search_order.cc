@@ -89,7 +89,7 @@ class KeySearch {
 
 using Steps = std::map<std::string, std::vector<Step>>;
 
-const Row* RowOf(const std::vector<Row>& rows, const std::string& key) {
+const Row* FindRow(const std::vector<Row>& rows, const std::string& key) {
   const auto row =
       std::find_if(rows.begin(), rows.end(), [&key](const Row& each) { return each.key == key; });
   return row == rows.end() ? nullptr : &*row;
@@ -112,7 +112,7 @@ void AddPart(const Operation& operation, const Request& part, const Answer* answ
       one.does = Step::Do::kSet;
       one.value = part.value;
       if (answer != nullptr && part.previous) {
-        const Row* row = RowOf(answer->rows, key);
+        const Row* row = FindRow(answer->rows, key);
         one.saw = row == nullptr ? Value() : Value(row->value);
       }
     } else if (part.kind == Kind::kDelete) {
@@ -123,7 +123,7 @@ void AddPart(const Operation& operation, const Request& part, const Answer* answ
                             part.revision == 0 && !part.count_only && !part.serializable &&
                             !answer->more;
       if (!complete) continue;
-      const Row* row = RowOf(answer->rows, key);
+      const Row* row = FindRow(answer->rows, key);
       one.saw = row == nullptr ? Value() : Value(row->value);
     }
     steps[key].push_back(std::move(one));

@@ -195,6 +195,15 @@ void DrawSickMembers(uint64_t seed, Swarm& swarm) {
   for (uint32_t& priority : swarm.cluster.leader_priorities) priority = draw.OneOf(0U, 1U, 2U, 9U);
 }
 
+// Has its own random numbers, so that the other seeds keep their runs. The constant selects none of
+// the regression seeds that are older than the native clients.
+void DrawNativeClients(uint64_t seed, Swarm& swarm) {
+  Draw draw(seed ^ 0x15e30);
+  if (draw.Below(4) > 0) return;
+  swarm.workload.native = true;
+  swarm.watchers.native = true;
+}
+
 void DrawBackups(Draw& draw, BackupsOptions& backups) {
   backup::Options& member = backups.member;
   member.interval = absl::Milliseconds(draw.OneOf(150, 400, 400, 1000));
@@ -273,6 +282,7 @@ Swarm DrawSwarm(uint64_t seed) {
     delay.at_once_permille = draw.OneOf(uint64_t{0}, uint64_t{0}, uint64_t{500}, uint64_t{950});
   }
   DrawSickMembers(seed, swarm);
+  DrawNativeClients(seed, swarm);
   if (cluster.real_rocksdb) return swarm;
   WeightOf(swarm, Fault::kQuota) = draw.Sometimes(8);
   swarm.members_by_api = draw.Below(3) == 0;
@@ -305,6 +315,7 @@ Swarm DrawSwarmWithBackups(uint64_t seed) {
   swarm.workload.clients = 1 + draw.Below(3);
   swarm.workload.think.spread = draw.OneOf(150, 400, 1500) * kMillisecond;
   swarm.workload.ranges = 2;
+  swarm.workload.native = false;  // BackupChecker doesn't track keys with a TTL.
   swarm.watchers.clients = 0;
   swarm.lockers = 0;
   swarm.hoarder = false;

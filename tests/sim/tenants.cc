@@ -9,6 +9,7 @@
 #include "proto/etcd/election.pb.h"
 #include "proto/etcd/errors.h"
 #include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/kv.pb.h"
 #include "tests/sim/lockers.h"
 
 namespace kv::sim {
@@ -38,7 +39,8 @@ bool WasMadeBefore(const absl::Status& status) {
 
 }  // namespace
 
-void Tenants::Start() {
+void Tenants::Start(bool native) {
+  native_ = native;
   etcdserverpb::AuthUserAddRequest root;
   root.set_name("root");
   root.mutable_options()->set_no_password(true);
@@ -125,20 +127,55 @@ void Tenants::Act(Tenant& tenant) {
     api::Call call;
     call.token = tenant.tokens[scheduler_.Below(tenant.tokens.size())];
     call.require_leader = scheduler_.Below(4) == 0;
+    if (native_ && choice % 2 == 1) return ReadNative(tenant, host->port(), std::move(call));
     if (choice < 4) return OpenStream(tenant, host->port(), std::move(call));
     Read(tenant, host->port(), std::move(call));
   });
 }
 
 void Tenants::LogIn(Tenant& tenant, MemberPort& port) {
+  const auto keep_token = [&tenant](const auto& response) {
+    if (response.ok()) tenant.tokens.push_back(response->token());
+  };
+  if (native_ && scheduler_.Below(2) == 0) {
+    kvd::v1::AuthenticateRequest login;
+    login.set_user(tenant.name);
+    login.set_password(kTenantPassword);
+    port.Ask<kvd::v1::AuthenticateResponse>("/kvd.v1.KV/Authenticate", {}, login, keep_token);
+    return;
+  }
   etcdserverpb::AuthenticateRequest request;
   request.set_name(tenant.name);
   request.set_password(kTenantPassword);
   port.Ask<etcdserverpb::AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", {}, request,
-                                               [&tenant](const auto& response) {
-                                                 if (response.ok())
-                                                   tenant.tokens.push_back(response->token());
-                                               });
+                                               keep_token);
+}
+
+void Tenants::ReadNative(Tenant& tenant, MemberPort& port, api::Call call) {
+  if (scheduler_.Below(8) > 0) {
+    kvd::v1::BatchGetRequest get;
+    get.add_keys("k000");
+    get.set_allow_stale(scheduler_.Below(2) == 0);
+    const auto read = [&tenant](const std::string& bytes) {
+      tenant.newest_read =
+          std::max(tenant.newest_read, Parsed<kvd::v1::BatchGetResponse>(bytes).revision());
+    };
+    port.Open("/kvd.v1.KV/BatchGet", std::move(call), get.SerializeAsString(), {.message = read});
+    return;
+  }
+  kvd::v1::WatchRequest watch;
+  watch.set_prefix("k");
+  watch.set_send_contents(scheduler_.Below(2) == 0);
+  const auto told = [&tenant](const std::string& bytes) {
+    const auto saw = [&tenant](const kvd::v1::Pair& pair) {
+      tenant.newest_read = std::max(tenant.newest_read, pair.mod_revision());
+    };
+    const auto response = Parsed<kvd::v1::WatchResponse>(bytes);
+    for (const kvd::v1::Pair& pair : response.contents()) saw(pair);
+    for (const kvd::v1::Event& event : response.events()) saw(event.pair());
+  };
+  tenant.streams.push_back(
+      port.Open("/kvd.v1.KV/Watch", std::move(call), watch.SerializeAsString(), {.message = told}));
 }
 
 void Tenants::Read(Tenant& tenant, MemberPort& port, api::Call call) {

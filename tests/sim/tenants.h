@@ -20,8 +20,9 @@ namespace kv::sim {
 class Tenants {
  public:
   explicit Tenants(Cluster* cluster) : cluster_(cluster), scheduler_(cluster->scheduler()) {}
-  // Enables users, and runs the cluster until that is done.
-  void Start();
+  // Enables users, and runs the cluster until that is done. With `native`, users also call
+  // kvd.v1.KV.
+  void Start(bool native);
   void Stop();
 
   // Returns the first user that has read a revision after its revocation, or nothing.
@@ -49,12 +50,14 @@ class Tenants {
   void Revoke(Tenant& tenant);
   void Act(Tenant& tenant);
   void LogIn(Tenant& tenant, MemberPort& port);
+  void ReadNative(Tenant& tenant, MemberPort& port, api::Call call);
   void Read(Tenant& tenant, MemberPort& port, api::Call call);
   void OpenStream(Tenant& tenant, MemberPort& port, api::Call call);
 
   Cluster* const cluster_;
   Scheduler& scheduler_;
   std::deque<Tenant> tenants_;
+  bool native_ = false;
   bool stopped_ = false;
 };
 

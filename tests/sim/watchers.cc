@@ -5,6 +5,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "absl/strings/match.h"
+#include "tests/sim/native.h"
+
 namespace kv::sim {
 namespace {
 
@@ -16,20 +19,11 @@ bool IsUpToDate(Cluster& cluster, const Host& host) {
   return host.serving() && host.machine().applied().index >= cluster.invariants().last_committed();
 }
 
-Row EventRowOf(const mvccpb::KeyValue& kv) {
-  return {.key = kv.key(),
-          .value = kv.value(),
-          .create = kv.create_revision(),
-          .mod = kv.mod_revision(),
-          .version = kv.version(),
-          .lease = kv.lease()};
-}
-
 Event EventOf(const mvccpb::Event& event) {
   Event told{.revision = event.kv().mod_revision(),
              .deletion = event.type() == mvccpb::Event::DELETE,
-             .row = EventRowOf(event.kv())};
-  if (event.has_prev_kv()) told.previous = EventRowOf(event.prev_kv());
+             .row = RowOf(event.kv())};
+  if (event.has_prev_kv()) told.previous = RowOf(event.prev_kv());
   return told;
 }
 
@@ -51,7 +45,10 @@ Watchers::Watchers(Cluster* cluster, const WatchersOptions& options)
       clients_(options.clients) {}
 
 void Watchers::Start() {
-  for (size_t client = 0; client < clients_.size(); ++client) Think(client);
+  for (size_t client = 0; client < clients_.size(); ++client) {
+    clients_[client].native = options_.native && client % 2 == 0;
+    Think(client);
+  }
 }
 
 void Watchers::Think(size_t client) {
@@ -67,6 +64,13 @@ void Watchers::Act(size_t number) {
   if (client.stream == nullptr) return Connect(client);
   if (calm_) {
     if (!IsUpToDate(*cluster_, *client.host)) Disconnect(client);
+    return;
+  }
+  if (client.native) {
+    const uint64_t choice = scheduler_.Below(8);
+    if (choice == 0) client.watchers.back().open = false;
+    if (choice < 3) return Disconnect(client);
+    client.slow = !client.slow;
     return;
   }
   etcdserverpb::WatchRequest request;
@@ -94,6 +98,7 @@ void Watchers::Act(size_t number) {
 void Watchers::Connect(Client& client) {
   client.host = cluster_->DrawServing();
   if (client.host == nullptr || (calm_ && !IsUpToDate(*cluster_, *client.host))) return;
+  if (client.native) return ConnectNative(client);
   const auto received = [this, &client](const std::string& bytes) {
     Receive(client, Parsed<etcdserverpb::WatchResponse>(bytes));
   };
@@ -105,6 +110,97 @@ void Watchers::Connect(Client& client) {
     if (watcher.open) Order(client, watcher);
   }
   if (client.watchers.empty()) AddWatcher(client);
+}
+
+void Watchers::ConnectNative(Client& client) {
+  if (client.watchers.empty() || !client.watchers.back().open) {
+    Watcher& added = client.watchers.emplace_back();
+    added.native = true;
+    added.key = fmt::format("k{:03}", scheduler_.Below(options_.keys));
+    if (scheduler_.Below(4) > 0) {
+      added.key.pop_back();
+      added.end = PrefixEnd(added.key);
+    }
+    if (!calm_ && scheduler_.Below(2) == 0) {
+      added.next = 2 + static_cast<int64_t>(scheduler_.Below(static_cast<uint64_t>(seen_)));
+      added.heard.push_back({.what = Heard::What::kBegins, .revision = added.next});
+    }
+  }
+  Watcher& watcher = client.watchers.back();
+  kvd::v1::WatchRequest request;
+  watcher.end.empty() ? request.set_key(watcher.key) : request.set_prefix(watcher.key);
+  if (watcher.next == 0) {
+    watcher.contents.clear();
+    request.set_send_contents(true);
+  } else {
+    request.set_after_revision(watcher.next - 1);
+  }
+  const auto received = [this, &client](const std::string& bytes) {
+    ReceiveNative(client, Parsed<kvd::v1::WatchResponse>(bytes));
+  };
+  const auto ended = [this, &client, &watcher](const absl::Status& status) {
+    if (status.ok() || absl::IsInvalidArgument(status)) {
+      FailRun("a valid native watch was refused or ended: " + status.ToString());
+    }
+    if (watcher.next != 0 && absl::IsOutOfRange(status) &&
+        absl::StrContains(status.message(), "compacted")) {
+      watcher.heard.push_back({.what = Heard::What::kTooOld, .revision = watcher.next});
+      watcher.open = false;
+    }
+    Disconnect(client);
+  };
+  client.stream =
+      client.host->port().Open("/kvd.v1.KV/Watch", AsRoot(), request.SerializeAsString(),
+                               {.message = received, .ended = ended});
+  if (cluster_->tracing()) cluster_->Note(client.host, "gets a native watch stream");
+}
+
+void Watchers::ReceiveNative(Client& client, const kvd::v1::WatchResponse& response) {
+  MaybeStopReading(client);
+  Watcher& watcher = client.watchers.back();
+  const int64_t revision = response.revision();
+  seen_ = std::max(seen_, revision);
+  for (const kvd::v1::Pair& pair : response.contents()) watcher.contents.push_back(RowOf(pair));
+  if (watcher.next == 0) {
+    if (revision == 0) return;
+    watcher.next =
+        response.events().empty() ? revision + 1 : response.events(0).pair().mod_revision();
+    watcher.contents_revision = watcher.next - 1;
+    watcher.heard.push_back({.what = Heard::What::kBegins, .revision = watcher.next});
+  }
+  for (const kvd::v1::Event& event : response.events()) {
+    ++heard_;
+    const Event told{.revision = event.pair().mod_revision(),
+                     .deletion = event.type() == kvd::v1::Event::TYPE_DELETE,
+                     .row = RowOf(event.pair())};
+    if (told.revision > revision) FailRun("a watch response has events newer than its revision");
+    watcher.heard.push_back({.what = Heard::What::kEvent, .event = told});
+  }
+  // This also detects a revision that is split between responses.
+  watcher.heard.push_back({.what = Heard::What::kProgress, .revision = revision});
+  watcher.next = std::max(watcher.next, revision + 1);
+}
+
+void Watchers::MaybeStopReading(Client& client) {
+  if (client.slow && !calm_ && scheduler_.Below(4) == 0) {
+    client.stream->SetReading(false);
+    scheduler_.After(scheduler_.Draw(options_.slow),
+                     [stream = client.stream] { stream->SetReading(true); });
+  }
+}
+
+bool Watchers::HasRightContents(const Watcher& watcher, const std::vector<Event>& events) {
+  if (watcher.next == 0) return true;  // They are incomplete.
+  std::map<std::string, Row> rows;
+  for (const Event& event : events) {
+    if (event.revision > watcher.contents_revision) break;
+    if (!watcher.Wants(event)) continue;
+    rows[event.row.key] = NativeView(event.row);
+    if (event.deletion) rows.erase(event.row.key);
+  }
+  std::vector<Row> expected;
+  for (const auto& [key, row] : rows) expected.push_back(row);
+  return watcher.contents == expected;
 }
 
 void Watchers::Disconnect(Client& client) {
@@ -156,11 +252,7 @@ void Watchers::Receive(Client& client, const etcdserverpb::WatchResponse& respon
   if (!response.cancel_reason().empty()) {
     FailRun("a valid watcher was refused or ended: " + response.cancel_reason());
   }
-  if (client.slow && !calm_ && scheduler_.Below(4) == 0) {
-    client.stream->SetReading(false);
-    scheduler_.After(scheduler_.Draw(options_.slow),
-                     [stream = client.stream] { stream->SetReading(true); });
-  }
+  MaybeStopReading(client);
   seen_ = std::max(seen_, response.header().revision());
   if (response.created()) {
     Watcher& watcher = *client.ordered.front();
@@ -241,6 +333,9 @@ std::optional<std::string> Watchers::Check(const std::vector<Event>& events,
 // Compares what the watcher received with the history, event by event.
 std::optional<std::string> Watchers::Check(const Watcher& watcher, const std::vector<Event>& events,
                                            const std::vector<int64_t>& compactions) const {
+  if (!HasRightContents(watcher, events)) {
+    return fmt::format("received the wrong contents for revision {}", watcher.contents_revision);
+  }
   auto due = events.end();
   const auto skip = [&] {
     while (due != events.end() && !watcher.Wants(*due)) ++due;
@@ -262,6 +357,12 @@ std::optional<std::string> Watchers::Check(const Watcher& watcher, const std::ve
         }
         begin_at(heard.revision);
         break;
+      case Heard::What::kTooOld:
+        if (compactions.empty() || compactions.back() < heard.revision) {
+          return fmt::format("was told that revision {} is compacted, but it isn't",
+                             heard.revision);
+        }
+        break;
       case Heard::What::kProgress:
         if (due != events.end() && due->revision <= heard.revision) {
           return fmt::format("got a header with revision {} but had missed: {}", heard.revision,
@@ -273,6 +374,7 @@ std::optional<std::string> Watchers::Check(const Watcher& watcher, const std::ve
           return fmt::format("received an unexpected event: {}", Describe(heard.event));
         }
         Event expected = *due;
+        if (watcher.native) expected.row = NativeView(expected.row);
         // The previous value may be gone if this revision is the oldest one after a compaction.
         const bool may_lack =
             std::find(compactions.begin(), compactions.end(), due->revision) != compactions.end();

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/kv.pb.h"
 #include "tests/sim/cluster.h"
 #include "tests/sim/history.h"
 
@@ -27,6 +28,7 @@ struct WatchersOptions {
   Delay between{.least = 20 * kMillisecond, .spread = 1500 * kMillisecond};
   // A slow client stops reading for so long, after every few responses.
   Delay slow{.least = 100 * kMillisecond, .spread = 2 * kSecond};
+  bool native = false;  // Every other client uses kvd.v1.KV, with one watcher at a time.
 };
 
 class Watchers {
@@ -47,7 +49,7 @@ class Watchers {
 
  private:
   struct Heard {
-    enum class What : uint8_t { kBegins, kEvent, kProgress, kCompacted };
+    enum class What : uint8_t { kBegins, kEvent, kProgress, kCompacted, kTooOld };
     What what = What::kBegins;
     int64_t revision = 0;
     Event event{};
@@ -63,6 +65,9 @@ class Watchers {
     bool reports = false;
     bool open = true;
     std::vector<Heard> heard{};
+    bool native = false;
+    std::vector<Row> contents{};    // The initial contents of a native watch,
+    int64_t contents_revision = 0;  // and their revision once they are complete.
     bool Wants(const Event& event) const;
   };
   struct Client {
@@ -72,11 +77,16 @@ class Watchers {
     std::map<int64_t, Watcher*> by_id;
     std::deque<Watcher*> ordered;  // Created, but not yet confirmed by the member.
     bool slow = false;
+    bool native = false;
   };
 
   void Think(size_t client);
   void Act(size_t client);
   void Connect(Client& client);
+  void ConnectNative(Client& client);
+  void ReceiveNative(Client& client, const kvd::v1::WatchResponse& response);
+  void MaybeStopReading(Client& client);
+  static bool HasRightContents(const Watcher& watcher, const std::vector<Event>& events);
   void Disconnect(Client& client);
   void AddWatcher(Client& client);
   void Order(Client& client, Watcher& watcher);

@@ -34,10 +34,14 @@ int Run(std::vector<std::string> words) {
   }
   if (CalledAsEtcd()) MoveCommandToFront(Root(), GlobalFlags(), words);
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
-  if (!arguments.ok()) return Fail(kError, Text(arguments.status()));
+  if (!arguments.ok()) return Fail(ParseErrorCode(), Text(arguments.status()));
   if (arguments->help || arguments->command->run.call == nullptr) {
     Print(Help(*arguments));
     return kOk;
+  }
+  if (!CalledAsEtcd()) {
+    if (const absl::Status surplus = CheckNoExtraArguments(*arguments); !surplus.ok())
+      return Fail(surplus);
   }
   if (!arguments->command->offline) {
     const absl::Status status = AddKvctlVariables(*arguments, Warn);

@@ -108,7 +108,7 @@ class Node {
   // `backup_timeout` reading the backup. `done` runs on the node's loop.
   using FactsGathered = absl::AnyInvocable<void(cluster::RecoveryFacts) &&>;
   void GatherFacts(absl::Duration backup_timeout, FactsGathered done);
-  // Abandons a cluster that has lost all its disks, or one side of a fork (`kvctl cluster forget`).
+  // Abandons a cluster that has lost all its disks, or one side of a fork (`kvctl recover forget`).
   void ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done);
 
  private:

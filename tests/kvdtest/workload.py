@@ -172,7 +172,7 @@ class Workload:
         key = f"grpc/{next(self.numbers)}"
         revision = revision_of(json.loads(self.kvctl(member, "put", key, "value", "-w", "json")))
         self.acknowledged.add((revision, b64(key), b64("value")))
-        assert self.kvctl(member, "get", key) == f"{key}\nvalue\n"
+        assert self.kvctl(member, "get", key) == "value"
 
     def leases(self, member):
         assert self.call(member, "lease/keepalive", ID=self.kept_lease)["TTL"] == "600"

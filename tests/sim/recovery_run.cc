@@ -368,7 +368,7 @@ void RecoveryRun::Restore(uint64_t cluster_id, const backup::Target& target) {
   for (Host& host : cluster_.hosts()) cluster_.Start(host);
   Await("the restored cluster", [&] {
     Node& node = *first.process->node;
-    const uint64_t lost = ParseId(WordAfter(node.membership_status().waits, "cluster forget "));
+    const uint64_t lost = ParseId(WordAfter(node.membership_status().waits, "recover forget "));
     if (lost != 0) node.ForgetCluster(lost, [](const absl::Status&) {});
     return first.serving();
   });

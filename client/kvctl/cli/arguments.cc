@@ -51,6 +51,23 @@ Handler WithUsageCheck(Handler handler) {
   return handler;
 }
 
+absl::Status CheckNoExtraArguments(const Arguments& arguments) {
+  const std::string_view usage = arguments.command->arguments;
+  if (usage.find("...") != std::string_view::npos) return absl::OkStatus();
+  size_t allowed = 0;
+  int depth = 0;  // Brackets can be nested, as in <name[:password]>.
+  for (const char c : usage) {
+    if ((c == '<' || c == '[') && depth++ == 0) ++allowed;
+    if (c == '>' || c == ']') --depth;
+  }
+  if (arguments.rest.size() <= allowed) return absl::OkStatus();
+  // Don't repeat the extra argument, because it may be part of a password.
+  if (allowed == 0) return InvalidArgument("{} expects no arguments", arguments.path);
+  return InvalidArgument(
+      "{} expects {}, but got {} arguments; quote an argument that contains spaces", arguments.path,
+      usage, arguments.rest.size());
+}
+
 absl::Status Flag::Check(const std::string& text, std::string_view source,
                          std::string_view noun) const {
   const auto use = [&](std::string_view form) {

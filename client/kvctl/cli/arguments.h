@@ -167,6 +167,9 @@ class Arguments : public Globals {
 // Returns the command as the user would type it in full, such as "kvctl member add".
 std::string FullName(const Arguments& arguments);
 
+// Fails if there are more positional arguments than the command's usage line allows.
+absl::Status CheckNoExtraArguments(const Arguments& arguments);
+
 // Returns `flags` plus --help, which every command accepts.
 std::vector<Flag> WithHelp(std::vector<Flag> flags);
 

@@ -118,13 +118,21 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
   std::string help;
   if (!meant.empty()) {
     help = fmt::format("did you mean {}?", fmt::join(meant, " or "));
-  } else if (arguments.path.empty()) {
+  } else if (arguments.path.empty() || all.empty()) {
     help = fmt::format("see `{} --help`", ProgramName());
   } else {
     help = fmt::format("available commands: {}", fmt::join(all, ", "));
   }
   return InvalidArgument("unknown command \"{}\" for \"{}\"; {}", word, FullName(arguments), help);
 }
+
+// Flags of redis-cli, consul and kubectl, each with its equivalent in kvctl.
+constexpr std::pair<std::string_view, std::string_view> kGuessedFlags[] = {
+    {"--recurse", "prefix"},   {"--recursive", "prefix"}, {"--cas", "if-mod-revision"},
+    {"--nx", "if-absent"},     {"--ex", "ttl"},           {"--expire", "ttl"},
+    {"--output", "write-out"}, {"--format", "write-out"}, {"--json", "write-out"},
+    {"--force", "yes"},        {"--host", "endpoints"},   {"--port", "endpoints"},
+    {"--server", "endpoints"}};
 
 absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& global,
                          const std::string& word) {
@@ -143,7 +151,11 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
   }
   std::vector<std::string_view> all;
   for (const Flag& accepted : AcceptedFlags(global, arguments)) all.push_back(accepted.name);
-  if (const auto meant = SimilarNames(all, flag.substr(2)); !meant.empty()) {
+  std::vector<std::string_view> meant = SimilarNames(all, flag.substr(2));
+  for (const auto& [guess, name] : kGuessedFlags) {
+    if (guess == flag && std::ranges::count(all, name) > 0 && !CalledAsEtcd()) meant = {name};
+  }
+  if (!meant.empty()) {
     return InvalidArgument("unknown flag: {}; did you mean --{}?", flag,
                            fmt::join(meant, " or --"));
   }
@@ -256,6 +268,7 @@ class Parser {
       arguments_.Set(flag.field, flag.default_string, Source::kDefault);
     std::string names = fmt::format("--{}", flag.name);
     if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
+    if (flag.name == "write-out" && !CalledAsEtcd()) names += ",-o";  // As in kubectl.
     CLI::Option* option =
         flag.type == cli::Type::kBool ? app.add_flag(names) : app.add_option(names);
     option->trigger_on_parse()->each([this, flag](const std::string& value) {

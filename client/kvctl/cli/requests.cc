@@ -107,6 +107,8 @@ absl::StatusOr<pb::PutRequest> PutRequestFrom(const PutArguments& arguments) {
   if (rest.empty()) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
   }
+  if (rest.size() > 2 && !CalledAsEtcd())
+    return InvalidArgument("put expects <key> [value]; quote a value that contains spaces");
   pb::PutRequest request;
   request.set_key(rest[0]);
   request.set_ignore_value(arguments.ignore_value);
@@ -128,6 +130,8 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const GetArguments& arguments)
     return InvalidArgument(
         "get command needs one argument as key and an optional argument as range_end");
   }
+  if (arguments.rest.size() > 2 && !CalledAsEtcd())
+    return InvalidArgument("get expects <key> [range_end]; quote a key that contains spaces");
   pb::RangeRequest request;
   request.set_keys_only(arguments.keys_only);
   request.set_count_only(arguments.count_only);

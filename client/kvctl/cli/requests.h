@@ -7,6 +7,7 @@
 #include "absl/status/statusor.h"
 #include "client/backend.h"
 #include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/terminal.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::kvctl {
@@ -47,8 +48,10 @@ struct GetArguments : RangeArguments, ConsistencyArguments, FilterArguments {
   std::string sort_by = Bind(&sort_by, "sort-by", "sort by CREATE, KEY, MODIFY, VALUE or VERSION",
                              "", 0, "CREATE,KEY,MODIFY,VALUE,VERSION");
   bool keys_only = Bind(&keys_only, "keys-only", "print only the keys");
-  bool count_only = Bind(&count_only, "count-only",
-                         "print only the number of keys (requires --write-out=fields)");
+  bool count_only =
+      Bind(&count_only, "count-only",
+           CalledAsEtcd() ? "print only the number of keys (requires --write-out=fields)"
+                          : "print only the number of keys");
   bool print_value_only = Bind(&print_value_only, "print-value-only",
                                "print only the values (requires --write-out=simple)");
   bool stream = Bind(&stream, "stream", "receive the result as a stream, for large ranges");
@@ -56,7 +59,10 @@ struct GetArguments : RangeArguments, ConsistencyArguments, FilterArguments {
 
 struct DeleteArguments : RangeArguments {
   bool prev_kv = Bind(&prev_kv, "prev-kv", "print the deleted key-value pairs");
-  bool range = Bind(&range, "range", "delete [key, range_end) without the delay of 2 seconds");
+  bool range =
+      Bind(&range, "range",
+           CalledAsEtcd() ? "delete [key, range_end) without the delay of 2 seconds"
+                          : "confirm that the two arguments are a range, [key, range_end)");
 };
 
 struct WatchArguments : RangeArguments {

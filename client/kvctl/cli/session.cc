@@ -351,6 +351,10 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
     text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
   } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
     text += ". Check --endpoints, and that the members are running";
+  } else if (!CalledAsEtcd() && absl::StrContains(text, "database space exceeded")) {
+    // Keep the server's text, because scripts search for it.
+    text =
+        fmt::format("the store is full, so the write was rejected ({}); see `kvctl status`", text);
   }
   return text;
 }
@@ -393,6 +397,8 @@ absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& 
 
 absl::StatusOr<Session> Session::OpenForReport(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Session session, Open(arguments));
+  if (session.style_.format == Format::kTable && !CalledAsEtcd())
+    session.style_.format = Format::kSimple;
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   return session;
 }
@@ -549,9 +555,11 @@ std::optional<std::string> Session::WhyNoLeader() const {
   });
   const bool is_kvd =
       std::ranges::any_of(cluster->members, [](auto& member) { return member.memory.has_value(); });
+  // Members are usually down only for a while, so leave it to `kvctl status` to suggest a recovery.
+  const bool suggests_recovery = CalledAsEtcd() && is_kvd && 2 * answering <= cluster->voters;
   return fmt::format("no leader found: {} of {} members answer{}; see `kvctl {}`", answering,
                      cluster->voters, answering == 1 ? "s" : "",
-                     is_kvd && 2 * answering <= cluster->voters ? "recover plan" : "status");
+                     suggests_recovery ? "recover plan" : "status");
 }
 
 bool Session::MaySendCredentialsTo(const std::string& endpoint) const {

@@ -26,7 +26,7 @@
 
 namespace kv::kvctl {
 
-// The exit codes of etcdctl.
+// The exit codes of etcdctl, plus 7 to 9, which only kvctl has.
 enum Exit : int {
   kOk = 0,
   kError = 1,
@@ -36,9 +36,14 @@ enum Exit : int {
   kNotHealthy = 5,
   kInterrupted = 5,  // Interrupted by a signal, or the server closed a stream.
   kInputOutput = 6,
-  kPartial = 7,  // An export or a bundle is incomplete. etcdctl does not have this code.
+  kPartial = 7,  // An export or a bundle is incomplete.
+  kKeyNotFound = 8,
+  kConflict = 9,  // The condition of a write or a transaction was false.
   kBadArguments = 128,
 };
+
+// The exit code for an unknown command or flag, or a flag with an invalid value.
+inline Exit ParseErrorCode() { return CalledAsEtcd() ? kError : kBadArguments; }
 
 const std::vector<Flag>& GlobalFlags();
 const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
@@ -85,7 +90,8 @@ class Session {
  public:
   // Does not connect yet. Set `sends_password` if a request will contain a password.
   static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
-  // Like Open, for commands that support only the simple and json output formats.
+  // Like Open, for commands that support only the simple and json output formats. Most of them
+  // print a table anyway, so `-w table` means simple.
   static absl::StatusOr<Session> OpenForReport(const Arguments& arguments);
   // Reads only the output style, for a command that does not connect.
   static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);

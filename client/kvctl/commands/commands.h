@@ -9,7 +9,8 @@
 
 namespace kv::kvctl {
 
-std::vector<Command> KvCommands();           // put get del compaction
+std::vector<Command> KvCommands();           // put get del ttl compaction
+Command PutCommand();                        // put
 Command DeleteCommand();                     // del
 Command FindCommand();                       // find
 Command HistoryCommand();                    // history
@@ -23,7 +24,7 @@ Command MemberCommand();                     // member add|list|promote|remove|u
 std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade erase move-leader
 std::vector<Command> BrowseCommands();       // tree diff edit
 Outcome Edit(const Arguments& arguments);    // Runs edit.
-std::vector<Command> RecoveryCommands();     // recover cluster
+std::vector<Command> RecoveryCommands();     // recover plan|forget
 Command SnapshotCommand();                   // snapshot save|status|restore|convert
 Command BackupCommand();                     // backup key|list|verify|restore|export
 Command BackupHistoryCommand();              // backup history

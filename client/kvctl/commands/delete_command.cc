@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <optional>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -11,6 +12,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/offline/revert.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/store_queries.h"
@@ -132,7 +134,53 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   if (answer.ok()) Print(*Show(answer.response, session.style()));
   const int code = answer.ok() ? kOk : Fail(answer);
   if (answer.response.deleted() > 0 && before > 0) PrintUndo(session, arguments, before);
+  if (!CalledAsEtcd() && answer.ok() && answer.response.deleted() == 0 &&
+      request.range_end().empty()) {
+    if (const std::string hint = PrefixHint(session, request.key()); !hint.empty())
+      Warn(fmt::format("key {} not found. {}", GoQuoted(request.key()), hint));
+  }
   return code;
+}
+
+struct KvctlDeleteArguments : DeleteCommandArguments {
+  std::optional<int64_t> if_mod_revision =
+      Bind(&if_mod_revision, "if-mod-revision", "delete only if the key has this mod revision");
+};
+
+Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
+                          const pb::DeleteRangeRequest& request, int64_t mod_revision) {
+  if (mod_revision < 0) return InvalidArgument("--if-mod-revision must not be negative");
+  if (!request.range_end().empty() || arguments.dry_run)
+    return InvalidArgument("--if-mod-revision needs a single key, and doesn't support --dry-run");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
+  pb::TxnRequest txn = IfModRevision(request.key(), mod_revision);
+  *txn.add_success()->mutable_request_delete_range() = request;
+  const auto answer = session.Call(client::kTxn, txn);
+  if (!answer.ok()) return Fail(answer);
+  if (!answer.response.succeeded())
+    return FailConflict(request.key(), mod_revision, answer.response);
+  pb::DeleteRangeResponse shown;
+  if (answer.response.responses_size() > 0)
+    shown = answer.response.responses(0).response_delete_range();
+  *shown.mutable_header() = answer.response.header();
+  Print(*Show(shown, session.style()));
+  return kOk;
+}
+
+// Adds the condition, and rejects two slips that would make etcdctl delete far too much.
+Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
+  ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
+  if (arguments.if_mod_revision)
+    return DeleteIfUnchanged(arguments, request, *arguments.if_mod_revision);
+  if (arguments.dry_run) return DeleteKeys(arguments);
+  if (arguments.rest.size() > 1 && !arguments.range) {
+    return InvalidArgument("del takes one key; add --range to delete all keys from {} up to {}",
+                           GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1]));
+  }
+  if (arguments.rest[0].empty() && (arguments.prefix || arguments.from_key) && !arguments.yes)
+    return InvalidArgument("an empty key selects all keys; add --yes to delete them");
+  return DeleteKeys(arguments);
 }
 
 }  // namespace
@@ -145,13 +193,13 @@ Command DeleteCommand() {
               "Prints the number of deleted keys. A prefix is not a folder: /app also selects\n"
               "/apple, and \"\" selects all keys. If standard input and output are terminals,\n"
               "more than 100 keys need a yes (or --yes), and the last line says how to undo the\n"
-              "deletion with `kvctl revert`.\n\n"
+              "deletion with `kvctl revert`. Deleting a missing key is not an error.\n\n"
               "Examples:\n"
               "  kvctl del greeting\n"
               "  kvctl del /tmp/ --prefix --dry-run\n"
               "  kvctl del /tmp/ --prefix --prev-kv\n"
               "  kvctl del a b --range",
-          .run = DeleteKeys,
+          .run = CalledAsEtcd() ? Handler(DeleteKeys) : Handler(DeleteAsKvctl),
           .suggested_for = {"delete", "rm", "remove"}};
 }
 

@@ -12,6 +12,7 @@
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 
 namespace kv::kvctl {
 namespace {
@@ -33,11 +34,11 @@ pb::TxnRequest PutIfUnchanged(const std::string& key, const mvccpb::KeyValue* be
                               const std::string& value) {
   const int64_t revision = before == nullptr ? 0 : before->mod_revision();
   const bool has_lease = before != nullptr && before->lease() != 0;
-  pb::TxnRequest request = client::ToProto({.when = {kvd::Compare::ModRevision(key, revision)},
-                                            .then = {kvd::Op::Put(key, value)},
-                                            .otherwise = {kvd::Op::Get({key})}});
-  request.mutable_success(0)->mutable_request_put()->set_ignore_lease(has_lease);
-  request.mutable_failure(0)->mutable_request_range()->set_keys_only(true);
+  pb::TxnRequest request = IfModRevision(key, revision);
+  pb::PutRequest& put = *request.add_success()->mutable_request_put();
+  put.set_key(key);
+  put.set_value(value);
+  put.set_ignore_lease(has_lease);
   return request;
 }
 
@@ -50,12 +51,11 @@ std::string DescribeConflict(const pb::TxnResponse& response) {
   return "the key was deleted meanwhile";
 }
 
-int KeepFile(std::string_view what, const std::string& key, const std::string& path) {
+int KeepFile(Exit code, std::string_view what, const std::string& key, const std::string& path) {
   return Fail(
-      kError,
-      fmt::format("{}. Your text is kept in {}. Check the current value with `kvctl get {}`, "
-                  "then write yours with `kvctl put {} < {}`, or edit again",
-                  what, path, ShellQuoted(key), ShellQuoted(key), ShellQuoted(path)));
+      code, fmt::format("{}. Your text is kept in {}. Check the current value with `kvctl get {}`, "
+                        "then write yours with `kvctl put {} < {}`, or edit again",
+                        what, path, ShellQuoted(key), ShellQuoted(key), ShellQuoted(path)));
 }
 
 }  // namespace
@@ -91,9 +91,10 @@ Outcome Edit(const Arguments& arguments) {
     return kOk;
   }
   auto answer = session.Call(client::kTxn, PutIfUnchanged(key, before, *value));
-  if (!answer.ok()) return KeepFile(ErrorText(answer), key, *path);
+  if (!answer.ok()) return KeepFile(kError, ErrorText(answer), key, *path);
   if (!answer.response.succeeded()) {
     return KeepFile(
+        kConflict,
         fmt::format("{} is not written: {}", GoQuoted(key), DescribeConflict(answer.response)), key,
         *path);
   }

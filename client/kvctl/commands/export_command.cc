@@ -7,6 +7,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/output/json_lines.h"
 #include "client/kvctl/remote/pages.h"
@@ -113,6 +114,10 @@ Outcome RunExport(const ExportArguments& arguments) {
     }
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) {
+      if (!skips && saved == 0 && request.range_end().empty()) {
+        pages.reset();  // Removes the progress bar.
+        return FailKeyNotFound(session, request.key());
+      }
       if (!skips) return kOk;
       ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, pages->revision()));
       return stalled ? kPartial : kOk;

@@ -1,62 +1,38 @@
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include <algorithm>
-#include <iostream>
-#include <iterator>
+#include <string>
+#include <string_view>
+#include <vector>
 
 #include "base/quoting.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
+#include "client/kvctl/output/readable.h"
+#include "client/kvctl/output/table.h"
 
 namespace kv::kvctl {
 namespace {
 
-// Grants a lease of --ttl seconds, and puts the key with it.
-Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request, int64_t ttl) {
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.CanShow(pb::PutResponse()));
-  pb::LeaseGrantRequest grant;
-  grant.set_ttl(ttl);
-  const auto lease = session.Call(client::kLeaseGrant, grant);
-  if (!lease.ok()) {
-    return Fail(kError, "cannot grant a lease, so the key was not written: " + Text(lease.status));
-  }
-  request.set_lease(lease.response.id());
-  const auto put = session.Call(client::kPut, request);
-  // Keep the lease if the put may have happened, because a revocation would delete the key.
-  if (put.outcome == client::WriteOutcome::kNotDone) {
-    pb::LeaseRevokeRequest revoke;
-    revoke.set_id(request.lease());
-    session.Call(client::kLeaseRevoke, revoke);  // If this fails, the lease expires anyway.
-  }
-  if (!put.ok()) return Fail(put);
-  Print(*Show(put.response, session.style()));
-  return kOk;
-}
-
-struct PutCommandArguments : PutArguments {
-  std::optional<int64_t> ttl =
-      Bind(&ttl, "ttl", "attach a new lease that ends after this many seconds");
-};
-
-Outcome PutKey(const PutCommandArguments& arguments) {
-  ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments));
-  const std::optional<int64_t> ttl = arguments.ttl;
-  if (ttl && *ttl < 1) return InvalidArgument("--ttl must be at least 1 second");
-  if (ttl && (request.lease() != 0 || request.ignore_lease())) {
-    return InvalidArgument(
-        "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
-  }
-  if (LacksValue(arguments)) {
-    request.set_value(std::string(std::istreambuf_iterator<char>(std::cin), {}));
-    if (request.value().empty()) {
-      return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
-    }
-  }
-  if (ttl) return PutWithTtl(arguments, std::move(request), *ttl);
-  return CallAndShow(Session::Open(arguments), client::kPut, request);
-}
+constexpr std::string_view kEtcdctlGetText =
+    "With [range_end], prints all keys from <key> (included) to [range_end] (excluded).";
+constexpr std::string_view kGetText =
+    "For a single key, prints exactly its value, and adds a newline only on a terminal. If the\n"
+    "key doesn't exist, the exit code is 8.\n\n"
+    "With --prefix, --from-key or [range_end], prints each key and its value on separate lines.\n"
+    "The range includes <key> and excludes [range_end]. An empty range is not an error.\n\n"
+    "Examples:\n"
+    "  kvctl get greeting\n"
+    "  kvctl get logo > logo.png\n"
+    "  kvctl get greeting --rev 1000   # `kvctl history` shows the revisions of a key\n"
+    "  kvctl get /registry/pods/default/web --decode\n"
+    "  kvctl get /app/ --prefix -w table\n"
+    "  kvctl get /debian/ --prefix --keys-only --limit 10\n"
+    "  kvctl get a z --sort-by MODIFY --order DESCEND\n"
+    "  kvctl get \"\" --prefix --count-only";
 
 client::CallResult<pb::RangeResponse> RangeAsStream(const Session& session,
                                                     const pb::RangeRequest& request) {
@@ -80,16 +56,50 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
   }
 }
 
+std::string PairsAsTable(const pb::RangeResponse& response, const Style& style, bool keys_only) {
+  Row head = {"key", "mod revision", "version", "lease"};
+  if (!keys_only) head.emplace_back("value");
+  std::vector<Row> rows;
+  for (const mvccpb::KeyValue& pair : response.kvs()) {
+    Row row = {PrintableName(pair.key()), std::to_string(pair.mod_revision()),
+               std::to_string(pair.version()),
+               pair.lease() == 0 ? std::string("-") : fmt::format("{:016x}", pair.lease())};
+    if (!keys_only) {
+      row.push_back(FitsInLine(pair.value()) ? PrintableName(pair.value())
+                                             : fmt::format("({} bytes)", pair.value().size()));
+    }
+    rows.push_back(std::move(row));
+  }
+  return Columns(head, rows, /*left=*/1,
+                 {.width = style.width, .dispensable = {"lease", "version"}});
+}
+
 struct GetCommandArguments : GetArguments {
   bool decode = Bind(&decode, "decode",
                      "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
 };
 
+// Formats the result of a get under the name kvctl.
+std::string GetOutput(const GetCommandArguments& arguments, const pb::RangeResponse& response,
+                      Style style, bool single_key) {
+  if (style.format != Format::kSimple && style.format != Format::kTable)
+    return *Show(response, style);
+  if (arguments.count_only) return fmt::format("{}\n", response.count());
+  if (style.format == Format::kTable) return PairsAsTable(response, style, arguments.keys_only);
+  if (!single_key || arguments.keys_only || response.kvs().empty()) return *Show(response, style);
+  if (style.values_only || style.hex || style.decode) {
+    style.values_only = true;
+    return *Show(response, style);
+  }
+  const std::string& value = response.kvs(0).value();
+  return isatty(STDOUT_FILENO) != 0 && !value.ends_with('\n') ? value + "\n" : value;
+}
+
 Outcome GetKeys(const GetCommandArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   Style& style = session.style();
-  if (request.count_only() && style.format != Format::kFields) {
+  if (CalledAsEtcd() && request.count_only() && style.format != Format::kFields) {
     return InvalidArgument("--count-only is only for `--write-out=fields`");
   }
   style.values_only = arguments.print_value_only;
@@ -103,12 +113,42 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   if (style.decode && (style.format != Format::kSimple || style.hex)) {
     return InvalidArgument("--decode is only for `--write-out=simple`, without --hex");
   }
-  RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
+  if (CalledAsEtcd()) RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   const auto answer =
       arguments.stream ? RangeAsStream(session, request) : session.Call(client::kRange, request);
   if (!answer.ok()) return Fail(answer);
-  Print(*Show(answer.response, style));
+  if (CalledAsEtcd()) {
+    Print(*Show(answer.response, style));
+    return kOk;
+  }
+  const bool single_key = request.range_end().empty();
+  Print(GetOutput(arguments, answer.response, style, single_key));
   SuggestDecode(answer.response, style);
+  if (single_key && !arguments.count_only && answer.response.kvs().empty())
+    return FailKeyNotFound(session, request.key());
+  return kOk;
+}
+
+// Uses only the etcd API, so that it also works with etcd and with older members.
+Outcome ShowKeyTtl(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
+  pb::RangeRequest range;
+  range.set_key(arguments.rest[0]);
+  const auto found = session.Call(client::kRange, range);
+  if (!found.ok()) return Fail(found);
+  if (found.response.kvs().empty())
+    return Fail(kKeyNotFound, fmt::format("key {} not found", GoQuoted(range.key())));
+  pb::LeaseTimeToLiveRequest request;
+  request.set_id(found.response.kvs(0).lease());
+  if (request.id() == 0) {
+    PrintResult(arguments, "never\n", {{"expires", false}});
+    return kOk;
+  }
+  const auto lease = session.Call(client::kLeaseTimeToLive, request);
+  if (!lease.ok()) return Fail(lease);
+  const int64_t seconds = std::max<int64_t>(lease.response.ttl(), 0);  // -1: it has just expired.
+  PrintResult(arguments, fmt::format("{}\n", seconds),
+              {{"expires", true}, {"ttl_seconds", seconds}});
   return kOk;
 }
 
@@ -140,34 +180,22 @@ Outcome CompactHistory(const CompactionArguments& arguments) {
 
 std::vector<Command> KvCommands() {
   return {
-      {.name = "put",
-       .summary = "Sets the value of a key",
-       .arguments = "<key> [value]",
-       .text = "Reads the value from standard input if it is not given. Put `--` before a key or "
-               "value that\nbegins with a dash.\n\n"
-               "Examples:\n"
-               "  kvctl put greeting hello\n"
-               "  kvctl put config < config.json\n"
-               "  kvctl put session/ann online --ttl 60\n"
-               "  kvctl put offset -- -5\n"
-               "  kvctl put greeting hi --prev-kv -w json",
-       .run = PutKey,
-       .suggested_for = {"set"}},
+      PutCommand(),
       {.name = "get",
-       .summary = "Prints a key or a range of keys with their values",
+       .summary = "Prints the value of a key, or a range of keys with their values",
        .arguments = "<key> [range_end]",
-       .text =
-           "With [range_end], prints all keys from <key> (included) to [range_end] (excluded).\n\n"
-           "Examples:\n"
-           "  kvctl get greeting\n"
-           "  kvctl get greeting --print-value-only\n"
-           "  kvctl get greeting --rev 1000   # `kvctl history` shows the revisions of a key\n"
-           "  kvctl get /registry/pods/default/web --decode\n"
-           "  kvctl get /debian/ --prefix --keys-only --limit 10\n"
-           "  kvctl get a z --sort-by MODIFY --order DESCEND\n"
-           "  kvctl get \"\" --prefix --count-only -w fields",
+       .text = CalledAsEtcd() ? kEtcdctlGetText : kGetText,
        .run = GetKeys},
       DeleteCommand(),
+      {.name = "ttl",
+       .summary = "Prints the seconds until a key expires",
+       .arguments = "<key>",
+       .text =
+           "Prints `never` if the key has neither a TTL nor a lease. If the key doesn't exist,\n"
+           "the exit code is 8. To set a TTL, use `kvctl put --ttl`.\n\n"
+           "Example:\n"
+           "  kvctl ttl session/ann",
+       .run = WithUsageCheck(ShowKeyTtl)},
       {.name = "compaction",
        .summary = "Discards old versions of keys up to a revision",
        .arguments = "<revision>",

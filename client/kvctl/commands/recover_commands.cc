@@ -1,4 +1,4 @@
-// Commands for a cluster that lost its quorum or its disks: recover plan, cluster forget.
+// Commands for a cluster that lost its quorum or its disks: recover plan, recover forget.
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
@@ -258,38 +258,44 @@ Outcome ForgetCluster(const Arguments& arguments) {
 }  // namespace
 
 std::vector<Command> RecoveryCommands() {
-  return {
-      {.name = "recover",
-       .summary = "Shows how to recover a cluster that lost its quorum or its disks",
-       .children = {{.name = "plan",
-                     .summary = "Shows where the newest data is, what may be lost, and the "
-                                "next step",
-                     .text = "Works without a quorum: each endpoint asks all processes that it "
-                             "knows, and reads the continuous backup.\n"
-                             "Name every endpoint that you can reach. Changes nothing.\nIf kvd "
-                             "runs with --auth-root-password-file, it needs "
-                             "the password of root.\n\n"
-                             "Examples:\n"
-                             "  kvctl recover plan\n"
-                             "  kvctl --user root --password-file root.password recover plan\n"
-                             "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
-                     .run = WithUsageCheck(ShowPlan)}}},
-      {.name = "cluster",
-       .summary = "Gives up a cluster whose disks are all lost",
-       .children = {
-           {.name = "forget",
-            .summary = "Lets empty disks form a new cluster after all disks of the old one "
-                       "were lost",
-            .arguments = "<cluster id>",
-            .text = "Run it on the machine of one of the processes. It is refused if any of "
-                    "them has data. The data of\nthe old cluster is lost. If a disk of the "
-                    "old cluster returns, its member halts and keeps its data.\n"
-                    "At such a member, this command ends the process. Its next start puts the data "
-                    "aside and joins the new cluster.\n"
-                    "If kvd runs with --auth-root-password-file, add --user root.\n\n"
-                    "Example:\n"
-                    "  kubectl -n kvd exec kvd-0 -- kvctl cluster forget 1f2e3d4c5b6a7988",
-            .run = WithUsageCheck(ForgetCluster)}}}};
+  const Command plan{
+      .name = "plan",
+      .summary = "Shows where the newest data is, what may be lost, and the next step",
+      .text =
+          "Works without a quorum: each endpoint asks all processes that it knows, and reads the "
+          "continuous backup.\n"
+          "Name every endpoint that you can reach. Changes nothing.\n"
+          "If kvd runs with --auth-root-password-file, it needs the password of root.\n\n"
+          "Examples:\n"
+          "  kvctl recover plan\n"
+          "  kvctl --user root --password-file root.password recover plan\n"
+          "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
+      .run = WithUsageCheck(ShowPlan)};
+  const Command forget{
+      .name = "forget",
+      .summary = "Lets empty disks form a new cluster after all disks of the old one were lost",
+      .arguments = "<cluster id>",
+      .text =
+          "Run it on the machine of one of the processes. It is refused if any of them has data. "
+          "The data of\n"
+          "the old cluster is lost. If a disk of the old cluster returns, its member halts and "
+          "keeps its data.\n"
+          "At such a member, this command ends the process. Its next start puts the data aside and "
+          "joins the new cluster.\n"
+          "If kvd runs with --auth-root-password-file, add --user root.\n\n"
+          "Example:\n"
+          "  kubectl -n kvd exec kvd-0 -- kvctl recover forget 1f2e3d4c5b6a7988",
+      .run = WithUsageCheck(ForgetCluster)};
+  // Members that run 0.3.0 print the old name in their advice, so it has to keep working.
+  Command old_forget = forget;
+  old_forget.hidden = true;
+  return {{.name = "recover",
+           .summary = "Recovers a cluster that lost its quorum or its disks",
+           .children = {plan, forget}},
+          {.name = "cluster",
+           .summary = "See `kvctl status`, `kvctl member` and `kvctl recover` instead",
+           .children = {old_forget},
+           .hidden = true}};
 }
 
 }  // namespace kv::kvctl

@@ -45,7 +45,12 @@ Outcome Txn(const TxnArguments& arguments) {
       ReadSection("success requests", prompt, ParseOperation, request.mutable_success()));
   RETURN_IF_ERROR(
       ReadSection("failure requests", prompt, ParseOperation, request.mutable_failure()));
-  return CallAndShow(session, ReadOnly(request) ? client::kReadOnlyTxn : client::kTxn, request);
+  const auto answer =
+      session.Call(ReadOnly(request) ? client::kReadOnlyTxn : client::kTxn, request);
+  if (!answer.ok()) return Fail(answer);
+  Print(*Show(answer.response, session.style()));
+  if (answer.response.succeeded() || CalledAsEtcd()) return kOk;
+  return kConflict;
 }
 
 }  // namespace
@@ -58,7 +63,7 @@ Command TxnCommand() {
               "requests to run if\nall compares are true, and the requests to run otherwise. "
               "Requests are put, get and del with their\nflags. A compare is target(\"key\") "
               "operator \"value\". Targets: version, create, mod, value, lease.\nOperators: =, "
-              "!=, >, <.\n\n"
+              "!=, >, <. If a compare is false, kvctl exits with 9 (but with 0 as etcdctl).\n\n"
               "Example:\n"
               "  $ kvctl txn -i\n"
               "  compares:\n"

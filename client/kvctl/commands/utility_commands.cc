@@ -1,5 +1,8 @@
 #include <fmt/format.h>
 
+#include <string_view>
+#include <utility>
+
 #include "absl/strings/str_replace.h"
 #include "base/secret_key.h"
 #include "base/version.h"
@@ -15,7 +18,7 @@ namespace {
 // With the summary and the usage line, this text must fit a screen of 24 lines and 80 columns.
 constexpr std::string_view kFirstScreen = R"(Common commands:
   kvctl put /app/color blue         # Set a key.
-  kvctl get /app/color              # Print it.
+  kvctl get /app/color              # Print its value.
   kvctl get /app/ --prefix          # Print all keys that begin with /app/.
   kvctl tree                        # Show which keys exist.
   kvctl watch /app/ --prefix        # Print changes until you press Ctrl-C.
@@ -29,7 +32,14 @@ Common flags (`kvctl context` saves the first three):
   --endpoints HOST:PORT,...   the members (default: 127.0.0.1:2379)
   --cacert FILE               use TLS, and trust this CA
   --user NAME                 log in; kvctl asks for the password
-  -w, --write-out json        print JSON, for scripts)";
+  -w, --write-out json        print JSON, for scripts (-o works too))";
+
+// What users of redis-cli, consul and kubectl may type, and the command that they are looking for.
+constexpr std::pair<std::string_view, std::string_view> kGuessedCommands[] = {
+    {"create", "put"},  {"setnx", "put"},    {"setex", "put"},    {"cas", "put"},
+    {"expire", "put"},  {"cat", "get"},      {"exists", "get"},   {"count", "get"},
+    {"mget", "get"},    {"describe", "get"}, {"dump", "export"},  {"subscribe", "watch"},
+    {"ping", "status"}, {"info", "status"},  {"health", "status"}};
 
 Outcome PrintVersion(const Arguments& arguments) {
   if (CalledAsEtcd()) {
@@ -83,7 +93,7 @@ Outcome PrintCompletion(const Arguments& arguments) {
 
 Outcome ShowHelp(const Arguments& arguments) {
   absl::StatusOr<Arguments> named = Parse(Root(), GlobalFlags(), arguments.rest);
-  if (!named.ok()) return Fail(kError, Text(named.status()));
+  if (!named.ok()) return Fail(ParseErrorCode(), Text(named.status()));
   Print(Help(*named));
   return kOk;
 }
@@ -103,7 +113,7 @@ std::vector<Command> UtilityCommands() {
        .run = PrintCompletion},
       {.name = "help",
        .summary = "Shows help for a command",
-       .arguments = "[command]",
+       .arguments = CalledAsEtcd() ? "[command]" : "[command]...",
        .run = ShowHelp},
       {.name = "options",
        .summary = "Lists the flags that all commands accept",
@@ -161,7 +171,15 @@ const Command& Root() {
     add("Other", {{CheckCommand(), CompareCommand(), UnsupportedEtcdctlCommand("make-mirror")},
                   UtilityCommands()});
     add("Users", {UserCommands()});
-    return CalledAsEtcd() ? EtcdRoot(made) : made;
+    if (CalledAsEtcd()) return EtcdRoot(made);
+    for (Command& command : made.children) {
+      // These exist only for scripts that were written for etcd.
+      if (command.name == "defrag" || command.name == "downgrade") command.hidden = true;
+      for (const auto& [guess, name] : kGuessedCommands) {
+        if (command.name == name) command.suggested_for.push_back(guess);
+      }
+    }
+    return made;
   }();
   return root;
 }

@@ -726,7 +726,7 @@ class RecoveryPlanner {
   }
 
   void AddForget(const std::string& pod, uint64_t cluster_id) {
-    Step("kubectl -n {} exec {} -- kvctl cluster forget {:x}", deployment_.kubernetes_namespace(),
+    Step("kubectl -n {} exec {} -- kvctl recover forget {:x}", deployment_.kubernetes_namespace(),
          pod, cluster_id);
   }
 

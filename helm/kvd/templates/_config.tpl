@@ -117,7 +117,7 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- if ne (toString $v.bootstrap.onTotalLoss) "reinitialize" -}}
 {{- $loss = $v.bootstrap.onTotalLoss | default $loss -}}
 {{- else if $loss -}}
-{{- fail "bootstrap.onTotalLoss=reinitialize was removed, because it could replace a cluster whose data still exists; add --set bootstrap.onTotalLoss= to clear it. To start empty after losing all volumes, run \"kvctl cluster forget\", and set a new backup.url if there is one" -}}
+{{- fail "bootstrap.onTotalLoss=reinitialize was removed, because it could replace a cluster whose data still exists; add --set bootstrap.onTotalLoss= to clear it. To start empty after losing all volumes, run \"kvctl recover forget\", and set a new backup.url if there is one" -}}
 {{- end -}}
 {{- if and (eq $loss "restore") (not $v.backup.url) }}{{ fail "bootstrap.onTotalLoss=restore needs backup.url; set it, or choose halt" }}{{ end -}}
 {{- $config := dict

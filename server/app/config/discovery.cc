@@ -119,7 +119,7 @@ FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
   if (text == "reinitialize") {
     return Adjusted(
         "this value was removed and is ignored; to start empty after losing all data, use a new "
-        "--backup-url, and on Kubernetes run \"kvctl cluster forget\". Pods with neither "
+        "--backup-url, and on Kubernetes run \"kvctl recover forget\". Pods with neither "
         "persistent volumes nor a backup start empty automatically");
   }
   if (text != "halt" && text != "restore") return InvalidArgument("must be halt or restore");

@@ -153,7 +153,7 @@ class Bootstrap {
   Output OnHelloRequest(const NodeStatus& from);
   Output OnPrepareRequest(const BootstrapRecord& record);
   Output OnBackup(BackupVerdict verdict);
-  // Handles `kvctl cluster forget`. If the verdict is OK, the output has a marker to write.
+  // Handles `kvctl recover forget`. If the verdict is OK, the output has a marker to write.
   Output OnForgetRequest(uint64_t cluster_id);
   // Only discovery uses these inputs. Each read or write of the marker gets exactly one result.
   Output OnDesiredCount(const DesiredCount& desired);

@@ -276,13 +276,13 @@ bool Bootstrap::IsTotalLoss() {
   halt_error_ = absl::OkStatus();
   if (lost_ && HoldsBackup(*initial_members)) {
     halt_error_ = FailedPrecondition(
-        "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl cluster "
+        "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl recover "
         "forget {:x}\" to found a new cluster with the backup",
         marker_->cluster_id, marker_->cluster_id);
   } else if (lost_) {
     halt_error_ = FailedPrecondition(
         "no disk holds data, but cluster {:x} existed: it is lost. Next: restore a backup, or "
-        "\"kvctl cluster forget {:x}\" to found a new cluster",
+        "\"kvctl recover forget {:x}\" to found a new cluster",
         marker_->cluster_id, marker_->cluster_id);
   }
   return lost_;

@@ -68,7 +68,7 @@ class Clients:
     def revision(self):
         deadline = time.monotonic() + 120
         while time.monotonic() < deadline:
-            result = kvctl(self.endpoint, "get", self.prefix, "-w", "json")
+            result = kvctl(self.endpoint, "get", self.prefix, "--count-only", "-w", "json")
             if result.returncode == 0:
                 return json.loads(result.stdout)["header"]["revision"]
             self.note(result)

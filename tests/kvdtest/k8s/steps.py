@@ -280,7 +280,7 @@ def restore_first_pod(release, lost, **values):
     # With local volumes, the empty volume of kvd-0 may be on another node than the backup.
     lose_volumes(release, ["kvd-0"])
     await_said(release, ["kvd-0"], "no disk holds data, but cluster")
-    in_pod(release, "kvd-0", "cluster", "forget", lost)
+    in_pod(release, "kvd-0", "recover", "forget", lost)
 
 
 def keep_in_claim(release, file):
@@ -359,7 +359,7 @@ def expect_refusal(release, words, *command):
 
 def check_secured(release, anonymous="user name is empty"):
     expect_refusal(release, anonymous, "get", "k", "--user=")
-    expect_refusal(release, "", "get", "k", "--endpoints=http://localhost:2379")
+    expect_refusal(release, "", "get", "k", "--count-only", "--endpoints=http://localhost:2379")
     expect_refusal(release, "", "auth", "disable")
     await_kvctl(release, "kvd-1", "status")
     sh(release.helm, "test", "kvd", "-n", release.namespace)
@@ -467,7 +467,7 @@ def follow(release, steps):
     for step in map(str.strip, steps):
         if step.startswith("helm "):
             sh(release.helm, *(str(CHART) if word.endswith(".tgz") else word for word in shlex.split(step)[1:]))
-        elif "cluster forget" in step:
+        elif "recover forget" in step:
             await_condition(
                 step, lambda: (result := sh(*shlex.split(step), check=False)).returncode == 0 or result.stderr
             )

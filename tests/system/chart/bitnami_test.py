@@ -111,7 +111,7 @@ def test_the_commands_move_the_data(stack, folder, etcd_program, application, pa
     follow(*blocks(PAGE, "3. Copy"))
     pods.await_members()
     follow(*blocks(PAGE, "4. Compare"))
-    assert pods.kvctl("get", "route", "--rev=2").stdout == "route\nold\n"
+    assert pods.kvctl("get", "route", "--rev=2").stdout == "old"
 
     etcd.kvctl("put", "route", "late")
     assert follow(*blocks(PAGE, "4. Compare"), check=False).returncode == 1

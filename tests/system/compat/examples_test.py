@@ -73,4 +73,4 @@ def test_the_example_greets(folder, new_cluster, make):
     environment = os.environ | environment | {"KVD_ENDPOINT": cluster.members[0].endpoint}
     said = subprocess.run(command, env=environment, capture_output=True, text=True)
     assert (said.returncode, said.stdout) == (0, f"hello from {language}\n"), said
-    assert cluster.kvctl("get", "greeting").stdout == f"greeting\n{said.stdout}"
+    assert cluster.kvctl("get", "greeting").stdout + "\n" == said.stdout

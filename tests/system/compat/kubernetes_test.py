@@ -148,7 +148,7 @@ def remove_defaults(shown):
 
 def decoded_objects_equal_those_of_kubectl(cluster, server):
     server.run("create", "--validate=false", "-f", str(ROOT / "tests/system/compat/kinds.yaml"))
-    revision = json.loads(cluster.kvctl("get", "none", "-w", "json").stdout)["header"]["revision"]
+    revision = json.loads(cluster.kvctl("get", "none", "--count-only", "-w", "json").stdout)["header"]["revision"]
     stored = decoded_objects(cluster, f"--rev={revision}").values()
     decoded = {(each["apiVersion"], each["metadata"].get("uid")): each for each in stored}
     resources = server.run("api-resources", "--verbs=watch", "-o", "name").stdout.split()

@@ -81,7 +81,7 @@ def shell(stack):
 def test_readme(shell):
     shell.enter_checkout()
     (commands,) = blocks("README.md", "Try it")
-    assert re.search("OK\ngreeting\nhello\n$", shell.succeed(commands))
+    assert re.search("OK\nhello$", shell.succeed(commands))
     assert "<title>" in shell.succeed("curl --silent --fail http://127.0.0.1:2379/ui/")
 
 
@@ -120,5 +120,6 @@ def test_concepts(shell):
             shell.succeed(f"touch events; {command} >events &")
             await_condition("the events", lambda: printed.fullmatch(shell.succeed("cat events")))
         else:
-            output = shell.succeed(command)
+            # On a terminal, `kvctl get` ends the value with a newline.
+            output = "".join(f"{line}\n" for line in shell.succeed(command).splitlines())
             assert printed.fullmatch(output), f"{command}\n{output}"

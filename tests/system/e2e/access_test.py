@@ -312,7 +312,7 @@ def test_a_user_logs_in_right_after_the_quorum_is_lost(new_cluster):
     Client(leader).enable().add_user("ann", (READ, "k"))
     for member in set(cluster.members) - {leader}:
         member.kill()
-    cluster.kvctl("--user=ann:ann-password", "get", "k", "--consistency=s", endpoints=leader.endpoint)
+    cluster.kvctl("--user=ann:ann-password", "get", "k", "--count-only", "--consistency=s", endpoints=leader.endpoint)
 
 
 def test_a_caller_without_a_login_learns_no_name(root):

@@ -72,7 +72,7 @@ def test_the_printed_commands(site):
     assert site.shell(*blocks("docs/backups.md", "Save one file")) == 0
     with single() as other:
         assert site.shell(blocks("docs/backups.md", "Copy keys")[0].replace("other:2379", other.start().endpoints)) == 0
-        assert other.kvctl("get", "k").stdout == "k\nv\n"
+        assert other.kvctl("get", "k").stdout == "v"
 
 
 def test_the_first_source_of_each_setting_counts(site, stack):

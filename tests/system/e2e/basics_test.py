@@ -50,7 +50,7 @@ def test_a_unix_socket(new_cluster):
     member.kill()  # It leaves the file.
     member.start(urls)
     cluster.await_healthy()
-    assert cluster.kvctl("get", "key", endpoints=url).stdout == "key\nvalue\n"
+    assert cluster.kvctl("get", "key", endpoints=url).stdout == "value"
     second = subprocess.run(
         [*map(str, (KVD, f"--data-dir={member.folder}/other")), f"--listen-client-urls={url}"],
         capture_output=True,
@@ -70,7 +70,7 @@ def test_three_members_serve_and_keep_all_data_over_restarts(cluster):
         assert put.stdout == "OK\n"
         for other in cluster.members:
             got = cluster.kvctl("get", f"key{number}", endpoints=other.endpoint)
-            assert got.stdout == f"key{number}\nvalue{number}\n"
+            assert got.stdout == f"value{number}"
 
     for member in cluster.members:
         assert member.stop() == 0, member.log()
@@ -263,7 +263,7 @@ def test_a_member_with_an_emptied_disk_neither_rejoins_nor_founds_a_cluster(clus
     assert "member remove" in lost.log()
     rest = cluster.members[1:]
     cluster.await_healthy(rest)
-    assert cluster.kvctl("get", "a", endpoints=rest[0].endpoint).stdout == "a\nb\n"
+    assert cluster.kvctl("get", "a", endpoints=rest[0].endpoint).stdout == "b"
 
 
 @pytest.mark.core
@@ -284,8 +284,8 @@ def test_a_data_directory_of_another_cluster_is_refused(new_cluster):
     await_condition(
         "a refusal in the log", lambda: any(re.search(r"belongs to cluster \w+, but", m.log()) for m in ours.members)
     )
-    got = ours.kvctl("get", "foreign", endpoints=ours.members[1].endpoint)
-    assert got.stdout == ""
+    got = ours.kvctl("get", "foreign", "--count-only", endpoints=ours.members[1].endpoint)
+    assert got.stdout == "0\n"
 
 
 @pytest.mark.core

@@ -158,7 +158,7 @@ def test_a_proxy_carries_only_the_requests_to_s3_and_sts(bucket, stack):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("https_proxy", variables["HTTPS_PROXY"])
         patch.setenv("no_proxy", "other")
-        bucket.cluster.kvctl("get", "k")
+        bucket.cluster.kvctl("get", "k", "--count-only")
     assert proxy.hosts == {f"{aws}:443", f"plain.{aws}:443", "sts.invalid:443"}
 
 

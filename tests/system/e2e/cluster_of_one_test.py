@@ -61,7 +61,7 @@ def test_three_clusters_of_one_without_data_become_one_cluster(make):
     with make() as cluster:
         for member in cluster.members:
             start_alone(member)
-            cluster.kvctl("get", "k", endpoints=member.endpoint)
+            cluster.kvctl("get", "k", "--count-only", endpoints=member.endpoint)
         cluster.members[0].kill()
         for member in cluster.members[1:]:
             assert member.stop() == 0

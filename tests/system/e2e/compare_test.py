@@ -1,4 +1,4 @@
-"""Compares kvctl with etcdctl: both run the same command lines against kvd and must print the same.
+"""Compares kvctl, under the name etcdctl, with the real etcdctl: the same command lines must print the same.
 
 Without an etcdctl of VERSION in PATH, kvctl is compared with the recorded output only.
 KVD_REWRITE=1 records the output of etcdctl anew.
@@ -196,11 +196,11 @@ def test_kvctl_has_all_commands_and_flags_of_etcdctl():
 @pytest.mark.parametrize("path", LEFT_TO_ETCDCTL)
 def test_a_removed_command_points_to_etcdctl(path):
     flags = [f"--{name}=1" for name in json.loads((HERE / "flags.json").read_text())[path]]
-    for program in BIN / "kvctl", alias("etcdctl"):
+    for program, usage_error in (BIN / "kvctl", 128), (alias("etcdctl"), 1):
         assert path.split()[-1] not in help_of(program, path.split()[:-1])[1]
         for rest in [], ["--help"], [*flags, "--prefix", "a/", "other:2379"]:
             code, out, err = run([program, *path.split(), *rest], {})
-            assert (code, out, err.count(b"\n")) == (1, b"", 1)
+            assert (code, out, err.count(b"\n")) == (usage_error, b"", 1)
             assert path.encode() in err and b"etcd's own etcdctl" in err
 
 
@@ -210,7 +210,7 @@ def test_make_mirror_of_etcdctl_works_with_kvd(new_cluster, stack):
     source.kvctl("put", "app/old", "1")
     mirror = stack.enter_context(subprocess.Popen([*etcdctl, "make-mirror", "--prefix=app/", copy.endpoints]))
     stack.callback(mirror.kill)
-    await_condition("the initial copy", lambda: copy.kvctl("get", "app/old").stdout)
+    await_condition("the initial copy", lambda: copy.kvctl("get", "app/old", check=False).stdout)
     source.kvctl("put", "app/new", "2")
     source.kvctl("del", "app/old")
     await_condition("the changes", lambda: copy.kvctl("get", "app/", "--prefix").stdout == "app/new\n2\n")
@@ -220,7 +220,7 @@ def test_make_mirror_of_etcdctl_works_with_kvd(new_cluster, stack):
 def test_kvctl_prints_the_same_as_etcdctl():
     compared = 0
     rows = table()
-    for row, got, want in zip(rows, run_table(str(BIN / "kvctl")), golden()):
+    for row, got, want in zip(rows, run_table(str(alias("etcdctl"))), golden()):
         if got["exit"]:
             assert got["told"], "kvctl failed without an error message"
         same = (got["exit"], got["stdout"]) == (want["exit"], want["stdout"])

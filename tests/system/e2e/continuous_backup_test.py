@@ -383,7 +383,7 @@ def test_a_write_keeps_its_time_over_a_restart(s3):
         s3.fault = lambda _: (403, "AccessDenied")
         cluster.kvctl("put", "b", "2")
         before = between_writes()
-        cluster.kvctl("del", "", "--prefix")
+        cluster.kvctl("del", "", "--prefix", "--yes")
         cluster.members[0].kill()
         cluster.start()
         s3.fault = lambda _: None
@@ -763,9 +763,10 @@ def test_the_history_has_each_change_and_reads_each_segment_once(app):
         (("lease", "revoke", app.lease), [("deleted", "/app/a")]),
         (("del", "/", "--prefix"), [("deleted", "/app/b"), ("deleted", "/app/c")]),
     ]
+    takes_failure_branch = 'value("other") = "2"\n\nput /app/no 1\n\nput /app/b 1\nput /app/c 1\n\n'
     expected, times = [], {2: between_writes()}
     for revision, (request, changes) in enumerate(steps, 3):
-        app.cluster.kvctl(*request, stdin='value("other") = "2"\n\nput /app/no 1\n\nput /app/b 1\nput /app/c 1\n\n')
+        app.cluster.kvctl(*request, stdin=takes_failure_branch, check=request != ("txn",))
         app.cluster.kvctl("compaction", str(revision))
         expected += [(revision, *change) for change in changes]
         times[revision] = between_writes()

@@ -91,7 +91,7 @@ class Machine:
         kvctl(*self.tls, "put", "k", "v", endpoints=url)
         refused = kvctl(self.tls[0], "put", "k", "w", endpoints=url, check=False, timeout="1s")
         assert refused.returncode != 0
-        assert kvctl(*self.tls, "get", "k", endpoints="https://127.0.0.1:2379").stdout == "k\nv\n"
+        assert kvctl(*self.tls, "get", "k", endpoints="https://127.0.0.1:2379").stdout == "v"
         (member,) = json.loads(kvctl(*self.tls, "member", "list", "-w", "json", endpoints=url).stdout)["members"]
         assert (member["name"], member["peerURLs"]) == (name, [f"https://{ADDRESS}:2380"])
         assert (self.root / data_dir / "member").is_dir()

@@ -164,7 +164,7 @@ def change_data_directory(new_cluster, seed):
                 assert contents(now) == before, phase
     flusher.finish()
     acknowledged = writer.finish()
-    assert cluster.start().kvctl("get", "k").stdout == "k\nown\n"
+    assert cluster.start().kvctl("get", "k").stdout == "own"
     assert_acknowledged(cluster, acknowledged)
     member.stop()
 
@@ -198,7 +198,7 @@ def test_members_that_booted_without_their_volumes_serve_the_real_data_once_they
     # The first member is left alone, and meets the interim cluster. The operator restarts the others at once.
     first, *others = cluster.members
     stack.enter_context(way(first.data_dir, first.folder / "volume"))
-    await_condition("the real data", lambda: value(first) == "k\nreal\n")
+    await_condition("the real data", lambda: value(first) == "real")
     for member in others:
         before = contents(member.folder / "volume")
         stack.enter_context(way(member.data_dir, member.folder / "volume"))
@@ -235,12 +235,12 @@ def test_a_member_waits_while_its_directory_is_gone_and_starts_empty_only_when_r
 
     exchange(member.data_dir, volume)
     cluster.await_healthy()
-    assert cluster.kvctl("get", "k").stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k").stdout == "v"
 
     member.data_dir.rename(member.folder / "away")
     member.await_log(WAITS, times=3)
     assert member.stop() == 0
-    assert cluster.start().kvctl("get", "k").stdout == ""
+    assert cluster.start().kvctl("get", "k", "--count-only").stdout == "0\n"
 
 
 @pytest.mark.parametrize("part", ["", "member"])
@@ -276,11 +276,11 @@ def test_a_member_does_not_return_by_itself_to_the_data_under_its_volume(new_clu
 
     for times in 1, 2:
         with way(member.data_dir, volume):
-            await_condition("the real data", lambda: value() == "k\nreal\n")
+            await_condition("the real data", lambda: value() == "real")
         member.await_log("To use the earlier files instead", times=times)
         await_status(cluster, "Mount the volume again")
     assert member.stop() == 0
-    assert cluster.start().kvctl("get", "k").stdout == "k\ninterim\n"
+    assert cluster.start().kvctl("get", "k").stdout == "interim"
 
 
 def test_a_new_data_directory_may_be_named_with_a_trailing_dot(new_cluster, folder):
@@ -305,7 +305,7 @@ def test_files_that_are_moved_into_the_directory_of_a_blank_member_are_used(new_
     member.await_log(CHANGED)
     other.start()
     cluster.await_healthy()
-    assert cluster.kvctl("get", "k").stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k").stdout == "v"
 
 
 def change_backup_and_log_directories(new_cluster, seed):

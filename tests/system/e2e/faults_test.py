@@ -58,11 +58,11 @@ def test_a_follower_serves_while_its_disk_hangs(new_cluster):
     disks[slow].begin("hang")
     for value in "abc":
         cluster.kvctl("put", "k", value, endpoints=slow.endpoint)
-        assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == f"k\n{value}\n"
+        assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == value
     slow.kill()
     slow.start()
     cluster.await_healthy()
-    assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == "k\nc\n"
+    assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == "c"
 
 
 @pytest.mark.needs("etcdctl")

@@ -109,7 +109,7 @@ def test_a_cluster_starts_secured_renews_its_certificates_and_grows(new_cluster)
     run(f"kvctl cert host {fourth}")
     Host(cluster, fourth)
     await_voters(4)
-    assert run(f"kvctl --context kvd --endpoints https://{fourth}:2379 get k") == "k\nv\n"
+    assert run(f"kvctl --context kvd --endpoints https://{fourth}:2379 get k") == "v"
     assert not [host.name for host in cluster.members if "not encrypted" in host.log() or "key-id=" not in host.log()]
 
 
@@ -142,7 +142,7 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
 def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
     def get_with(copy, succeeds=None):
         flags = f"--cacert kvd-cluster/ca.crt --cert {copy}/client.crt --key {copy}/client.key"
-        return run(f"kvctl --context= --endpoints {address}:2379 {flags} get shop/k", succeeds)
+        return run(f"kvctl --context= --endpoints {address}:2379 {flags} get shop/k --count-only", succeeds)
 
     (address,) = addresses(1)
     run(f"kvctl init {address} {IN_PLACE}")
@@ -306,7 +306,9 @@ def test_retire_leaves_secrets_that_the_hosts_do_not_share_to_the_operator():
 def test_retire_names_an_old_jwt_key_that_is_still_trusted():
     run(f"kvctl init a gone {IN_PLACE}")
     for key in "old", "new":
-        run(f"openssl ecparam -genkey -noout -name prime256v1 > {key}.key; openssl pkey -in {key}.key -pubout > {key}.pub")
+        run(
+            f"openssl ecparam -genkey -noout -name prime256v1 > {key}.key; openssl pkey -in {key}.key -pubout > {key}.pub"
+        )
     setting = "auth-token: jwt,sign-method=ES256,priv-key=new.key,pub-key=new.pub,pub-key=old.pub"
     run(f"for host in kvd-cluster/hosts/*; do cp old.* new.* $host; echo {setting} >> $host/kvd.yaml; done")
     assert re.findall("^- (.*?):", run("kvctl retire gone"), re.M) == ["auth-token (old.pub)", "key-file"]

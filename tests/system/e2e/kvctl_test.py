@@ -90,7 +90,7 @@ class Cli:
         return self.revision()
 
     def revision(self):
-        return self.objects("get", "x")[0]["header"]["revision"]
+        return self.objects("get", "x", "--count-only")[0]["header"]["revision"]
 
     def state(self, prefix):
         pairs = self.objects("get", prefix, "--prefix")[0].get("kvs", [])
@@ -294,7 +294,7 @@ def test_values_are_readable(session):
         assert line in decoded.splitlines()
     assert re.search(r"fieldsV1: \(\d+ bytes, not shown\)", decoded)
     assert session.out("get", "/v/json", "--decode", "--print-value-only") == '{\n  "a": [\n    1,\n    2\n  ]\n}\n'
-    assert session.out("get", "/v/binary", "--decode") == f"/v/binary\n000000  {'00 01 61 62 63':47}  ..abc\n"
+    assert session.out("get", "/v/binary", "--decode") == f"000000  {'00 01 61 62 63':47}  ..abc\n"
 
     for command in ["get", "/v/", "--prefix"], ["get", "/v/", "--prefix", "--decode"], ["find", "/v/"]:
         assert not re.search("[\0-\t\033\a\u009b]", session.shown(*command).raw.decode())
@@ -449,7 +449,7 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     assert "\nm1: Connection refused\n" in cli.shown("status", code=5).text
     # kvctl cannot tell this from a partition in which m1 and m2 have a leader.
     assert "the members that answered have no leader" in cli.run_kvctl("status", code=5).stderr
-    no_leader = "no leader found: 1 of 3 members answers; see `kvctl recover plan`"
+    no_leader = "no leader found: 1 of 3 members answers; see `kvctl status`"
 
     def expect_no_leader(*command, **options):
         def explains():
@@ -507,7 +507,8 @@ def test_changes_that_cannot_be_undone_need_a_yes(cli, new_cluster):
     added = cli.objects("member", "add", "m2", "--learner", "--peer-urls=http://127.0.0.1:1")[0]
     name = f"cluster {added['header']['cluster_id']:x} at {cluster.endpoints}? [y/N]"
     assert "Remove member m1 (" in cli.shown("member", "remove", "m1", answer="", code=1).text
-    assert "Give up cluster 1f" in cli.shown("cluster", "forget", "1f", answer="n", code=1).text
+    for parent in "recover", "cluster":  # Members that run 0.3.0 print the old name.
+        assert "Give up cluster 1f" in cli.shown(parent, "forget", "1f", answer="n", code=1).text
     for command in ["compaction", revision], ["member", "remove", f"{added['member']['ID']:x}"]:
         assert name in cli.shown(*command, answer="n", code=1).text
         cli.shown(*command, answer="y")
@@ -555,6 +556,53 @@ def test_every_command_takes_json(cli, new_cluster):
         assert cli.objects(*command.split()), command
 
 
+@pytest.mark.core
+def test_get_prints_only_the_value_and_fails_for_a_missing_key(session):
+    session.put({"/g/a": "1", "/g/b": "two\n"})
+    assert [session.out("get", key) for key in ("/g/a", "/g/b")] == ["1", "two\n"]
+    assert [session.shown("get", key).text for key in ("/g/a", "/g/b")] == ["1\n", "two\n"]
+    assert session.run_kvctl("get", "/g/c", code=8).stderr == 'Error: key "/g/c" not found\n'
+    for command in "get", "export":
+        assert "Add --prefix to select the 2 keys" in session.run_kvctl(command, "/g/", code=8).stderr
+    assert "Add --prefix" in session.run_kvctl("del", "/g/").stderr
+    assert session.out("get", "/g/c", "--prefix") == ""
+    assert session.out("get", "/g/", "--prefix", "--count-only") == "2\n"
+    assert re.match(r"KEY +MOD REVISION .*VALUE\n/g/a .* 1\n", session.out("get", "/g/", "--prefix", "-w", "table"))
+    assert json.loads(session.out("get", "/g/a", "-o", "json"))["count"] == 1
+
+
+@pytest.mark.core
+def test_conditions_and_ttls(session):
+    assert session.out("put", "/cas/k", "1", "--if-absent", "--ttl=10m") == "OK\n"
+    revision = session.objects("get", "/cas/k")[0]["kvs"][0]["mod_revision"]
+    for flags in [], ["--ttl=5m"]:
+        assert "already exists" in session.run_kvctl("put", "/cas/k", "2", "--if-absent", *flags, code=9).stderr
+    session.run_kvctl("put", "/cas/k", "2", f"--if-mod-revision={revision}", "--keep-ttl")
+    for command in ["put", "/cas/k", "3"], ["del", "/cas/k"]:
+        assert f", not {revision};" in session.run_kvctl(*command, f"--if-mod-revision={revision}", code=9).stderr
+    session.run_kvctl("put", "/cas/k", "3", "--keep-ttl")
+    assert 300 < int(session.out("ttl", "/cas/k")) < 660
+    assert session.out("txn", stdin='value("/cas/k") = "2"\n\n\n\n', code=9) == "FAILURE\n"
+
+    revision = session.objects("put", "/cas/new", "1", "--keep-ttl")[0]["header"]["revision"]
+    assert session.out("ttl", "/cas/new") == "never\n"
+    assert session.out("del", "/cas/new", f"--if-mod-revision={revision}") == "1\n"
+    session.run_kvctl("ttl", "/cas/new", code=8)
+
+
+@pytest.mark.core
+def test_slips_are_rejected_before_connecting(cli):
+    for line, advice in (
+        ("put a hello world", "quote an argument"),
+        ("put a", "needs a value"),
+        ("put a b --ttl=soon", "30s"),
+        ("version now", "no arguments"),
+        ("del a b", "--range"),
+        ("del '' --prefix", "--yes"),
+    ):
+        assert advice in cli.run_kvctl(*shlex.split(line), "--endpoints=127.0.0.1:1", code=128).stderr
+
+
 def test_defrag_explains_itself_on_a_terminal(cli, new_cluster):
     cli.use(new_cluster(1).start())
     cli.put({"k": "x" * 50_000})
@@ -599,10 +647,12 @@ def test_a_wrong_word_gets_a_suggestion(cli):
         ("member lsit", "list"),
         ("delete", "del"),
         ("undo", "revert"),
+        ("exists k", "get"),
+        ("get k --recurse", "--prefix"),
         ("get k --prefx", "--prefix"),
         ("re", "revert or retire or recover"),
     ):
-        assert re.search(rf"; did you mean {meant}\?\n$", cli.run_kvctl(*words.split(), code=1).stderr)
+        assert re.search(rf"; did you mean {meant}\?\n$", cli.run_kvctl(*words.split(), code=128).stderr)
 
 
 @pytest.mark.core

@@ -206,7 +206,6 @@ def test_put_with_a_ttl_leaves_a_lease_only_if_it_succeeds(new_cluster):
         ("--ttl=600 --ignore-value", 1),  # The put fails, because the key does not exist.
     ):
         assert cluster.kvctl("put", "k", *flags.split(), check=False).returncode == code, flags
+    assert cluster.kvctl("lease", "list").stdout == "found 0 leases\n"
     assert cluster.kvctl("put", "k", "--ttl=600", stdin="v").stdout == "OK\n"
-    _, lease = cluster.kvctl("lease", "list").stdout.splitlines()
-    shown = cluster.kvctl("lease", "timetolive", lease, "--keys").stdout
-    assert "TTL(600s)" in shown and "keys([k])" in shown
+    assert 300 < int(cluster.kvctl("ttl", "k").stdout) < 660

@@ -39,7 +39,7 @@ def assert_serves(cluster, member):
     await_condition(
         "a put", lambda: kvctl("put", "alive", "yes", endpoints=member.endpoint, check=False).returncode == 0
     )
-    assert cluster.kvctl("get", "alive", endpoints=member.endpoint).stdout == "alive\nyes\n"
+    assert cluster.kvctl("get", "alive", endpoints=member.endpoint).stdout == "yes"
 
 
 @pytest.mark.core
@@ -136,7 +136,7 @@ def test_an_exceeded_quota_stops_puts_on_all_members_and_its_alarm_can_be_disarm
     for member in cluster.members:
         put = cluster.kvctl("put", "small", "x", endpoints=member.endpoint, check=False)
         assert "etcdserver: mvcc: database space exceeded" in put.stderr
-        cluster.kvctl("get", "bulk/0", "--keys-only", endpoints=member.endpoint)
+        cluster.kvctl("get", "bulk/0", "--count-only", endpoints=member.endpoint)
         health = urllib.request.Request(f"http://127.0.0.1:{member.admin_port}/health")
         with pytest.raises(urllib.error.HTTPError) as answer:
             urllib.request.urlopen(health, timeout=60)

@@ -21,7 +21,7 @@ def put_and_get_at_each_member(cluster):
     for member in cluster.members:
         cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
         # The read is linearizable, so a follower asks the leader.
-        assert cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout == f"{member.name}\nv\n"
+        assert cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout == "v"
 
 
 @pytest.mark.core

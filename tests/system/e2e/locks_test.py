@@ -59,7 +59,7 @@ def test_a_hangup_does_not_free_the_lock_of_a_program(new_cluster):
                 "--",
                 "sh",
                 "-c",
-                f"kill -HUP {targets}; {' '.join(kvctl)} get $ETCD_LOCK_KEY | grep -q job/",
+                f"kill -HUP {targets}; {' '.join(kvctl)} get $ETCD_LOCK_KEY --keys-only | grep -q job/",
             ],
             check=True,
         )

@@ -136,7 +136,7 @@ def test_snapshots_need_no_hard_links(new_cluster):
     cluster.kvctl("snapshot", "save", str(cluster.folder / "backup"))
     second, _ = join(cluster, "m2")
     cluster.await_healthy()
-    assert cluster.kvctl("get", "k", endpoints=second.endpoint).stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k", endpoints=second.endpoint).stdout == "v"
 
 
 def test_endpoints_may_be_in_double_quotes(new_cluster):

@@ -136,7 +136,7 @@ def test_a_cluster_grows_from_one_member_to_three_and_shrinks_again(new_cluster)
         assert gone.await_exit() == 0
     last = cluster.kvctl("member", "remove", f"{ids_by_name(cluster)['m3']:x}", check=False)
     assert "re-configuration failed due to not enough started members" in last.stderr
-    assert cluster.kvctl("get", "k").stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k").stdout == "v"
 
 
 def test_an_old_disk_of_a_former_single_member_is_refused_by_the_later_members(new_cluster):

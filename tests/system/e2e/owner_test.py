@@ -185,7 +185,7 @@ def test_the_context_of_another_user_runs_no_command_and_sends_no_file(host):
             os.chown(file, owner, -1)
             file.chmod(mode)
             assert "another user owns or can write" in host.kvctl("get", "k", "--context=a", code=128, prefix=prefix)
-        host.kvctl("get", "k", "--context=a", "--password-command=echo p", prefix=prefix)
+        host.kvctl("get", "k", "--count-only", "--context=a", "--password-command=echo p", prefix=prefix)
 
 
 def test_root_that_stays_root_refuses_links(host):

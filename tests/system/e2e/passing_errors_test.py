@@ -142,7 +142,7 @@ def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster
         for fault in faults:
             disks[member].end(fault)
     await_unrepaired(cluster)
-    assert cluster.kvctl("get", "missed").stdout == "missed\nx\n"
+    assert cluster.kvctl("get", "missed").stdout == "x"
 
 
 def test_a_single_member_returns_when_its_files_do(new_cluster):

@@ -262,7 +262,10 @@ def test_removing_a_ca_ends_the_connections_of_its_members(peers):
         member.await_log("lost the connection to member .*: its certificate is not signed by a trusted CA")
     peers.cluster.await_healthy(peers.members[:2])
     assert (
-        peers.cluster.kvctl("get", "k", endpoints=peers.members[2].endpoint, check=False, timeout="1s").returncode != 0
+        peers.cluster.kvctl(
+            "get", "k", "--count-only", endpoints=peers.members[2].endpoint, check=False, timeout="1s"
+        ).returncode
+        != 0
     )
 
 

@@ -329,7 +329,7 @@ class Fork:
             await_status(member, "the history has forked")
         for member in majority:
             read = cluster.kvctl("get", "old", "--consistency=s", endpoints=member.endpoint, check=False, timeout="1s")
-            assert read.returncode != 0
+            assert read.returncode == 1
             assert (fetch(member, "/livez")[0], fetch(member, "/readyz")[0]) == (200, 503)
         return await_plan([alone], "(m1, m2; revision")
 
@@ -352,8 +352,8 @@ def test_the_operator_keeps_the_new_cluster(split):
         assert a.stop() == 0
         move_away(a)
         # On Kubernetes, the plan prints this command instead.
-        assert cluster.kvctl("cluster", "forget", identity(c)[0], endpoints=b.endpoint, check=False).returncode == 1
-        cluster.kvctl("cluster", "forget", identity(b)[0], endpoints=b.endpoint)
+        assert cluster.kvctl("recover", "forget", identity(c)[0], endpoints=b.endpoint, check=False).returncode == 1
+        cluster.kvctl("recover", "forget", identity(b)[0], endpoints=b.endpoint)
         assert b.await_exit() == 1
         a.start()
         b.start()
@@ -433,7 +433,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         assert "none of the processes that answer has data" in said
         assert [p["name"] for p in asked["processes"]] == ["m2", "m1", "m3"]
         # No cluster was lost, so there is nothing to forget.
-        forget = cluster.kvctl("cluster", "forget", "7", endpoints=first.endpoint, check=False)
+        forget = cluster.kvctl("recover", "forget", "7", endpoints=first.endpoint, check=False)
         assert forget.returncode == 1
         assert "there is no marker here" in forget.stderr
         third.start()

@@ -151,7 +151,7 @@ def test_a_stop_on_a_full_disk_is_clean(new_cluster, stack):
 def assert_has_data(member):
     await_condition(
         f"the data at {member.name}",
-        lambda: member.cluster.kvctl("get", "k", endpoints=member.endpoint, check=False).stdout == "k\ngood\n",
+        lambda: member.cluster.kvctl("get", "k", endpoints=member.endpoint, check=False).stdout == "good",
     )
 
 

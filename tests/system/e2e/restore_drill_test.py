@@ -56,7 +56,7 @@ def test_production_never_restores_a_drill(new_cluster, folder, idle):
     member = lose_disk(production)
     member.start()
     await_status(production, f"cluster {production_id} (", f"cluster {drill_id} (", "kvctl recover plan")
-    assert production.kvctl("get", "k", check=False, timeout="1s").returncode != 0
+    assert production.kvctl("get", "k", "--count-only", check=False, timeout="1s").returncode != 0
     steps = json.loads(production.kvctl("recover", "plan", "-w", "json").stdout)["steps"]
     (command,) = (step for step in steps if "backup restore" in step and production_id in step)
     lose_disk(production)
@@ -84,7 +84,7 @@ def test_a_leftover_restore_from_does_not_hide_newer_data(folder):
         before = files_below(folder / "backup")
         member.start()
         await_status(cluster, "--restore-from", "left over", newer)
-        assert cluster.kvctl("get", "k", check=False, timeout="1s").returncode != 0
+        assert cluster.kvctl("get", "k", "--count-only", check=False, timeout="1s").returncode != 0
         assert files_below(folder / "backup") == before
 
         member.stop()

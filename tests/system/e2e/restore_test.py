@@ -75,7 +75,7 @@ def check_refuses(member, *words):
         return " ".join((result.stdout + result.stderr).split())
 
     await_condition(f"the reason of {member.name}", lambda: all(word in status() for word in words))
-    for request in (["put", "k", "v"], ["get", "day", "--consistency=s"]):
+    for request in (["put", "k", "v"], ["get", "day", "--count-only", "--consistency=s"]):
         done = member.cluster.kvctl(*request, endpoints=member.endpoint, check=False, timeout="1s")
         assert done.returncode != 0
 

@@ -90,7 +90,7 @@ def test_a_restore_to_the_second_before_a_wrong_delete():
             add_lease_and_user(cluster, "carol")
             write(cluster, "put", "third", "3")
         before_delete = quiet_second(cluster)
-        cluster.kvctl("del", "--prefix", "")
+        cluster.kvctl("del", "--prefix", "", "--yes")
         add_lease_and_user(cluster, "dave")
         write(cluster, "put", "last", "4")
 

@@ -74,7 +74,7 @@ def test_a_state_that_cannot_be_opened_serves_nobody_until_it_is_replaced(new_cl
     damaged.start()
     assert "CURRENT" in await_advice(cluster, "Start the members that are down")
     read = cluster.kvctl("get", "k000", "--consistency=s", endpoints=damaged.endpoint, check=False, timeout="1s")
-    assert read.returncode != 0
+    assert read.returncode == 1
     assert gauge(damaged, "damaged") == 1
     for member in others:
         member.start()
@@ -168,7 +168,7 @@ def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     assert path.name in advice
     assert "damaged" in cluster.kvctl("put", "k150", "x", check=False, timeout="2s").stderr
     cluster.kvctl("put", "later", "x")
-    assert cluster.kvctl("get", "later").stdout == "later\nx\n"
+    assert cluster.kvctl("get", "later").stdout == "x"
     assert fetch(member, "/readyz")[0] == 200
     assert "kvctl backup restore" in cluster.kvctl("recover", "plan", check=False).stdout
     member.stop()
@@ -177,7 +177,7 @@ def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     cluster.kvctl(*advised(advice.replace("NEW", str(member.data_dir)), "backup restore"))
     member.start()
     await_sound(cluster)
-    assert cluster.kvctl("get", "later").stdout == "later\nx\n"
+    assert cluster.kvctl("get", "later").stdout == "x"
 
 
 def test_the_plan_collects_the_keys_of_members_that_are_all_damaged(new_cluster):

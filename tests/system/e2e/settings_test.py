@@ -137,7 +137,7 @@ def test_separate_urls_for_http(new_cluster):
     for url, status in (http, 200), (f"http://{member.endpoint}", 404):
         assert request(f"{url}/health") == status
         assert request(f"{url}/v3/kv/put", b'{"key": "aw==", "value": "dg=="}') == status
-    assert cluster.kvctl("get", "k").stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k").stdout == "v"
     assert "does not serve gRPC" in cluster.kvctl("get", "k", endpoints=http, check=False).stderr
 
 
@@ -170,7 +170,7 @@ def test_unix_sockets_on_all_ports(new_cluster):
         f"--key={pair.key}",
         endpoints=f"unixs://{cluster.folder}/127.0.0.1:1",
     )
-    assert got.stdout == "k\nv\n"
+    assert got.stdout == "v"
     with socket.socket(socket.AF_UNIX) as admin:
         admin.connect(f"{cluster.folder}/a.admin")
         admin.sendall(b"GET /livez HTTP/1.0\r\n\r\n")

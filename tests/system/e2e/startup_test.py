@@ -134,7 +134,7 @@ def test_a_refused_order_stays_refused_and_the_plan_prints_a_new_one(cluster):
     member.start(order)
     member.await_log("this order was refused before")
     others[0].start()
-    assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "v"
     others[0].kill()
     new_order = await_condition(
         "a plan", lambda: re.search(r"--force-new-cluster=\S+", cluster.kvctl("recover", "plan", check=False).stdout)
@@ -157,7 +157,7 @@ def test_as_etcd_only_the_flags_of_kvd_count_beside_a_file(new_cluster, monkeypa
     left_over = [f"--data-dir={other}", f"--listen-client-urls=http://127.0.0.1:{free_ports(1)[0]}"]
     member.start(f"--config-file={file}", *left_over, "--max-key-bytes=2000")
     cluster.await_healthy()
-    assert cluster.kvctl("get", "k").stdout == "k\nv\n"
+    assert cluster.kvctl("get", "k").stdout == "v"
     cluster.kvctl("put", "k", "v" * 3000)
     assert cluster.kvctl("put", "k" * 3000, "v", check=False).returncode != 0
     member.stop()
@@ -207,7 +207,7 @@ def await_waiting(cluster, words):
         member.start()
     await_condition(words, lambda: words in cluster.kvctl("status", check=False).stdout)
     assert cluster.kvctl("status", check=False).returncode != 0
-    assert cluster.kvctl("get", "k", check=False, timeout="1s").returncode != 0
+    assert cluster.kvctl("get", "k", "--count-only", check=False, timeout="1s").returncode != 0
 
 
 @pytest.mark.parametrize("joins", [False, True])
@@ -220,10 +220,10 @@ def test_empty_members_wait_beside_their_backup_or_restore_it(new_cluster, stack
     for member in cluster.members:
         member.stop()
     cluster.flags.append(RESTORE)
-    assert cluster.start().kvctl("get", "k").stdout == "k\nfirst\n"
+    assert cluster.start().kvctl("get", "k").stdout == "first"
     assert put_into_backup(cluster, "second") > 10**9
     lose_disks(cluster)
-    assert cluster.start().kvctl("get", "k").stdout == "k\nsecond\n"
+    assert cluster.start().kvctl("get", "k").stdout == "second"
     assert put_into_backup(cluster, "third") > 2 * 10**9
 
 
@@ -241,7 +241,7 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     member.data_dir.rename(member.folder / "below")
     (member.folder / "lost").rename(member.data_dir)
     cluster.await_healthy()
-    assert cluster.kvctl("get", "k").stdout == "k\nfirst\n"
+    assert cluster.kvctl("get", "k").stdout == "first"
 
     lose_disks(cluster)
     cluster.flags.append(REMOVED)
@@ -251,7 +251,7 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     old_backup = files_below(folder / "backup")
     (folder / "new/backup").mkdir(parents=True)
     cluster.flags = backup_flags(folder / "new")
-    assert cluster.start().kvctl("get", "k").stdout == ""
+    assert cluster.start().kvctl("get", "k", "--count-only").stdout == "0\n"
     assert files_below(folder / "backup") == old_backup
 
     member.stop()
@@ -276,7 +276,7 @@ def test_no_backup_is_restored_beside_a_member_that_the_list_lacks(new_cluster, 
     member.stop()
     member.start(f"--initial-cluster=m1={member.peer_url}")
     cluster.await_healthy([member])
-    assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "k\nfirst\n"
+    assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "first"
 
 
 def lose_volumes(pods):
@@ -291,7 +291,7 @@ def await_forget_command(pods):
 
     def advice():
         pods.tend()
-        return re.search('"kvctl (cluster forget .*?)"', pods.kvctl("status", check=False).stdout)
+        return re.search('"kvctl (recover forget .*?)"', pods.kvctl("status", check=False).stdout)
 
     return await_condition("the advice to forget the cluster", advice)[1].split()
 
@@ -310,7 +310,7 @@ def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
         put_into_backup(pods, "first")
         lose_volumes(pods)
         pods.await_members()
-        assert pods.kvctl("get", "k").stdout == "k\nfirst\n"
+        assert pods.kvctl("get", "k").stdout == "first"
 
 
 @pytest.mark.namespaces
@@ -333,7 +333,7 @@ def test_pods_with_a_backup_start_empty_only_with_a_new_url(folder):
         pods.flags = backup_flags(folder / "new")
         pods.scale(3)
         pods.await_members()
-        assert pods.kvctl("get", "k").stdout == ""
+        assert pods.kvctl("get", "k", "--count-only").stdout == "0\n"
 
 
 @pytest.mark.namespaces
@@ -368,7 +368,7 @@ def test_pods_without_persistence_or_a_backup_start_empty(flags):
         (lost,) = pods.cluster_ids()
         lose_volumes(pods)
         pods.await_members()
-        assert pods.kvctl("get", "k").stdout == ""
+        assert pods.kvctl("get", "k", "--count-only").stdout == "0\n"
         assert f"replaces cluster {lost}" in pods.members[0].log()
 
 

@@ -414,7 +414,7 @@ def test_http_and_https_beside_each_other(node):
         f"--listen-client-urls=http://{endpoint},https://{endpoint}", f"--listen-metrics-urls=https://127.0.0.1:{admin}"
     )
     assert node.put().stdout == "OK\n"
-    assert node.cluster.kvctl("get", "k").stdout == "k\nv\n"
+    assert node.cluster.kvctl("get", "k").stdout == "v"
     assert "certificate" in node.cluster.kvctl("get", "k", "--insecure-transport=false", check=False).stderr
     assert f"http://{endpoint} does not use TLS" in node.member.log()
     with node.connect(port=admin) as connection:

@@ -20,7 +20,7 @@ from kvdtest.terminal import Terminal
 
 
 def revision(cluster):
-    return json.loads(cluster.kvctl("get", "x", "-w", "json").stdout)["header"]["revision"]
+    return json.loads(cluster.kvctl("get", "x", "--count-only", "-w", "json").stdout)["header"]["revision"]
 
 
 def pairs(cluster, prefix=""):
@@ -99,7 +99,7 @@ def test_edit_never_overwrites_a_concurrent_change(cluster):
 
     theirs = f"{BIN / 'kvctl'} --endpoints={cluster.endpoints} put edit/k theirs"
     result, left = edit(cluster, "edit/k", f'{theirs} && echo mine > "$1"')
-    assert (result.returncode, left) == (1, ["mine\n"])
+    assert (result.returncode, left) == (9, ["mine\n"])
     assert "changed meanwhile" in result.stderr
     assert pairs(cluster, "edit/k") == {"edit/k": "theirs"}
 

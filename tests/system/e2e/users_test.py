@@ -369,7 +369,12 @@ def test_a_member_that_is_behind_lets_no_stranger_change_the_members(new_cluster
     late.start()
     await_condition(
         "the client port",
-        lambda: cluster.kvctl("get", "k", "--consistency=s", endpoints=late.endpoint, check=False).returncode == 0,
+        lambda: (
+            cluster.kvctl(
+                "get", "k", "--count-only", "--consistency=s", endpoints=late.endpoint, check=False
+            ).returncode
+            == 0
+        ),
     )
     with Client(late).open(
         "Cluster/MemberAdd", etcd.MemberAddRequest(peerURLs=["http://127.0.0.1:1"], isLearner=True)

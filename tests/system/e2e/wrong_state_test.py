@@ -176,7 +176,7 @@ def test_a_bad_large_value_is_not_copied(with_bad_values):
 
 def test_a_single_member_is_damaged_until_its_bad_values_are_gone(with_bad_values):
     member = with_bad_values
-    assert ask(member, "get", "k3").returncode != 0
+    assert ask(member, "get", "k3").returncode == 1
     member.await_log("damaged disk: .*no valid value")
     restart(member)
     member.await_log("damaged disk: .*of revision 2")  # The scrub has read the values too.

@@ -44,7 +44,7 @@ def push_images(release):
 @pytest.mark.needs("docker", "grpcurl")
 def test_readme_and_quickstart(registry, release, stack, folder, report):
     install, forward, calls = blocks("README.md", "Run it on Kubernetes")
-    assert release.shell(install).stdout.endswith("OK\ngreeting\nhello\n")
+    assert release.shell(install).stdout.endswith("OK\nhello")
     with contextlib.ExitStack() as forwarding:
         assert "Forwarding" in begin(forwarding, release, forward).readline()
         assert 'value: "hello"' in release.shell(calls).stdout

@@ -222,7 +222,12 @@ class Move:
     def await_serving(self, url):
         await_condition(
             f"{url} to serve",
-            lambda: sh(KVCTL, f"--endpoints={url}", "--command-timeout=1s", "get", "x", check=False).returncode == 0,
+            lambda: (
+                sh(
+                    KVCTL, f"--endpoints={url}", "--command-timeout=1s", "get", "x", "--count-only", check=False
+                ).returncode
+                == 0
+            ),
             COPY_TIMEOUT,
         )
 

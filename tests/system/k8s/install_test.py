@@ -229,7 +229,7 @@ def test_console_and_alerts(release, options, report):
         prometheus.await_states()
         if fired := prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])'):
             raise AssertionError(f"the rolling restart has fired {fired}")
-        in_pod(release, "kvd-0", "get", "/secrets/a")
+        in_pod(release, "kvd-0", "get", "/secrets/a", "--count-only")
         await_condition("an audit line", lambda: "/secrets/a" in release.log("kvd-0"))
 
         pod = next(pod for pod in ("kvd-1", "kvd-2") if nodes[pod] != gateway())

@@ -123,18 +123,18 @@ def test_tls_and_users(release, report):
     check_service_account(release)
     old = read_secret(release, "kvd-root")["password"].strip()
     write_secret(release, "kvd-root", password="changed")
-    await_kvctl(release, "kvd-0", "get", "k", "--password=changed")
+    await_kvctl(release, "kvd-0", "get", "k", "--count-only", "--password=changed")
     lose_volume(release, "kvd-1")
     release.ready(3)
     await_kvctl(release, "kvd-1", "check", "cluster")
     expect_refusal(release, "authentication failed", "get", "k", f"--password={old}")
 
-    header = json.loads(in_pod(release, "kvd-0", "get", "k", "-w", "json").stdout)["header"]
+    header = json.loads(in_pod(release, "kvd-0", "get", "k", "--count-only", "-w", "json").stdout)["header"]
     pods = sorted(release.pods())
     lose_volumes(release, pods)
     await_said(release, pods, "no disk holds data, but cluster")
     in_pod(release, "kvd-0", "recover", "plan")
-    in_pod(release, "kvd-0", "cluster", "forget", f"{header['cluster_id']:x}")
+    in_pod(release, "kvd-0", "recover", "forget", f"{header['cluster_id']:x}")
     release.ready(3)
     check_secured(release)
     report()
@@ -161,7 +161,7 @@ def test_own_secrets_without_api_access(release, report):
     check_secured(release, anonymous="permission denied")
     in_pod(release, "kvd-0", "user", "add", "tls", "--no-password", "--password=secret")
     in_pod(release, "kvd-0", "user", "grant-role", "tls", "root")
-    in_pod(release, "kvd-0", "get", "k", "--user=")
+    in_pod(release, "kvd-0", "get", "k", "--count-only", "--user=")
     report()
 
 
@@ -191,7 +191,7 @@ def test_certificate_from_cert_manager(options, report):
         release.install(**secured)
         check_secured(release)
         in_pod(release, "kvd-0", "user", "add", "ann:hers")
-        header = json.loads(in_pod(release, "kvd-0", "get", "k", "-w", "json").stdout)["header"]
+        header = json.loads(in_pod(release, "kvd-0", "get", "k", "--count-only", "-w", "json").stdout)["header"]
         password = read_secret(release, "kvd-root")["password"].strip()
         saved = kvctl(
             release.endpoint(),

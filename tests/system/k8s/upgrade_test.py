@@ -84,6 +84,6 @@ def test_upgrade_with_reused_values(baseline, options, release, report):
     sh(release.helm, "upgrade", "kvd", CHART, "-n", release.namespace, "--reuse-values", "--set-json", image, "--wait")
     await_upgraded(release)
     check_secured(release)
-    assert in_pod(release, "kvd-1", "get", "old").stdout == "old\nvalue\n"
+    assert in_pod(release, "kvd-1", "get", "old").stdout == "value"
     assert not release.restarts()
     report()

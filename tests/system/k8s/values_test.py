@@ -207,7 +207,7 @@ def test_restore_from_a_local_file(release, folder, report):
     await_condition("forget", lambda: (done := release.shell(forget, check=False)).returncode == 0 or done.stderr)
     release.shell(send)
     release.ready(3)
-    assert in_pod(release, "kvd-2", "get", "k").stdout == "k\nv\n"
+    assert in_pod(release, "kvd-2", "get", "k").stdout == "v"
     report()
 
 

@@ -243,12 +243,12 @@ def test_an_empty_start_needs_a_new_backup_url(options):
         await_condition(
             "forget to succeed",
             lambda: (
-                (done := in_pod(release, "kvd-0", "cluster", "forget", lost, check=False)).returncode == 0
+                (done := in_pod(release, "kvd-0", "recover", "forget", lost, check=False)).returncode == 0
                 or done.stderr
             ),
         )
         release.await_members(3)
-        assert in_pod(release, "kvd-0", "get", "/old").stdout == ""
+        assert in_pod(release, "kvd-0", "get", "/old", "--count-only").stdout == "0\n"
 
 
 def test_all_volumes_are_lost(release, report):
@@ -269,7 +269,7 @@ def test_all_volumes_are_lost(release, report):
 
     # With the backup. Its claim can be mounted on one node only: one pod begins, others join it.
     lost = lose_all()
-    wrong = in_pod(release, "kvd-0", "cluster", "forget", "1", check=False)
+    wrong = in_pod(release, "kvd-0", "recover", "forget", "1", check=False)
     assert wrong.returncode != 0, "a cluster was forgotten by a wrong id"
     restore_first_pod(release, lost)
     release.await_members(1)
@@ -280,7 +280,7 @@ def test_all_volumes_are_lost(release, report):
 
     # And with nothing.
     lost = lose_all()
-    in_pod(release, "kvd-2", "cluster", "forget", lost)
+    in_pod(release, "kvd-2", "recover", "forget", lost)
     release.await_members(3)
     release.ready(3)
     assert len(written(release, load)) == len(load.acknowledged), "a new cluster holds what the old one did"

@@ -302,7 +302,7 @@ def test_a_removed_member_leaves_its_emptied_directory_empty(new_cluster, name):
     leader = cluster.start().leader()
     member = next(each for each in cluster.members if each is not leader)
     # The raise of the machine version writes files, so the member must have applied it. The read waits for that.
-    cluster.kvctl("get", "k", endpoints=member.endpoint)
+    cluster.kvctl("get", "k", "--count-only", endpoints=member.endpoint)
     remove = ["member", "remove", f"{member.status()['header']['member_id']:x}"]
     delete_under(member, *member.data_dir.iterdir())
     await_condition(

@@ -263,7 +263,7 @@ def moved(folder, stack, *flags):
 def test_the_first_72_bytes_of_a_long_password_count(folder, stack):
     member = moved(folder, stack)
     for password, right in (LONG_PASSWORD, True), (LONG_PASSWORD[:72] + "x" * 999, True), (LONG_PASSWORD[:71], False):
-        done = kvctl("get", "k", f"--user=root:{password}", endpoints=member.endpoint, check=False)
+        done = kvctl("get", "k", "--count-only", f"--user=root:{password}", endpoints=member.endpoint, check=False)
         assert (done.returncode == 0) == right, done.stderr
 
 

@@ -67,4 +67,4 @@ def test_a_member_uses_tls(tls, new_cluster):
     cluster = new_cluster(3)
     other, _, arm = start(cluster, KVD, KVD, ARM_KVD)
     cluster.kvctl("put", "key", "value", endpoints=arm.endpoint)
-    assert cluster.kvctl("get", "key", endpoints=other.endpoint).stdout == "key\nvalue\n"
+    assert cluster.kvctl("get", "key", endpoints=other.endpoint).stdout == "value"

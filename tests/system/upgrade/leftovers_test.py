@@ -86,7 +86,7 @@ def test_pods_without_persistence_start_empty_during_an_upgrade_and_its_rollback
             for slot, (pods.program, pods.flags) in enumerate(step):
                 pods.run(pods.pod(slot))
             pods.await_members()
-            assert pods.kvctl("get", "k").stdout == ""
+            assert pods.kvctl("get", "k", "--count-only").stdout == "0\n"
             pods.kvctl("put", "k", "v")
             for pod in pods.members:
                 pod.kill()

@@ -145,7 +145,7 @@ def test_a_release_that_is_too_old_or_too_new_leaves_the_disk_alone():
             member.kill()
             assert_refused(member, KVD, TOO_OLD)
             upgrade(cluster, AFTER_NEXT)
-            assert cluster.kvctl("get", "key").stdout == "key\nvalue\n"
+            assert cluster.kvctl("get", "key").stdout == "value"
 
 
 def test_a_release_that_is_too_new_leaves_a_restored_directory_alone():

@@ -12,7 +12,7 @@ import pytest
 from kvdtest.backups import backup as kvctl_backup
 from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
-from kvdtest.environment import KVD, ROOT
+from kvdtest.environment import BIN, KVD, ROOT
 from kvdtest.json_client import b64
 from kvdtest.members import Joiner, await_standbys, ids_by_name, join, joiners, voters
 from kvdtest.releases import (
@@ -242,7 +242,7 @@ def test_the_new_release_replaces_the_founder_that_keeps_a_cluster_at_version_1(
         cluster.members.append(missing)
         cluster.program = NEW
         missing.start()
-        assert cluster.kvctl("get", "k", endpoints=Store(missing).endpoint).stdout == "k\nv\n"
+        assert cluster.kvctl("get", "k", endpoints=Store(missing).endpoint).stdout == "v"
 
 
 @pytest.mark.parametrize("founders", [(NEW, OLD, OLD), (OLD, NEW, NEW)], ids=["new_coordinator", "old_coordinator"])

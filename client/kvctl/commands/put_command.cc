@@ -1,0 +1,221 @@
+// The command `kvctl put`.
+#include <unistd.h>
+
+#include <iostream>
+#include <iterator>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "absl/strings/match.h"
+#include "base/text.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
+#include "proto/kvd/v1/kv.pb.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kNativePutWithTtl{
+    "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
+
+// The options of a put that etcd's PutRequest can't express.
+struct PutExtras {
+  std::optional<int64_t> ttl_seconds = {};
+  bool keep_ttl = false;
+  std::optional<int64_t> if_mod_revision = {};
+};
+
+// Returns the exit code, or nothing if the put was not applied and should go through the etcd API.
+std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& put,
+                                const PutExtras& extras) {
+  if (CalledAsEtcd() || put.prev_kv() || put.ignore_value()) return std::nullopt;
+  if (!extras.ttl_seconds && !extras.keep_ttl) return std::nullopt;
+  kvd::v1::PutWithTtlRequest request;
+  request.set_key(put.key());
+  request.set_value(put.value());
+  if (extras.if_mod_revision) request.set_if_mod_revision(*extras.if_mod_revision);
+  if (extras.ttl_seconds) request.set_ttl_seconds(*extras.ttl_seconds);
+  if (extras.keep_ttl) request.set_keep_ttl(true);
+  const auto answer = session.Call(kNativePutWithTtl, request);
+  // FAILED_PRECONDITION means a conflict or a cluster that isn't fully upgraded, and the etcd API
+  // gives the right result in both cases. It also waits for a leader and skips learners.
+  if (absl::IsUnimplemented(answer.status) || absl::IsFailedPrecondition(answer.status) ||
+      (absl::IsUnavailable(answer.status) &&
+       absl::StrContains(answer.status.message(), "not applied"))) {
+    return std::nullopt;
+  }
+  if (!answer.ok()) return Fail(answer);
+  pb::PutResponse shown;
+  shown.mutable_header()->set_revision(answer.response.revision());
+  Print(*Show(shown, session.style()));
+  return kOk;
+}
+
+// Builds the transaction for a put that has a condition or keeps its TTL.
+pb::TxnRequest PutAsTxn(const pb::PutRequest& put, const PutExtras& extras) {
+  const int64_t expected = extras.if_mod_revision.value_or(0);
+  pb::TxnRequest txn = IfModRevision(put.key(), expected);
+  pb::PutRequest& if_expected = *txn.add_success()->mutable_request_put();
+  if_expected = put;
+  // ignore_lease fails on a missing key, so set it only in a branch where the key exists.
+  if (extras.keep_ttl && expected != 0) if_expected.set_ignore_lease(true);
+  if (!extras.if_mod_revision) {
+    pb::PutRequest& if_exists = *txn.mutable_failure(0)->mutable_request_put();
+    if_exists = put;
+    if_exists.set_ignore_lease(true);
+  }
+  return txn;
+}
+
+struct PutResult {
+  int code;
+  client::WriteOutcome outcome;
+};
+
+// Sends the put through the etcd API, and prints the response or the error.
+PutResult SendEtcdPut(const Session& session, const pb::PutRequest& put, const PutExtras& extras) {
+  pb::PutResponse shown;
+  if (extras.if_mod_revision || extras.keep_ttl) {
+    const auto answer = session.Call(client::kTxn, PutAsTxn(put, extras));
+    if (!answer.ok()) return {Fail(answer), answer.outcome};
+    if (extras.if_mod_revision && !answer.response.succeeded()) {
+      return {FailConflict(put.key(), *extras.if_mod_revision, answer.response),
+              client::WriteOutcome::kNotDone};
+    }
+    if (answer.response.responses_size() > 0) shown = answer.response.responses(0).response_put();
+    *shown.mutable_header() = answer.response.header();
+  } else {
+    const auto answer = session.Call(client::kPut, put);
+    if (!answer.ok()) return {Fail(answer), answer.outcome};
+    shown = answer.response;
+  }
+  Print(*Show(shown, session.style()));
+  return {kOk, client::WriteOutcome::kDone};
+}
+
+int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras& extras) {
+  pb::LeaseGrantRequest grant;
+  grant.set_ttl(extras.ttl_seconds.value_or(0));
+  const auto lease = session.Call(client::kLeaseGrant, grant);
+  if (!lease.ok()) {
+    return Fail(kError, "cannot grant a lease, so the key was not written: " + Text(lease.status));
+  }
+  put.set_lease(lease.response.id());
+  const PutResult result = SendEtcdPut(session, put, extras);
+  // Keep the lease if the put may have happened, because a revocation would delete the key.
+  if (result.outcome == client::WriteOutcome::kNotDone) {
+    pb::LeaseRevokeRequest revoke;
+    revoke.set_id(put.lease());
+    session.Call(client::kLeaseRevoke, revoke);  // If this fails, the lease expires anyway.
+  }
+  return result.code;
+}
+
+absl::StatusOr<std::string> ValueFromStdin() {
+  // Don't wait for a value that the user has simply forgotten.
+  std::string value;
+  if (CalledAsEtcd() || isatty(STDIN_FILENO) == 0)
+    value.assign(std::istreambuf_iterator<char>(std::cin), std::istreambuf_iterator<char>());
+  if (!value.empty()) return value;
+  if (CalledAsEtcd())
+    return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
+  return InvalidArgument(
+      "put needs a value, as an argument or piped to standard input; use \"\" for an empty value");
+}
+
+Outcome RunPut(const PutArguments& arguments, const PutExtras& extras) {
+  ASSIGN_OR_RETURN(pb::PutRequest put, PutRequestFrom(arguments));
+  const bool names_lease = put.lease() != 0 || put.ignore_lease();
+  if (extras.ttl_seconds && *extras.ttl_seconds < 1)
+    return InvalidArgument("--ttl must be at least 1 second");
+  if (extras.ttl_seconds && names_lease) {
+    return InvalidArgument(
+        "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
+  }
+  if (extras.keep_ttl && (names_lease || extras.ttl_seconds))
+    return InvalidArgument("--keep-ttl can't be combined with --ttl, --lease or --ignore-lease");
+  if (LacksValue(arguments)) {
+    ASSIGN_OR_RETURN(*put.mutable_value(), ValueFromStdin());
+  }
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::PutResponse()));
+  if (const std::optional<int> code = TryNativePut(session, put, extras)) return *code;
+  if (extras.ttl_seconds) return PutWithOwnLease(session, std::move(put), extras);
+  return SendEtcdPut(session, put, extras).code;
+}
+
+struct EtcdctlPutArguments : PutArguments {
+  std::optional<int64_t> ttl =
+      Bind(&ttl, "ttl", "attach a new lease that ends after this many seconds");
+};
+
+Outcome PutAsEtcdctl(const EtcdctlPutArguments& arguments) {
+  return RunPut(arguments, {.ttl_seconds = arguments.ttl});
+}
+
+struct PutCommandArguments : PutArguments {
+  std::optional<std::string> ttl =
+      Bind(&ttl, "ttl", "delete the key after this time, such as 30s, 5m or 7d (default unit: s)");
+  bool keep_ttl = Bind(&keep_ttl, "keep-ttl", "keep the key's current expiry, if it has one");
+  bool if_absent = Bind(&if_absent, "if-absent", "write only if the key doesn't exist");
+  std::optional<int64_t> if_mod_revision =
+      Bind(&if_mod_revision, "if-mod-revision",
+           "write only if the key has this mod revision (0: absent)");
+};
+
+// Rounds up to whole seconds, so that the key never expires early.
+absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
+  if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
+  if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text))
+    return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
+  return InvalidArgument("invalid --ttl \"{}\"; use a time such as 30s, 5m or 7d", text);
+}
+
+Outcome PutKey(const PutCommandArguments& arguments) {
+  PutExtras extras{.keep_ttl = arguments.keep_ttl, .if_mod_revision = arguments.if_mod_revision};
+  if (extras.if_mod_revision.value_or(0) < 0)
+    return InvalidArgument("--if-mod-revision must not be negative");
+  if (arguments.if_absent) {
+    if (extras.if_mod_revision)
+      return InvalidArgument("--if-absent can't be combined with --if-mod-revision");
+    extras.if_mod_revision = 0;
+  }
+  if (arguments.ttl) {
+    ASSIGN_OR_RETURN(extras.ttl_seconds, ParseTtlSeconds(*arguments.ttl));
+  }
+  return RunPut(arguments, extras);
+}
+
+}  // namespace
+
+Command PutCommand() {
+  Command put{
+      .name = "put",
+      .summary = "Sets the value of a key",
+      .arguments = "<key> [value]",
+      .text =
+          "Reads the value from standard input if it is not given. Put `--` before a key or "
+          "value that\nbegins with a dash.",
+      .run = PutAsEtcdctl,
+      .suggested_for = {"set"}};
+  if (CalledAsEtcd()) return put;
+  put.run = PutKey;
+  put.text =
+      "Reads the value from standard input if it is not given. Put `--` before a key or value\n"
+      "that begins with a dash. A put without --ttl or --keep-ttl removes the key's TTL.\n"
+      "If the condition of --if-absent or --if-mod-revision fails, the exit code is 9.\n\n"
+      "Examples:\n"
+      "  kvctl put greeting hello\n"
+      "  kvctl put config < config.json\n"
+      "  kvctl put session/ann online --ttl 30s\n"
+      "  kvctl put owner ann --if-absent\n"
+      "  kvctl put owner bob --if-mod-revision 42   # `kvctl get owner -w table` shows it\n"
+      "  kvctl put offset -- -5\n"
+      "  kvctl put greeting hi --prev-kv -w json";
+  return put;
+}
+
+}  // namespace kv::kvctl

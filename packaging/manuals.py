@@ -1,4 +1,4 @@
-"""Makes the man pages, kvd.yaml and docs/flags.md from the output of --help.
+"""Makes the man pages, kvd.yaml, docs/flags.md and docs/kvctl-reference.md from the output of --help.
 
 So the tables of flags in the programs are the only source of these texts.
 """
@@ -119,9 +119,11 @@ def roff(help_text):
 
 
 def man_page(name, section, version, summary, body):
-    return (f'.TH {name.upper()} {section} "" "kvd {version}"\n.nh\n.ad l\n'
-            f".SH NAME\n{name} \\- {summary}\n{body}"
-            f".SH SEE ALSO\n.BR {'kvctl (1),' if name == 'kvd' else 'kvd (1),'}\n/usr/share/doc/kvd/docs/README.md\n")
+    return (
+        f'.TH {name.upper()} {section} "" "kvd {version}"\n.nh\n.ad l\n'
+        f".SH NAME\n{name} \\- {summary}\n{body}"
+        f".SH SEE ALSO\n.BR {'kvctl (1),' if name == 'kvd' else 'kvd (1),'}\n/usr/share/doc/kvd/docs/README.md\n"
+    )
 
 
 def kvd_page(binaries, version):
@@ -159,3 +161,23 @@ def kvctl_page(binaries, version):
     body = f".SH DESCRIPTION\n{roff(overview)}.SH OPTIONS\n{roff(run(binaries / 'kvctl', 'options'))}.SH COMMANDS\n"
     body += "".join(f".SS kvctl {escaped(' '.join(path))}\n{roff(text)}" for path, text in commands)
     return man_page("kvctl", 1, version, "command line of kvd and other servers with the etcd v3 API", body)
+
+
+def kvctl_reference(binaries):
+    def section(heading, help_text):
+        lines = "".join(f"{line.rstrip()}\n" for line in help_text.strip().splitlines())
+        return f"\n{heading}\n\n```text\n{lines}```\n"
+
+    (_, overview), *commands = kvctl_commands(binaries)
+    text = textwrap.dedent("""\
+        # kvctl reference
+
+        <!-- Generated from kvctl --help: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
+
+        This page has the help text of each command. See the [kvctl guide](kvctl.md) for an introduction and the
+        [exit codes](kvctl.md#reference).
+        """)
+    text += section("## Overview", overview) + section("## Global flags", run(binaries / "kvctl", "options"))
+    for path, help_text in commands:
+        text += section(f"{'#' * (len(path) + 1)} kvctl {' '.join(path)}", help_text)
+    return text

@@ -1,6 +1,6 @@
 """Checks what a release derives from the programs: the version in chart and pages, and the manuals.
 
-KVD_REWRITE=1 writes the version and docs/flags.md.
+KVD_REWRITE=1 writes the version, docs/flags.md and docs/kvctl-reference.md.
 """
 
 import json
@@ -81,6 +81,11 @@ def test_the_released_image_has_the_settings_of_the_dockerfile(stage, settings):
 @pytest.mark.core
 def test_the_page_of_flags_is_up_to_date():
     assert_generated("docs/flags.md", manuals.flags_page(BIN))
+
+
+@pytest.mark.core
+def test_the_kvctl_reference_is_up_to_date():
+    assert_generated("docs/kvctl-reference.md", manuals.kvctl_reference(BIN))
 
 
 def test_the_list_of_free_flags_is_up_to_date():

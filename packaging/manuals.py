@@ -29,7 +29,7 @@ class Setting:
 def settings_of(binaries):
     """The settings of kvd, by the title of their group."""
     groups = {}
-    for paragraph in run(binaries / "kvd", "--help").split("\n\n"):
+    for paragraph in run(binaries / "kvd", "--help-all").split("\n\n"):
         for flag in FLAG.finditer(paragraph):
             if named := re.fullmatch(r"--(\S+) \[(.*)\]", flag["title"]):
                 title = paragraph.strip().split(":\n")[0]
@@ -83,10 +83,10 @@ def flags_page(binaries):
     text = textwrap.dedent("""\
         # Flags of kvd
 
-        <!-- Generated from kvd --help: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
+        <!-- Generated from kvd --help-all: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
 
         Each flag is also a key in `kvd.yaml`, and an environment variable: `--data-dir` is `data-dir:` and
-        `KVD_DATA_DIR`. Commas separate the values of a list. `kvd --help` also lists the flags of etcd that
+        `KVD_DATA_DIR`. Commas separate the values of a list. `kvd --help-all` also lists the flags of etcd that
         kvd accepts and ignores.
         """)
     for title, settings in settings_of(binaries).items():
@@ -127,7 +127,7 @@ def man_page(name, section, version, summary, body):
 
 
 def kvd_page(binaries, version):
-    body = f".SH DESCRIPTION\n{roff(run(binaries / 'kvd', '--help'))}" + textwrap.dedent(f"""\
+    body = f".SH DESCRIPTION\n{roff(run(binaries / 'kvd', '--help-all'))}" + textwrap.dedent(f"""\
         .SH FILES
         .TP
         /etc/kvd/kvd.yaml

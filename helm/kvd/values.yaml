@@ -176,7 +176,7 @@ quotas: {}
 logLevel: info
 
 # -- Further flags of kvd, by name and without dashes, such as `max-request-bytes: 3145728`. See
-# `kvd --help`. For logs, there are `log-format: json` and `audit-log: stdout`.
+# `kvd --help-all`. For logs, there are `log-format: json` and `audit-log: stdout`.
 config: {}
 
 ## Restore and recovery

@@ -127,7 +127,8 @@ std::string NewSettings(const InitArguments& arguments, std::vector<std::string>
     return SettingLine(setting, std::filesystem::path(arguments.config_dir) / name);
   };
   std::ranges::transform(hosts, hosts.begin(), Bracketed);
-  std::string text = "# The settings of kvd, from kvctl init. kvd --help lists all settings.\n\n";
+  std::string text =
+      "# The settings of kvd, from kvctl init. kvd --help-all lists all settings.\n\n";
   text += SettingLine("data-dir", arguments.data_dir);
   text += SettingLine("join", fmt::to_string(fmt::join(hosts, ",")));
   if (hosts.size() == 1) text += "initial-cluster-state: new\n";

@@ -30,7 +30,7 @@ std::string_view KnownFlagIn(const Flags& flags, std::string_view argument) {
   argument.remove_prefix(argument.starts_with("--") ? 2 : 1);
   const std::string_view name = argument.substr(0, argument.find('='));
   if (name == "h" || name == "help") return "help";
-  if (name == "version" || name == "dry-run") return name;
+  if (name == "help-all" || name == "version" || name == "dry-run") return name;
   const Flag* flag = FindFlag(flags, name);
   return flag == nullptr ? std::string_view() : flag->name;
 }
@@ -81,12 +81,12 @@ bool LooksLikeFlag(std::string_view word) {
 
 absl::Status UnknownArgument(const Flags& flags, std::string_view argument) {
   if (!argument.starts_with('-')) {
-    return InvalidArgument("unexpected argument \"{}\": kvd only takes flags; see kvd --help",
+    return InvalidArgument("unexpected argument \"{}\": kvd only takes flags; see kvd --help-all",
                            argument);
   }
   const std::string_view spelling = argument.substr(0, argument.find('='));
   const size_t dashes = std::min(spelling.find_first_not_of('-'), spelling.size());
-  return InvalidArgument("unknown flag {}: {}see kvd --help", spelling,
+  return InvalidArgument("unknown flag {}: {}see kvd --help-all", spelling,
                          SuggestFlag(flags, spelling.substr(dashes), "--"));
 }
 
@@ -99,6 +99,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
   app.allow_extras();   // They are reported below, with a suggestion.
   app.set_help_flag();  // kvd has its own help page.
   const CLI::Option* help = app.add_flag("--help");
+  const CLI::Option* help_all = app.add_flag("--help-all");
   const CLI::Option* version = app.add_flag("--version");
   const CLI::Option* dry_run = app.add_flag("--dry-run");
   std::vector<std::pair<const Flag*, const CLI::Option*>> options;
@@ -109,13 +110,13 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
   try {
     app.parse(std::vector(line.words.rbegin(), line.words.rend()));  // CLI11 reads from the back.
   } catch (const CLI::ParseError& error) {
-    return InvalidArgument("{}; see kvd --help", error.what());
+    return InvalidArgument("{}; see kvd --help-all", error.what());
   }
 
-  Arguments result{.settings = {}, .help = help->count() > 0};
+  Arguments result{.settings = {}, .help = help->count() > 0, .help_all = help_all->count() > 0};
   ASSIGN_OR_RETURN(result.version, IsTrue(*version));
   ASSIGN_OR_RETURN(result.dry_run, IsTrue(*dry_run));
-  if (result.help || result.version) return result;
+  if (result.help || result.help_all || result.version) return result;
   const std::vector<std::string> extras = app.remaining();
   if (!extras.empty()) {
     const std::string extra = *ValueOf(extras.front());
@@ -128,7 +129,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
     for (const std::string& given : option->results()) {
       const std::optional<std::string> value = ValueOf(given);
       if (!value && !is_optional && flag->type != cli::Type::kBool) {
-        return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help",
+        return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help-all",
                                origin);
       }
       // Report a misspelled flag that CLI11 has taken as the optional value of the previous flag.

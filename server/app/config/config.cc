@@ -635,8 +635,8 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   config.services.etcd_probes = config.as_etcd;
   const Flags flags = MakeFlags(config);
   ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
-  if (arguments.help) {
-    line.print = FlagsHelp(flags);
+  if (arguments.help || arguments.help_all) {
+    line.print = arguments.help_all ? FullHelp(flags) : ShortHelp();
     return line;
   }
   if (arguments.version) {

@@ -518,9 +518,8 @@ const Flag* FindFlag(const Flags& flags, std::string_view name) {
   return at == flags.end() ? nullptr : &*at;
 }
 
-std::string FlagsHelp(const Flags& flags) {
-  // The introduction, up to the list of setting sources, must fit on an 80x24 screen.
-  std::string text = R"(kvd: a replicated key-value store that speaks the etcd v3 API.
+std::string ShortHelp() {
+  return R"(kvd: a replicated key-value store that speaks the etcd v3 API.
 
 Usage: kvd [--flag=value]...
 
@@ -541,9 +540,14 @@ Common flags:
     --backup-url URL                 back up all changes to S3 or a directory
     --config-file FILE               read settings from a YAML file
     --dry-run                        only print what a start would do
+    --help-all                       list all flags
 
 Use kvctl to put and get keys. The web console is at http://localhost:2379/ui/.
+)";
+}
 
+std::string FullHelp(const Flags& flags) {
+  std::string text = ShortHelp() + R"(
 A setting can be given in five places. The first place in this list wins:
   1. a flag, for example --data-dir
   2. an environment variable, for example KVD_DATA_DIR
@@ -564,7 +568,8 @@ Default values are in brackets. Commas separate the values of a list.
   }
   lines.emplace_back(kOther,
                      "  --dry-run\n      print what a start would do and why; change nothing\n");
-  lines.emplace_back(kOther, "  -h, --help\n      show this help\n");
+  lines.emplace_back(kOther, "  -h, --help\n      show examples and the common flags\n");
+  lines.emplace_back(kOther, "  --help-all\n      show this help\n");
   lines.emplace_back(kOther, "  --version\n      show the version\n");
   text += cli::UnderHeadings(lines) + '\n';
   text += "\nFlags of etcd that kvd accepts and ignores:\n ";

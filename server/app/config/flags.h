@@ -119,7 +119,9 @@ const Flag* FindFlag(const Flags& flags, std::string_view name);
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
 absl::Status ReadAutoCompaction(Config& config);
 
-// The output of kvd --help.
-std::string FlagsHelp(const Flags& flags);
+// The output of kvd --help, which fits on an 80x24 screen.
+std::string ShortHelp();
+// The output of kvd --help-all: the short help, followed by every flag.
+std::string FullHelp(const Flags& flags);
 
 }  // namespace kv

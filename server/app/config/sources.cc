@@ -73,7 +73,7 @@ std::string UnknownVariable(const Flags& flags, std::string_view variable, std::
   const std::string_view nearest = NearestFlag(flags, name);
   return fmt::format("{} is ignored, because kvd has no such setting; {}", variable,
                      nearest.empty()
-                         ? "see kvd --help"
+                         ? "see kvd --help-all"
                          : fmt::format("did you mean {}?", EnvVariableName("KVD", nearest)));
 }
 
@@ -140,7 +140,7 @@ class FileReader {
     }
     // Reject these Go field names: etcd accepts them, and ignoring them would widen access.
     if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
-      return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help",
+      return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help-all",
                              Where(key), key.Scalar());
     }
     const std::string flag_name = FlagOf(name, section);
@@ -148,9 +148,9 @@ class FileReader {
     const bool is_set = !value.IsScalar() || !value.Scalar().empty();
     if (flag == nullptr && is_set) RETURN_IF_ERROR(CheckUnknownKey(key, name, section));
     if (flag == nullptr || NamesFile(*flag)) {
-      warnings_->push_back(fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help",
-                                       Where(key), name,
-                                       flag ? "" : SuggestFlag(*flags_, flag_name, "")));
+      warnings_->push_back(
+          fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help-all", Where(key),
+                      name, flag ? "" : SuggestFlag(*flags_, flag_name, "")));
       return absl::OkStatus();
     }
     ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));

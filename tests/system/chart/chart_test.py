@@ -69,8 +69,8 @@ def dashboard_of(objects, name="kvd"):
 
 
 def flags_of_kvd():
-    """Flags that have an effect, from `kvd --help`."""
-    said = subprocess.run([BIN / "kvd", "--help"], capture_output=True, text=True).stdout
+    """Flags that have an effect, from `kvd --help-all`."""
+    said = subprocess.run([BIN / "kvd", "--help-all"], capture_output=True, text=True).stdout
     return set(re.findall(r"^  --([a-z-]+)", said.split("Other:")[0], re.M))
 
 

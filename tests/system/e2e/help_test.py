@@ -30,8 +30,8 @@ def output(*command):
 
 
 def first_screen(program):
-    """The help up to the start of its complete part."""
-    return re.split("A setting can be given|Keys and values:", output(program, "--help"))[0]
+    """All of kvd's help, or kvctl's up to its list of commands."""
+    return output(program, "--help").split("Keys and values:")[0]
 
 
 def examples(program):
@@ -50,7 +50,7 @@ def await_voters(count):
     await_condition("a healthy cluster", lambda: subprocess.run(command).returncode == 0)
 
 
-@pytest.mark.parametrize("program, reference", [("kvd", "--help"), ("kvctl", "options")])
+@pytest.mark.parametrize("program, reference", [("kvd", "--help-all"), ("kvctl", "options")])
 def test_the_first_screen_fits_a_terminal_and_names_real_flags(program, reference):
     screen = first_screen(program)
     assert len(screen.splitlines()) <= 24

@@ -329,7 +329,7 @@ def test_retire_names_every_setting_that_may_be_a_secret():
         peer-client-cert-file peer-crl-file peer-trusted-ca-file runtime-config-file trusted-ca-file
         auto-tls quotas tls-max-version
     """.split())  # fmt: skip
-    flags = re.findall(r"^  --([a-z-]+) \[.*\n(.*)", run("kvd --help"), re.M)
+    flags = re.findall(r"^  --([a-z-]+) \[.*\n(.*)", run("kvd --help-all"), re.M)
     suspects = {name for name, text in flags if re.search("-file|key|secret|password|token|credential", name + text)}
     settings = dict.fromkeys(suspects | {"backup-url", "future-api-key"}, "/elsewhere/planted")
     settings["auth-token"] = "jwt,sign-method=RS256,priv-key=/elsewhere/jwt.key"

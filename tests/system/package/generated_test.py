@@ -93,13 +93,13 @@ def test_the_list_of_free_flags_is_up_to_date():
     path = ROOT / "helm/kvd/templates/_config.tpl"
     text = path.read_text()
     owned, free = (re.search(rf'define "kvd.{kind}Settings" -}}}}\n([^{{]*)', text)[1] for kind in ("owned", "free"))
-    known = set(re.findall(r"^  --([a-z-]+)", printed("kvd", "--help").split("Other:")[0], re.M))
+    known = set(re.findall(r"^  --([a-z-]+)", printed("kvd", "--help-all").split("Other:")[0], re.M))
     flags = sorted(known - set(yaml.safe_load(owned)))
     assert_generated(path, text.replace(free, yaml.safe_dump(flags, default_flow_style=True, width=90)))
 
 
 def test_the_manuals_have_every_flag_and_command():
-    flags = set(re.findall(r"^ +--([\w-]+) \[", printed("kvd", "--help"), re.M))
+    flags = set(re.findall(r"^ +--([\w-]+) \[", printed("kvd", "--help-all"), re.M))
     assert "join" in flags
     assert set(re.findall(r"^#?([a-z-]+):", manuals.config_file(BIN), re.M)) == flags - {
         "config-file",

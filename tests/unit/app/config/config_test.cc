@@ -325,7 +325,7 @@ TEST_CASE("valid settings") {
        {{"KVD_ZZZZZZZZZZZ", "5"}},
        "",
        "warnings",
-       "KVD_ZZZZZZZZZZZ is ignored, because kvd has no such setting; see kvd --help"},
+       "KVD_ZZZZZZZZZZZ is ignored, because kvd has no such setting; see kvd --help-all"},
       {{}, {{"KVD_QUOTA_BACKEND_BYTE", ""}, {"ETCD_UNSUPPORTED_ARCH", "arm"}}, "", "warnings", ""},
       // Kubernetes sets these for the Services "kvd" and "kvd-client".
       {{},
@@ -591,24 +591,30 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
   const std::vector<std::string> file = {"--config-file=kvd.yaml"};
   const std::vector<Refused> rows = {
       // Unknown things.
-      {{"--nmae=x"}, {}, "", "unknown flag --nmae: did you mean --name? see kvd --help"},
+      {{"--nmae=x"}, {}, "", "unknown flag --nmae: did you mean --name? see kvd --help-all"},
       {{"--election-timout", "5"},
        {},
        "",
-       "unknown flag --election-timout: did you mean --election-timeout? see kvd --help"},
-      {{"-nmae", "x"}, {}, "", "unknown flag -nmae: did you mean --name? see kvd --help"},
-      {{"---name=x"}, {}, "", "unknown flag ---name: did you mean --name? see kvd --help"},
-      {{"--", "--name=x"}, {}, "", "unknown flag --: see kvd --help"},
-      {{"--name=x", ""}, {}, "", "unexpected argument \"\": kvd only takes flags; see kvd --help"},
-      {{"-"}, {}, "", "unknown flag -: see kvd --help"},
-      {{"--nam=x"}, {}, "", "unknown flag --nam: did you mean --name? see kvd --help"},
-      {{"--zzzzzzzzzzzzzzzzz"}, {}, "", "unknown flag --zzzzzzzzzzzzzzzzz: see kvd --help"},
-      {{"serve"}, {}, "", "unexpected argument \"serve\": kvd only takes flags; see kvd --help"},
-      {{"--name"}, {}, "", "flag --name needs a value; write --name=VALUE, or see kvd --help"},
+       "unknown flag --election-timout: did you mean --election-timeout? see kvd --help-all"},
+      {{"-nmae", "x"}, {}, "", "unknown flag -nmae: did you mean --name? see kvd --help-all"},
+      {{"---name=x"}, {}, "", "unknown flag ---name: did you mean --name? see kvd --help-all"},
+      {{"--", "--name=x"}, {}, "", "unknown flag --: see kvd --help-all"},
+      {{"--name=x", ""},
+       {},
+       "",
+       "unexpected argument \"\": kvd only takes flags; see kvd --help-all"},
+      {{"-"}, {}, "", "unknown flag -: see kvd --help-all"},
+      {{"--nam=x"}, {}, "", "unknown flag --nam: did you mean --name? see kvd --help-all"},
+      {{"--zzzzzzzzzzzzzzzzz"}, {}, "", "unknown flag --zzzzzzzzzzzzzzzzz: see kvd --help-all"},
+      {{"serve"},
+       {},
+       "",
+       "unexpected argument \"serve\": kvd only takes flags; see kvd --help-all"},
+      {{"--name"}, {}, "", "flag --name needs a value; write --name=VALUE, or see kvd --help-all"},
       {{"-name", "--data-dir=x"},
        {},
        "",
-       "flag -name needs a value; write -name=VALUE, or see kvd --help"},
+       "flag -name needs a value; write -name=VALUE, or see kvd --help-all"},
       {{"-max-txn-ops=x"},
        {},
        "",
@@ -1091,10 +1097,10 @@ TEST_CASE("the file is read as etcd reads it") {
         "kvd.yaml:1: name is ignored, because kvd.yaml:2: name overrides it");
   check("election-timeut: 5", "warnings",
         "kvd.yaml:1: the unknown key \"election-timeut\" is ignored; did you mean "
-        "election-timeout? see kvd --help");
+        "election-timeout? see kvd --help-all");
   check("peer-transport-security: {ca-file: c}", "warnings",
         "kvd.yaml:1: the unknown key \"ca-file\" is ignored; did you mean peer-trusted-ca-file? "
-        "see kvd --help");
+        "see kvd --help-all");
   check("cert-fil: ''", "name", "default");
   check("socket-options: {reuse-port: true}", "warnings",
         "kvd.yaml:1: reuse-port is ignored: kvd never shares a port");
@@ -1544,8 +1550,8 @@ TEST_CASE("a last line without a colon and a space is refused, not ignored") {
   }
 }
 
-TEST_CASE("--help and --version ignore all other arguments") {
-  absl::StatusOr<CommandLine> line = Load({"--help", "--nonsense"});
+TEST_CASE("--help, --help-all and --version ignore all other arguments") {
+  absl::StatusOr<CommandLine> line = Load({"--help-all", "--nonsense"});
   REQUIRE(line.ok());
   REQUIRE(line->print.has_value());
   for (const char* text : {"Member:", "Cluster:", "Consensus:", "Limits:", "Logging:", "--data-dir",
@@ -1558,6 +1564,10 @@ TEST_CASE("--help and --version ignore all other arguments") {
     CHECK(end - begin <= 120);
     begin = end + 1;
   }
+  const std::string first_screen = Load({"--help", "--nonsense"})->print.value();
+  CHECK(line->print->starts_with(first_screen));
+  CHECK(first_screen.find("--help-all") != std::string::npos);
+  CHECK(first_screen.find("--snapshot-count") == std::string::npos);
   CHECK(Load({"-help"})->print.has_value());
   CHECK(Load({"--name", "-h"})->print.has_value());
   line = Load({"--version"});

@@ -66,7 +66,7 @@ if(KVD_INSTALL_CLIENT)
   install(DIRECTORY include/kvd TYPE INCLUDE)
   install(FILES ${etcd_protos} DESTINATION ${CMAKE_INSTALL_DATADIR}/kvd/proto/etcd)
   install(DIRECTORY ${PROJECT_SOURCE_DIR}/proto/kvd DESTINATION ${CMAKE_INSTALL_DATADIR}/kvd/proto
-    FILES_MATCHING PATTERN *.proto)
+    FILES_MATCHING PATTERN *.proto PATTERN service_config.json)
   install(EXPORT kvd-targets NAMESPACE kvd:: DESTINATION ${package})
   write_basic_package_version_file(kvd-config-version.cmake COMPATIBILITY SameMinorVersion)
   install(FILES cmake/kvd-config.cmake ${CMAKE_CURRENT_BINARY_DIR}/kvd-config-version.cmake DESTINATION ${package})

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"example/kvdv1"
+	kvdv1 "example/kvd/v1"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"

@@ -1,4 +1,4 @@
-"""Tests the examples for the kvd.v1 API in client/examples.
+"""Tests the examples for the kvd.v1 API in client/examples, the tutorial and the service config.
 
 Generates the code from proto/kvd/v1/kv.proto, as the examples' page describes. If the toolchain or
 the packages are not available, the test is skipped.
@@ -11,6 +11,7 @@ import subprocess
 import pytest
 
 from kvdtest.environment import BIN, ROOT
+from kvdtest.printed import blocks
 from kvdtest.programs import download, python_with_grpc
 
 SOURCE = ROOT / "client/examples"
@@ -46,11 +47,7 @@ def make_go(folder):
         env=environment,
         check=True,
     )
-    options = [
-        f"--{kind}_{option}"
-        for kind in ("go", "go-grpc")
-        for option in ("out=.", f"opt=M{PROTO}=example/kvdv1", "opt=module=example")
-    ]
+    options = ["--go_out=.", "--go-grpc_out=."]
     path = f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}"
     subprocess.run(
         ["protoc", "-I", str(ROOT / "proto"), *options, PROTO], cwd=source, env=os.environ | {"PATH": path}, check=True
@@ -74,3 +71,69 @@ def test_the_example_greets(folder, new_cluster, make):
     said = subprocess.run(command, env=environment, capture_output=True, text=True)
     assert (said.returncode, said.stdout) == (0, f"hello from {language}\n"), said
     assert cluster.kvctl("get", "greeting").stdout + "\n" == said.stdout
+
+
+@pytest.mark.parametrize(
+    "language",
+    [
+        pytest.param("Python", marks=pytest.mark.xdist_group("examples")),
+        pytest.param("Go", marks=pytest.mark.needs("go")),
+    ],
+)
+def test_the_tutorial_runs_as_printed(folder, new_cluster, language):
+    environment = dict(os.environ)
+    if language == "Python":
+        environment["PATH"] = os.path.dirname(python_with_grpc()) + os.pathsep + os.environ["PATH"]
+    else:
+        download(["go", "mod", "download"], SOURCE / "go", "the modules of go.mod")
+    for name in "client", "proto":
+        (folder / name).symlink_to(ROOT / name)
+    (commands,), (output,) = blocks("docs/tutorial.md", language), blocks("docs/tutorial.md", "Output")
+    cluster = new_cluster(1).start()
+    environment["KVD_ENDPOINT"] = cluster.members[0].endpoint
+
+    def run(**login):
+        said = subprocess.run(
+            ["bash", "-ec", commands], cwd=folder, env=environment | login, capture_output=True, text=True
+        )
+        assert (said.returncode, said.stdout) == (0, output), said
+
+    run()
+    cluster.kvctl("user", "add", "root:secret")
+    cluster.kvctl("auth", "enable")
+    run(KVD_USER="root", KVD_PASSWORD="secret")
+
+
+# Calls each method that its arguments name on a server that fails the first attempt, and prints the outcome.
+RETRIES = """
+import collections, concurrent.futures, pathlib, sys
+import grpc
+
+attempts = collections.Counter()
+
+class FailsOnce(grpc.GenericRpcHandler):
+    def service(self, details):
+        def handle(request, context):
+            attempts[details.method] += 1
+            if attempts[details.method] == 1:
+                context.abort(grpc.StatusCode.UNAVAILABLE, "try again")
+            return b""
+        return grpc.unary_unary_rpc_method_handler(handle)
+
+server = grpc.server(concurrent.futures.ThreadPoolExecutor(1), [FailsOnce()])
+port = server.add_insecure_port("127.0.0.1:0")
+server.start()
+config = pathlib.Path("service_config.json").read_text()
+channel = grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.service_config", config)])
+for name in sys.argv[1:]:
+    path = f"/kvd.v1.KV/{name}"
+    code = channel.unary_unary(path).future(b"").code()
+    print(name, code.name, attempts[path])
+server.stop(None).wait()
+"""
+
+
+@pytest.mark.xdist_group("examples")
+def test_the_service_config_retries_a_read_but_not_a_write():
+    command = [python_with_grpc(), "-c", RETRIES, "Get", "Put"]
+    assert subprocess.check_output(command, cwd=ROOT / "proto/kvd/v1", text=True) == "Get OK 2\nPut UNAVAILABLE 1\n"

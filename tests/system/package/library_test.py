@@ -91,6 +91,7 @@ def test_the_installed_library_runs_each_piece_of_the_page(folder, cluster, monk
     run(f"HOME={folder}; {blocks(PAGE, 'From source')[1]}", folder / "kvd")
     run("rm -r kvd; mv .local moved", folder)  # The installed files may name neither the source nor the prefix.
     run("protoc -o /dev/null etcd/*.proto kvd/v1/*.proto", folder / "moved/share/kvd/proto")
+    assert (folder / "moved/share/kvd/proto/kvd/v1/service_config.json").exists()
 
     (folder / "hello.cc").write_text(PROGRAM)
     (folder / "tour.cc").write_text(tour())

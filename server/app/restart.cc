@@ -29,7 +29,7 @@ namespace {
 constexpr char kDiskFullVariable[] = "_KVD_DISK_WAS_FULL";
 constexpr char kDirectoryChangedVariable[] = "_KVD_DIRECTORY_CHANGED";
 constexpr char kHadDataVariable[] = "_KVD_HAD_DATA";
-constexpr char kUsedDirectoriesVariable[] = "_KVD_USED_DIRECTORIES";  // IDs, the latest one last.
+constexpr char kUsedDirectoriesVariable[] = "_KVD_USED_DIRECTORIES";  // IDs, oldest first.
 
 std::mutex restart_mutex;  // RestartProcess never releases it.
 std::optional<int> status_instead_of_restart;

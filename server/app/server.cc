@@ -174,7 +174,7 @@ Server::~Server() {
   network_.Stop();
 }
 
-// Called before `node_` is constructed. That is safe because the callbacks run only later.
+// Runs before `node_` is constructed, so only the callbacks, which run later, may use `node_`.
 api::AdminOptions Server::MakeAdminOptions() {
   api::AdminOptions options;
   options.urls = UrlStrings(config_.listen_metrics_urls);

@@ -96,8 +96,9 @@ void BootstrapDriver::Finish(const Bootstrap::Output& last) {
 void BootstrapDriver::Send(const Bootstrap::Request& request) {
   using Kind = Bootstrap::Request::Kind;
   const std::vector<std::string>& urls = bootstrap_.PeerUrls(request.to);
-  // Stick with a working URL, because bootstrap needs responses in two consecutive rounds.
+  // Keep using a URL until it fails, because bootstrap needs responses in two consecutive rounds.
   const size_t choice = url_choices_[request.to];
+  // Sends the RPC, decodes the response, and passes it to `input`, a Bootstrap::On* function.
   const auto call = [&](const char* method, std::string body, auto decode, auto input) {
     const auto answered = [=, this, to = request.to](const absl::StatusOr<std::string>& answer) {
       if (answer.ok()) return CarryOut(input(decode(*answer)));
@@ -128,7 +129,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
   }
 }
 
-// Starts the marker write and the platform reads that `output` asks for. Each completes once.
+// Starts the marker write and the platform reads that `output` asks for.
 void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
   const MemberOptions& config = context_.config;
   if (output.write_marker) {

@@ -46,7 +46,7 @@ struct MemberOptions {
   // Set if the members find each other instead of using `initial_cluster`. With discovery, a
   // process that finds an inconsistency stays up as HALTED instead of exiting.
   std::optional<cluster::Discovery> discovery;
-  // Each is null if the platform does not provide it. They must outlive the node.
+  // Platform services, or null where the platform has none. They must outlive the node.
   cluster::DesiredCountSource* desired = nullptr;
   cluster::PodNameSource* names = nullptr;
   cluster::BootstrapMarkerStore* marker = nullptr;
@@ -122,7 +122,7 @@ class NodeContext {
         [this](auto done) { config.marker->Read(std::move(done)); });
   }
 
-  // The next four functions are thread-safe.
+  // The status functions are thread-safe.
   void Report(cluster::State state, std::vector<std::string> waits) {
     const MutexLock lock(mutex_);
     status_.state = state;

@@ -116,7 +116,7 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
 }
 
 absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) {
-  // Keep it, because a leader may have already accepted this UUID.
+  // Preserve `next_uuid` across reloads, because a leader may have already accepted that UUID.
   const std::string next_uuid = identity_.next_uuid;
   identity_ = facts.identity;
   if (plan.step == StartPlan::Step::kRefuse) return absl::OkStatus();
@@ -221,7 +221,7 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.set_superseded_by(identity_.superseded_by);
   status.set_unreadable(unreadable_ || (identity_.initialized && repair_record_.unreadable()));
   status.set_next_force_number(cluster::NextForceNumber(rejected_force_requests_));
-  // Report no data until log and state are created. Any existing files will be replaced.
+  // Report no data before CreateData has finished, because it replaces any existing files.
   if (!identity_.initialized) return;
   if (!status.has_holds()) {
     *status.mutable_ancestors() = ancestors_;
@@ -291,7 +291,7 @@ absl::StatusOr<bool> DataDirectory::StageBackup(const RestoreSettings& restore,
   const absl::StatusOr<SnapshotInfo> backup =
       restore.source->Restore(context_, restore.from, storage_.data_dir, options);
   if (!backup.ok()) {
-    RemoveRestore(env_, storage_.data_dir).IgnoreError();  // It would block other settings.
+    RemoveRestore(env_, storage_.data_dir).IgnoreError();  // Don't block a later start.
     return FailedPrecondition(
         "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
         "name a good one, and start this member again",
@@ -471,7 +471,8 @@ void DataDirectory::ForgetCorruption() {
 }
 
 bool DataDirectory::CheckSmallFiles() {
-  // Report corruption only if two checks agree, because a snapshot may be replacing the state.
+  // Report a corrupt STATE file only if two consecutive checks agree, because a snapshot may be
+  // replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
     state_corruption_->Report(StateCorruption::Kind::kFiles, DiskErrorReport::Of(state));

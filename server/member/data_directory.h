@@ -140,7 +140,7 @@ class DataDirectory {
   bool corruption_confirmed_ = false;
   bool had_state_corruption_ = false;
   bool halted_ = false;      // The plan passed to Load forbids changing data.
-  bool unreadable_ = false;  // See StartPlan.
+  bool unreadable_ = false;  // See StartPlan::unreadable.
   std::optional<cluster::LogSummary> log_summary_;
   cluster::Ancestors ancestors_;
   bool restores_automatically_ = false;

@@ -13,8 +13,8 @@
 namespace kv {
 namespace {
 
-// Returns what can be kept of a corrupt log. Its entries are kept only if it contains the last
-// applied position.
+// Returns the usable part of a corrupt log. The entries are dropped unless the log contains the
+// last applied position.
 raft::StoredState Salvage(LogStore::Contents log, const KvStateMachine& machine) {
   const Position applied = machine.applied();
   if (!log.Holds(applied)) {
@@ -39,6 +39,7 @@ bool WasWrittenTo(const MemberData& data) {
          });
 }
 
+// Reads the identity file. If it is lost or corrupt, recovers the IDs from the log watermark.
 absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
                              const StorageOptions& storage, DiskFacts& facts) {
   const std::string path = storage.Path("identity");
@@ -61,7 +62,7 @@ absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
 }
 
 absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, DiskFacts& facts) {
-  // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
+  // kvctl restores into --data-dir itself. The first start moves the backup into the etcd layout.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, storage.data_dir));
   const std::string& dir = exists ? storage.data_dir : storage.configured_dir();
   ASSIGN_OR_RETURN(facts.restore_interrupted,
@@ -96,8 +97,8 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
     ASSIGN_OR_RETURN(facts.cluster_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
-  // The volume of a removed member may be from any earlier release, because it missed the upgrades
-  // since. Its state is never opened again, so an old version must not keep it from rejoining.
+  // The volume of a removed member may be from any earlier release, because removed members are not
+  // upgraded. Its state is never opened again, so an old version must not keep it from rejoining.
   if (facts.identity.state == cluster::State::kRemoved &&
       facts.cluster_version < kMinClusterVersion) {
     facts.cluster_version.reset();

@@ -84,11 +84,11 @@ KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& sto
 struct DiskFacts {
   absl::Status error;          // If this is set, the other facts are incomplete.
   bool has_etcd_data = false;  // The directory holds etcd data that is not converted yet.
-  // --data-dir should have etcd's layout, but that is missing or incomplete.
+  // --data-dir should have etcd's layout, but the layout is missing or incomplete.
   bool lacks_layout = false;
   bool has_member = false;   // Whether member/ exists. Its contents are not checked.
   bool moved_aside = false;  // removed-<id>/ has the data of the identity's member.
-  // The state's cluster version or, if there is no state, that of the backup in restore/.
+  // The cluster version of the state. Without a state, the version of the backup in restore/.
   std::optional<uint32_t> cluster_version;
 
   // For an empty directory, this is BLANK with no UUID. If the identity file is lost, this is a

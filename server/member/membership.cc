@@ -35,7 +35,8 @@ constexpr int kOpenCallersMax = 8;
 PeerCompletion DecodeFor(Membership::Answered done) {
   return {
       [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {
-        // PERMISSION_DENIED means that this member was removed. Report OK, because it may stop.
+        // PERMISSION_DENIED means that this member was removed. Report OK, because a removed member
+        // is free to stop.
         if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(absl::OkStatus());
         if (!bytes.ok()) return std::move(done)(absl::UnavailableError(bytes.status().message()));
         const std::optional<MemberResponse> answer = ParseMessage<MemberResponse>(*bytes);
@@ -89,7 +90,7 @@ void Membership::Start(std::function<void(absl::Status)> formed,
   if (context_.config.discovery && context_.config.marker != nullptr) {
     const cluster::Identity& identity = disk_.identity();
     marker_protocol_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
-    marker_log_limit_.Allow(context_.runtime.Uptime());  // A short wait is not logged.
+    marker_log_limit_.Allow(context_.runtime.Uptime());  // Suppresses the first log lines.
     TickMarker();
   }
   if (!marker_protocol_ || marker_protocol_->formed()) formed_(absl::OkStatus());
@@ -134,6 +135,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
   const bool moved = disk_.identity().published_urls != disk_.peer_urls();
   if (moved) record.peer_urls = disk_.peer_urls();
   if (record == known) {
+    // Nothing to propose. Once the new URLs are committed, remember that they were published.
     if (!moved || !core.members_committed) return;
     cluster::Identity identity = disk_.identity();
     identity.name = record.name;
@@ -247,8 +249,8 @@ std::string Membership::FindEvidence(const PeerStatuses& seen) {
   const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
                                  .members = replica_.Status().core.members,
                                  .last_index = std::numeric_limits<Index>::max()};
-  // Once there is a second voter, another leader may have committed entries or added members, so
-  // those no longer prove anything.
+  // Once there is a second voter, another leader may have committed entries or added members, so a
+  // peer's longer log or unknown member no longer proves that this copy is old.
   const bool alone = voter.members.IsSoleVoter(replica_.id());
   std::erase_if(unconfirmed_.members,
                 [&](MemberId id) { return !alone || !voter.members.IsMember(id); });

@@ -36,8 +36,8 @@ class Membership {
   // of each one that responds. Exits if a response proves that this data directory is an old copy.
   void Confirm(cluster::Unconfirmed unconfirmed);
 
-  // Gets FAILED_PRECONDITION if the leader rejects the request for now, or another error if no
-  // leader responds.
+  // The callback gets FAILED_PRECONDITION if the leader rejects the request for now, or another
+  // error if no leader responds.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
   // Requests the restart lock. With kLeave, it succeeds once the member has been removed.
   void RequestRestartLock(cluster::StopReason reason, Answered done);

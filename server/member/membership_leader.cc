@@ -278,7 +278,8 @@ cluster::DesiredCountSource* MembershipLeader::CountSource() const {
 void MembershipLeader::ReadCount() {
   if (CountSource() == nullptr || reading_count_) return;
   reading_count_ = true;
-  // Timestamp the count before the read, so that it cannot confirm a later request to leave.
+  // Take the timestamp before the read, so that the count cannot confirm a leave request that
+  // arrives during the read.
   const absl::Duration asked = context_.runtime.Uptime();
   leadership_->count_read_at = asked;
   CountSource()->Read(OnLoop(context_.handle, [this, asked](const cluster::DesiredCount& desired) {
@@ -290,8 +291,7 @@ void MembershipLeader::ReadCount() {
 // Writes to the log how many committed entries each member has acknowledged, so that every member
 // can detect another member whose disk lost entries: a restored old copy, or a disk that lost
 // synced data. Such a member must not vote, because it could elect a leader that lacks a committed
-// entry. A loss of entries that were acknowledged since the last such record is detected only by
-// the leader.
+// entry. Only the leader can detect the loss of entries acknowledged after the latest record.
 void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
   const std::shared_ptr<const MaintenanceState> state = machine_.store().maintenance();
   std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};

@@ -38,7 +38,7 @@
 
 namespace kv {
 
-// The options of all parts of a node. Node gives each part only its own.
+// The options of all parts of a node. Node passes each part only the options that it needs.
 struct NodeConfig : StartOptions {
   MembershipOptions membership;
   RepairOptions repair;
@@ -136,8 +136,8 @@ class Node {
   mutable std::pair<Index, absl::Duration> awaited_;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvStateMachine> machine_;
-  // `leases_` and `tasks_` form a reference cycle with `replica_`. So ~Node closes both,
-  // destroys the replica, and only then destroys them.
+  // `leases_` and `tasks_` form a reference cycle with `replica_`. So ~Node first closes the lease
+  // manager and the tasks, then destroys the replica, and destroys them last.
   std::unique_ptr<LeaseManager> leases_;
   std::vector<std::unique_ptr<BackgroundTask>> tasks_;
   std::unique_ptr<Replica> replica_;

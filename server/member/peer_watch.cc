@@ -34,7 +34,8 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
     if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
     if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
   }
-  // Send an empty status, since a member's Hello could halt an unrelated node at an old address.
+  // Send a blank status, because a member's real status could halt an unrelated node at an old
+  // address.
   SurveyPeers(context, cluster::BlankStatus(), rest,
               [seen = std::move(seen), done = std::move(done)](PeerStatuses more) mutable {
                 std::ranges::move(more, std::back_inserter(seen));
@@ -42,7 +43,8 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
               });
 }
 
-// Tells the replica of members that answer at new addresses. Returns whether all have answered.
+// Gives the replica the new address of each member that has moved. Returns true if every member has
+// responded.
 bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const PeerStatuses& seen) {
   const raft::Members members = cluster::MembersOf(self);
   std::set<MemberId> answering = {self.member_id()};

@@ -27,8 +27,8 @@ bool IsLocalUrl(const std::string& text) {
   return url.ok() && url->IsLocal();
 }
 
-// Returns the member with one of `urls`, or else the member called `name`, or 0. After a removal
-// the name proves nothing, because a replacement member may have reused it.
+// Returns the member that has one of `urls`, or 0 if none matches. Falls back to matching `name`,
+// but only if no member was ever removed, because a replacement may have reused the name.
 MemberId FindClaimedMember(const raft::Members& members, const std::string& name,
                            const std::vector<std::string>& urls) {
   MemberId named = 0;

@@ -60,7 +60,7 @@ absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
   record.set_token_hash(facts.self.token_hash());
   cluster::InitialMember& initial_member = *record.add_initial_members();
   initial_member = cluster::InitialMemberOf(facts.self, disk.peer_urls());
-  // If the member is stale, `facts.self` has `next_uuid` instead.
+  // Override the UUID, because a stale member reports its `next_uuid` in `facts.self`.
   initial_member.set_node_uuid(disk.identity().node_uuid);
   initial_member.set_member_id(random_id());
   cluster::Identity blank;

@@ -35,9 +35,9 @@ class BackupSurvey {
 
   virtual ~BackupSurvey() = default;
 
-  // Calls `done` once, within `timeout`, unless the node is destroyed first. The backup of
-  // `cluster_id`, which may be 0, is read first. Timelines that diverge from the lineage in `own`
-  // are marked BackupEnd::foreign.
+  // Calls `done` once, within `timeout`, unless the node is destroyed first. If `cluster_id` is not
+  // 0, that cluster's backup is read first. Timelines that diverge from the lineage in `own` are
+  // marked BackupEnd::foreign.
   virtual void Read(uint64_t cluster_id, absl::Duration timeout, Lineage own, Done done) = 0;
 };
 
@@ -86,7 +86,7 @@ struct RestoreSettings {
   OnTotalLoss on_total_loss = OnTotalLoss::kDefault;
   std::string backup_url;                              // Empty if there is no continuous backup.
   absl::Duration backup_interval = absl::Seconds(10);  // The time between its uploads.
-  // May be null unless fetches_backup() is true or `backup_url` is set.
+  // Required if fetches_backup() is true or `backup_url` is set.
   std::shared_ptr<const BackupSource> source;
 
   bool fetches_backup() const { return !from.empty() && from != kRestoreFromKvctl; }

@@ -117,7 +117,7 @@ void SelfRepair::RecheckFiles() {
       state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
                      machine_->backend().database()->Recheck(finding.text).ok();
     }
-    // Also check the values themselves, because one may have been corrupted before its file was
+    // Also check the values themselves, because a value may have been corrupted before its file was
     // checksummed.
     if (state_intact && !finding.transient()) {
       const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
@@ -127,7 +127,8 @@ void SelfRepair::RecheckFiles() {
   });
 }
 
-// Withdraws the findings that the recheck has disproved. If it returns true, OnChange will follow.
+// Withdraws a finding that the recheck has disproved. Returns true if it withdrew one, which
+// triggers OnChange, or if it restarted the process.
 bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
   using Kind = StateCorruption::Kind;
   // A log that has lost entries is intact only after it was rewritten from memory.
@@ -177,7 +178,7 @@ void SelfRepair::Survey() {
     if (closed_ || change != changes_) return;
     Decide(std::move(others));
     if (IsRunning()) return disk_.recheck().Schedule([this] { RecheckFiles(); });
-    // Until the member is running, Startup schedules the reads.
+    // Until the member is running, Startup rereads the files, so only repeat the survey.
     context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
       if (!closed_ && change == changes_) Survey();
     });

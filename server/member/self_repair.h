@@ -60,8 +60,9 @@ class SelfRepair {
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
   std::unique_ptr<Loop> rechecks_;  // Rereads suspect files. Created on first use.
-  // Whether valid file checksums are enough to withdraw a finding of corruption in the state. This
-  // is allowed only once, because data may have been corrupted before its file was checksummed.
+  // Whether valid file checksums are enough to withdraw a finding of corruption in the state. Such
+  // a withdrawal is allowed only once, because data may have been corrupted before its file was
+  // checksummed.
   bool trusts_files_ = true;
   kvd::v1::DiskHealth health_;
   uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.

@@ -138,7 +138,8 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
   const cluster::InitialMember& initial_member = identity.record->initial_members(0);
   const bool renamed = initial_member.name() != config.member.name;
   if (config.member.discovery) {
-    // Without data and with an unchanged name, assume that --join bootstrapped this cluster.
+    // If the member has no data yet and has kept its name, assume that the current --join list
+    // created this cluster, so there is no conflict.
     return !config.member.discovery->in_stateful_set() && (identity.initialized || renamed);
   }
   if (config.member.initial_cluster.size() < 2) return false;
@@ -209,8 +210,9 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
         "any more; empty the data directory and restore the backup again",
         config.storage.data_dir, promised, config.storage.Path("restore"));
   }
-  // Allow an unexpected backup in two cases: the node has joined, so Bootstrap decides, or it is
-  // the only initial member and got the backup from a forced recovery or 0.3.0's --restore-from.
+  // Allow an unexpected backup in two cases. If the node has joined a cluster, Bootstrap decides
+  // what to do. If it is the only initial member, the backup came from a forced recovery or 0.3.0's
+  // --restore-from.
   if (identity.state == State::kMember &&
       (!identity.record || identity.record->initial_members_size() == 1)) {
     return absl::OkStatus();

@@ -41,15 +41,16 @@ bool HasFreeInodes(rocksdb::Env* env, const std::string& scratch) {
 void Startup::Start() {
   using enum StartPlan::Step;
   if (context_.phase() == NodePhase::kStopping) return;
-  // Lock first, because another process may be changing the files. If LOCK is missing, there is no
-  // such process, and a rejected start should not create the file.
+  // Lock first, because another process may be changing the files. Skip that if LOCK is missing:
+  // then no other process runs here, and a rejected start should not create the file.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
   facts_ = Inspect(context_.env, options_.member, options_.storage, options_.force);
   const absl::Duration failing_for =
       disk_.recheck().Record(DiskErrorReport::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, options_, failing_for);
-  // The cause of the halt is gone. Restart the process instead of continuing, because the settings,
-  // the lock and the TLS keys also depend on the directory's contents.
+  // If `plan_` is set, the node was waiting. Once it need not wait any more, restart the process
+  // instead of continuing, because the settings, the lock and the TLS keys also depend on the
+  // directory's contents.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
@@ -60,6 +61,7 @@ void Startup::Start() {
   if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
 }
 
+// Returns true if the directory is locked. Otherwise it has scheduled a retry or reported an error.
 bool Startup::Lock() {
   const absl::StatusOr<bool> locked = disk_.locked() ? true : disk_.TryLock();
   if (!locked.ok()) {
@@ -150,7 +152,7 @@ void Startup::Later(absl::Duration pause, Loop::Task task) {
       });
 }
 
-// Halts and retries after a failed read. Any other error terminates the process.
+// If `error` is a transient read failure, halts and retries. Any other error ends the process.
 void Startup::Fail(const absl::Status& error) {
   if (!absl::IsDataLoss(error) || !IsTransientDiskError(error)) return done_(error);
   plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
@@ -212,7 +214,7 @@ void Startup::BecomeMember() {
 void Startup::OnBootstrapped(const cluster::Bootstrap::Output& last) {
   if (!context_.active()) return;
   if (!last.halt.ok()) return done_(last.halt);
-  // Post these two steps, because they replace the driver whose input is still being handled.
+  // Post these two steps, because they replace the driver, which is still on the call stack.
   if (last.begin_anew) return Later({}, [this] { StartOver(); });
   if (last.restore) return Later({}, [this, id = *last.restore] { StageBackup(id); });
   OpenData(bootstrap_->bootstrap().joined());

@@ -75,6 +75,7 @@ std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& mem
   const auto agrees = [&](MemberId id) {
     return answers.contains(id) && Agree(answers.at(id), own);
   };
+  // Check the standbys only if all other members agree and form a quorum.
   if (!divergent.empty() || !raft::IsQuorum(members, agrees)) return divergent;
   for (const auto& [id, answer] : answers) {
     if (AreComparable(answer, own) && !agrees(id)) divergent[id] = true;
@@ -169,8 +170,9 @@ void StateCheck::Hash(Revision revision, Index index,
     hash.set_hash(keys_hash + rest_hash);
     hash.set_version(version);
     hash.set_index(index);
-    // Members that report different compacted revisions are not compared. So report it only if it
-    // changed after `index`; otherwise a member with a wrong one would escape the check.
+    // Members that report different compacted revisions are not compared. So report the compacted
+    // revision only if it changed after `index`. Otherwise a member whose compacted revision is
+    // wrong would escape the check.
     const Revision compacted = view->applied_state().compacted;
     if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");
@@ -222,6 +224,7 @@ Task<absl::Duration> StateCheck::Compare() {
     const auto own = co_await Await<absl::StatusOr<StateHash>>(
         [&](auto done) { Hash(0, index, std::move(done)); });
     const absl::Duration took = context_.runtime.Uptime() - begun;
+    // ABORTED means that the state has moved past `index`, so retry with a STATE_CHECK entry.
     if (absl::IsAborted(own.status()) && !busy_) {
       busy_ = true;
       continue;

@@ -6,7 +6,8 @@
 // A snapshot inherits its sender's errors, so each state records its *sources*: the members that it
 // was copied from. A hash is *witnessed* only if two members agree on it and their states have no
 // source in common. A state's sources are cleared when its hash is witnessed or when all members
-// agree. Without the latter rule, a cluster that grew from one member could never repair anyone.
+// agree. Without the rule for unanimous agreement, a cluster that grew from one member could never
+// repair anyone.
 //
 // Checks are at least one interval apart, or more if needed to keep hashing below 5% of a thread.
 // Members hash one at a time so that hashing never slows down a quorum. A member is skipped if it
@@ -40,9 +41,9 @@ inline constexpr char kStateVerdictCall[] = "state-verdict";
 // the history was compacted after that entry.
 using StateHash = kvd::internal::StateHashResponse;
 
-// Returns the members that differ from the best hash, which is a witnessed hash, or else the most
-// frequent one, or else the leader's. Ignores hashes taken at a different point in the log or a
-// different compacted revision than the leader's.
+// Returns the members that differ from the best hash. A witnessed hash ranks first, then the most
+// frequent hash, and the leader's hash wins a tie. Ignores hashes taken at a different point in the
+// log or a different compacted revision than the leader's.
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
 

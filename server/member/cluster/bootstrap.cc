@@ -37,7 +37,7 @@ std::string_view RestoreAgain(std::string_view backup) {
 }
 
 // Selects the first `count` processes, plus any others that have a backup. At most `count` of them
-// become voters, and if there is a backup, only processes that have it do.
+// become voters. If there is a backup, only the processes that have it become voters.
 InitialMembers ChooseInitialMembers(InitialMembers disks, size_t count) {
   const bool restores = HoldsBackup(disks);
   InitialMembers initial_members;
@@ -134,7 +134,7 @@ std::string_view Bootstrap::Source() const {
   return discovery_->in_stateful_set() ? "the names of the peer Service" : "--join";
 }
 
-// Returns false if the process joined but crashed before creating its log and state. It has then
+// A process that joined but crashed before creating its log and state is not a member yet. It has
 // lost the member list, so it must ask to join again.
 bool Bootstrap::IsMember() const {
   return identity_.state == State::kMember &&
@@ -401,6 +401,7 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
   NodeStatus self = StatusOf(options_, identity_);
   self.set_node_uuid(identity_.node_uuid);
   self.set_backup(options_.backup);
+  // Also try the previous round, because responses to the current one may still be in flight.
   for (const uint64_t round : {round_, round_ - 1}) {
     const bool all_answered = std::ranges::all_of(peers_, [round](const auto& entry) {
       const Peer& peer = entry.second;
@@ -439,7 +440,7 @@ Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   return output;
 }
 
-// Whether that member's cluster was bootstrapped from the same backup as this process holds.
+// Whether the member's cluster was bootstrapped from the backup that this process holds.
 // Requires `options_.backup` to be set.
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
   return std::ranges::count(member.promise().initial_members(), options_.backup,
@@ -523,6 +524,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (!may_bootstrap || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
   std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
   if (!initial_members || !MayPropose(*initial_members) || !CheckNoUnlistedBackup().ok()) return;
+  // If a backup is needed but no initial member has one, restore it first, or keep waiting.
   if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*initial_members)) {
     const bool restores_own = backup_.restore != 0 && identity_.state == State::kBlank;
     if (backup_.wait.empty() || restores_own) output.restore = backup_.restore;

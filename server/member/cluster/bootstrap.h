@@ -53,7 +53,7 @@
 namespace kv::cluster {
 
 // Settings for discovery. The candidates for membership are the --join entries or the pods of a
-// StatefulSet. Each has a name that only one process uses at a time.
+// StatefulSet. Only one process at a time uses each candidate's name.
 struct Discovery {
   // The --join entries, in order. Only these processes can bootstrap a cluster. Empty in a
   // StatefulSet, where pods are named `<pod_prefix>-<ordinal>` and the platform provides the count.
@@ -70,7 +70,7 @@ struct Discovery {
   VoterLimit limit{};  // Sent with each request to join.
 
   bool in_stateful_set() const { return join_list.empty(); }
-  // Return one pod of the StatefulSet, or `count` pods starting at ordinal `first`.
+  // The name and URLs of one StatefulSet pod, or of `count` pods starting at ordinal `first`.
   ListedMember Pod(const std::string& name) const;
   std::vector<ListedMember> Pods(uint64_t first, uint64_t count) const;
 };
@@ -212,8 +212,8 @@ class Bootstrap {
   bool JoinsAsAdded() const;  // Whether this process joins as a member that `member add` created.
   void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
-  // Whether this process must stay out of that member's cluster, because joining would discard its
-  // restored backup.
+  // Whether this process must stay out of the given member's cluster, because joining would discard
+  // its restored backup.
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Replaces the peers with `candidates`. Bootstrapping needs a response from all of `required`,
   // whose first `initial_members` entries become the initial members.
@@ -239,8 +239,8 @@ class Bootstrap {
   absl::Status CheckRecord(const BootstrapRecord& record) const;
   bool HasExpectedInitialMembers(const BootstrapRecord& record) const;
   absl::Status BackupBesideCluster(const NodeStatus& member) const;
-  // Maps each backup to the names of the processes that have it, among this one and the required
-  // peers.
+  // Maps each backup to the names of the processes that have it. Considers only this process and
+  // the required peers.
   std::map<std::string, std::vector<std::string>> RequiredBackups() const;
   absl::Status CheckNoUnlistedBackup() const;
   absl::Status CheckBackupsEqual() const;
@@ -263,7 +263,7 @@ class Bootstrap {
   // Asks a member to add this process, or halts. Returns false if no member has responded.
   bool JoinMembers(Output& output);
   absl::Status CheckMembersAgree(const std::vector<const NodeStatus*>& members) const;
-  // Fails if this process must not ask to join that member's cluster yet.
+  // Fails if this process must not ask to join the given member's cluster yet.
   absl::Status CheckMayJoin(const NodeStatus& member) const;
   // Whether the coordinator may propose a record once all processes have answered.
   bool MayPropose(const InitialMembers& initial_members);

@@ -268,6 +268,7 @@ bool Bootstrap::MarkerAllowsBootstrap() const {
 }
 
 // Halts the process if the marker names a cluster, but all desired pods respond as non-members.
+// Returns true if the process is halted, for this or any other reason.
 bool Bootstrap::IsTotalLoss() {
   if (!halt_error_.ok() && !lost_) return true;
   const std::optional<InitialMembers> initial_members = AnsweringInitialMembers();

@@ -196,7 +196,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
   raft::MemberChange change;
   change.targets.push_back(
       {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
-  // A lost learner is removed at once, a lost voter only when its replacement can vote.
+  // Remove a lost learner at once. A lost voter stays until its replacement is promoted.
   for (const MemberId existing : same_name_ids) {
     if (members.IsVoter(existing)) continue;
     change.targets.push_back({.id = existing, .role = raft::TargetRole::kRemoved, .record = {}});

@@ -236,6 +236,7 @@ void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& remova
                          Output& output) const {
   std::vector<Candidate> chosen = Candidates(facts, removable, output);
   if (ExpectsMoreLearners(facts, chosen)) {
+    // Postpone all promotions except replacements and members that were added as voters.
     std::erase_if(chosen, [](const Candidate& one) { return one.lost == 0 && !one.record; });
   }
   if (chosen.empty()) return;

@@ -190,7 +190,8 @@ Decision DecideRepair(const Facts& facts) {
   if (!facts.confirmed) return Automatic(kRetries);
   Decision decision = DecideForCorruption(facts, SummarizePeers(facts));
   if (!facts.repair_record.unreadable()) return decision;
-  // With a static member list, only an operator can replace an ID, so keep it on transient errors.
+  // With a static member list, only an operator can replace an ID, so keep the ID if the error is
+  // transient.
   if (decision.action == Action::kRetireId && !facts.discovers &&
       facts.repair_record.log_corruption.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);

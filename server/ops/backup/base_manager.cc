@@ -137,8 +137,8 @@ void BaseManager::Finish(const absl::Status& status) {
 absl::Status BaseManager::TryWork() {
   const Options& options = parts_.options;
   // Make no base during a CORRUPT alarm, because a corrupt base would eventually replace the good
-  // ones. This applies to all members, since the one that the alarm names may be the only correct
-  // one.
+  // ones. This applies to every member, because the member named in the alarm may be the only one
+  // with correct data.
   if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
     return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
@@ -162,7 +162,8 @@ absl::Status BaseManager::TryWork() {
       if (made.ok() || corrupt_ || NeedsCheck()) return made;
     }
   }
-  // If BeginBase failed, skip the hash but still verify: that does not read the local state.
+  // If BeginBase failed, skip the hash. Still verify, because verification does not read the local
+  // state.
   if (made.ok() && now >= next_hash_) made = RecordHash();
   if (options.verify_interval == absl::ZeroDuration() ||
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {

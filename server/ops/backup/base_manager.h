@@ -32,7 +32,8 @@ class BaseManager {
   struct Findings {
     std::optional<Point> chain_end;  // The end of the newest chain. Not set before the first check.
     bool complete = false;           // Whether the newest chain reaches BackupHead::last.
-    EntryClaim suspect;  // An uploaded entry that conflicts with the local log, or else the newest.
+    // An uploaded entry that conflicts with the local log. Without a conflict, the newest entry.
+    EntryClaim suspect;
     // The Uploader copies the next five fields into BackupHead.
     Point first;
     Index promised = 0;

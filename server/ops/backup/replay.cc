@@ -60,6 +60,7 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
     absl::Status made = replay->Make();
     if (made.ok()) return replay;
     if (options.verify && NeedsOtherKey(made)) return made;  // The key may have been rotated.
+    // Retry only if this attempt found another corrupt object, which the next plan will avoid.
     if (planner.corruption().size() == corrupt) return made;
   }
 }

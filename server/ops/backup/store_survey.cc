@@ -124,7 +124,7 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
       row.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
                     IsForeign(repository, *end, request->own);
       const auto found = repository.ReadHead();
-      // If `head` is unreadable or missing, assume that this cluster has used the setting.
+      // If `head` is unreadable or missing, assume that the cluster has used --restore-from.
       row.used_restore_setting = !found.ok() || (end.ok() && !found->head);
       add(std::move(row));
       if (found.ok() && found->head) add_head(ClusterBackup{id, *found->head});

@@ -11,7 +11,8 @@
 namespace kv::backup {
 namespace {
 
-// Returns the last log index of an object after `end.last` that needs an unknown key, or 0.
+// Looks after `end.last` for the newest object that is encrypted with an unknown key. Returns that
+// object's last log index, or 0 if there is none.
 absl::StatusOr<Index> FindLockedEntry(const Repository& repository, const TimelineEnd& end) {
   ASSIGN_OR_RETURN(const auto segments, repository.ListSegments(end.last.index));
   ASSIGN_OR_RETURN(const auto bases, repository.ListBases());

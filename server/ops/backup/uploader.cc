@@ -81,7 +81,8 @@ void Uploader::Round() {
     if (!absl::IsCancelled(status) && error_limit_.Allow(now))
       spdlog::warn("backup: {}", Message(status));
   }
-  // Run bases_ even after a failed upload: it deletes expired objects, which frees a full store.
+  // Run the base manager even after a failed upload: it deletes expired objects, which frees a full
+  // store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
   const bool complete = IsRestorable(parts_.kv_store.applied_state(), stored_);
   const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
@@ -95,8 +96,8 @@ void Uploader::Round() {
                 other_timelines_,
                 other_clusters_.Concurrent(),
                 competing};
-  // Let the claim to be the only uploader expire. If the next round hangs, it then ends before a
-  // member that takes over can make the same claim.
+  // The claim to be the only uploader has an expiry time. If the next round hangs, the claim
+  // expires before a member that takes over can make its own.
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
     published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
   }
@@ -161,7 +162,8 @@ absl::Status Uploader::TryRound() {
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
-  // Also check the entry that bases_ has read: a copy of the cluster may write to the same folder.
+  // Also check the uploaded entry that the base manager has sampled: a copy of the cluster may
+  // write to the same folder.
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
   RETURN_IF_ERROR(MatchesOwnLog(repository, suspect, lineage.Compare(suspect)).status());
@@ -221,6 +223,7 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
   next_choice_ = {};
+  // True if nothing contradicts the timeline, but this member can't prove that it matches its log.
   const bool only_lacks_proof = !claim && head_.last.index == 0;
   const auto confirm = [=, this, timeline = timeline_](const ProposalResult& result) {
     fork_ = Fork::kNone;
@@ -267,7 +270,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
     head_ = read;
     return;
   }
-  // The stored `head` went backwards (a late write, or lost objects). Make bases_ check again.
+  // The stored `head` went backwards (a late write, or lost objects). Recheck the store.
   if (!is_authentic) {
     spdlog::warn("backup: {}; check that the store is intact and mounted",
                  Message(found.authentic));

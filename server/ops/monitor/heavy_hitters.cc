@@ -34,6 +34,7 @@ struct Group {
              rates[3] + more.bytes()};
   }
   double load() const { return LoadOf(rates[0] + rates[1] + rates[2], rates[3]); }
+  // Whether any of the rates exceeds kHeavyShare of the same rate in `all`.
   bool IsHeavyIn(const Group& all) const {
     return !std::ranges::equal(rates, all.rates,
                                [](double own, double total) { return own <= kHeavyShare * total; });
@@ -91,6 +92,7 @@ std::string_view DirectoryOf(const Sample* sample) {
   return key.substr(0, size > 1 ? size : key.find_first_of("0123456789"));
 }
 
+// Groups the samples by directory, and merges each group that is not heavy into its parent.
 std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
   std::map<std::string_view, Group> open = GroupBy(all, DirectoryOf);
   std::map<std::string_view, Group> heavy;

@@ -144,7 +144,7 @@ void Monitor::Ask(Query* query, Encoding encoding, Done<std::string> done) {
           return caller.Answer(query->answer(encoding));
         }
         query->callers.emplace_back(encoding, std::move(caller));
-        if (query->callers.size() > 1) return;
+        if (query->callers.size() > 1) return;  // The first caller has already scheduled a survey.
         loop_->PostAfter(kSurveyPause - std::min(age, kSurveyPause),
                          [this, query] { BeginSurvey(*query); });
       });
@@ -190,15 +190,16 @@ void Monitor::EndSurvey(const Query& query, const raft::Members& members,
   MeasureHistoryShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
-// Measures which share of the data is old revisions. It scans all keys, because a sample could miss
-// large live values and lead the operator to a useless compaction.
+// Measures the fraction of the data that old revisions take up. Calls `then` when done, or after
+// kShareWait if that is sooner. It scans all keys, because a sample could miss large live values
+// and lead the operator to a useless compaction.
 void Monitor::MeasureHistoryShare(std::function<void()> then) {
   const View view = parts_.store->Latest();
   const uint64_t data = parts_.store->data_bytes();
   const absl::Duration began = parts_.runtime->Uptime();
   const bool current = view.revision() == history_share_.revision && data == share_data_bytes_;
   if (current || began < next_measurement_) return then();
-  next_measurement_ = absl::InfiniteDuration();
+  next_measurement_ = absl::InfiniteDuration();  // Blocks other measurements until this one ends.
   const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
     if (*waiting) std::exchange(*waiting, nullptr)();
   };

@@ -20,9 +20,9 @@ using KeySource = auth::ServiceAccounts::Source;
 constexpr char kPasswordEntry[] = "password";
 constexpr char kKeySetPath[] = "/openid/v1/jwks";
 constexpr char kSavedKeysFile[] = "service-account-keys";
-constexpr absl::Duration kPasswordPoll = absl::Seconds(5);
+constexpr absl::Duration kPasswordPollInterval = absl::Seconds(5);
 // Rate limit for FetchKeys, because anybody can trigger a fetch with a token of an unknown key.
-constexpr absl::Duration kKeysPoll = absl::Seconds(2);
+constexpr absl::Duration kKeysPollInterval = absl::Seconds(2);
 constexpr absl::Duration kKeysAge = absl::Minutes(5);
 
 }  // namespace
@@ -66,7 +66,7 @@ void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
     spdlog::warn("cannot use the Secret {} for the password of root: {}",
                  platform_->root_secret->name(), Message(result));
   }
-  platform_->worker.loop().PostAfter(kPasswordPoll, [this] { ReadPassword(); });
+  platform_->worker.loop().PostAfter(kPasswordPollInterval, [this] { ReadPassword(); });
 }
 
 // Reads the file on the caller's thread, because the worker may be waiting for the API server.
@@ -91,7 +91,7 @@ absl::Status AuthLoader::LoadKeys(const std::string& path) {
 void AuthLoader::FetchKeys() {
   const auto save_and_poll_again = [this] {
     SaveKeysAndWarn();
-    platform_->worker.loop().PostAfter(kKeysPoll, [this] { FetchKeys(); });
+    platform_->worker.loop().PostAfter(kKeysPollInterval, [this] { FetchKeys(); });
   };
   const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
   if (fresh && !service_accounts_->key_missed()) return save_and_poll_again();

@@ -13,8 +13,8 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kFilePoll = absl::Seconds(1);
-constexpr absl::Duration kSecretPoll = absl::Seconds(5);
+constexpr absl::Duration kFilePollInterval = absl::Seconds(1);
+constexpr absl::Duration kSecretPollInterval = absl::Seconds(5);
 constexpr std::string_view kTlsRequiredFile = "tls-required";
 constexpr std::string_view kSecretCopy = "peer-secret";
 constexpr char kKeysEntry[] = "keys";
@@ -170,7 +170,7 @@ void PortSecurity::Tick() {
     if (context == nullptr || context->certificate() == nullptr) continue;
     report_expiry_(port->options().port, context->certificates_expire() - absl::Now());
   }
-  if (!Ports().empty()) loop_->PostAfter(kFilePoll, [this] { Tick(); });
+  if (!Ports().empty()) loop_->PostAfter(kFilePollInterval, [this] { Tick(); });
   const MutexLock lock(mutex_);
   warnings_ = std::move(warnings);
 }
@@ -242,7 +242,7 @@ void PortSecurity::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& mark
   if (!marker.ok()) return ReadSecretLater(marker.status());
   const bool formed = marker->phase == cluster::BootstrapMarker::Phase::kFormed;
   if (formed) ++empty_polls_;
-  if (formed && empty_polls_ * kFilePoll <= 2 * kSecretPoll) {
+  if (formed && empty_polls_ * kFilePollInterval <= 2 * kSecretPollInterval) {
     return ReadSecretLater(absl::OkStatus());
   }
   awaits_keys_ = false;
@@ -269,7 +269,7 @@ void PortSecurity::ReadSecretLater(const absl::Status& result) {
     if (failure != secret_failure_) spdlog::warn("{}", failure);
   }
   secret_failure_ = std::move(failure);
-  loop_->PostAfter(has_keys ? kSecretPoll : kFilePoll, [this] { ReadSecret(); });
+  loop_->PostAfter(has_keys ? kSecretPollInterval : kFilePollInterval, [this] { ReadSecret(); });
 }
 
 }  // namespace kv

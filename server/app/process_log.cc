@@ -40,7 +40,7 @@ namespace {
 
 constexpr size_t kQueueBytesMax = size_t{1} << 20;        // Several thousand lines.
 constexpr size_t kAuditQueueBytesMax = size_t{16} << 20;  // About a second of the highest load.
-constexpr absl::Duration kFlushMax = absl::Seconds(1);
+constexpr absl::Duration kFlushTimeout = absl::Seconds(1);
 
 // Returns one writer for each output. They are never destroyed, because their threads may hang.
 std::vector<LineWriter*>& LogWriters() {
@@ -319,8 +319,8 @@ absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file) {
 }
 
 void FlushProcessLog() {
-  if (audit_writer != nullptr) audit_writer->Flush(kFlushMax);
-  for (LineWriter* writer : LogWriters()) writer->Flush(kFlushMax);
+  if (audit_writer != nullptr) audit_writer->Flush(kFlushTimeout);
+  for (LineWriter* writer : LogWriters()) writer->Flush(kFlushTimeout);
 }
 
 void LogAndExit(std::string_view reason) {

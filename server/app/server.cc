@@ -35,8 +35,8 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kDrainGrace = absl::Seconds(5);  // The timeout of Node::Stop.
-constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
+constexpr absl::Duration kNodeStopTimeout = absl::Seconds(5);
+constexpr absl::Duration kReadinessReadTimeout = absl::Seconds(5);
 // If startup takes longer than this, the client port opens early to report the reason.
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
 // The maximum overhead that a peer message adds to a client request.
@@ -309,8 +309,8 @@ void Server::WatchDisk() {
   const absl::Duration now = runtime_.Uptime();
   // Measure the CPU on this timer too, so that an idle member wakes up less often.
   cpu_.Measure(now);
-  if (hang && now - disk_reported_ >= kDiskReportInterval) {
-    disk_reported_ = now;
+  if (hang && now - disk_hang_logged_at_ >= kDiskReportInterval) {
+    disk_hang_logged_at_ = now;
     spdlog::warn("slow disk: {}{}", hang->text,
                  phase_ == Phase::kShuttingDown
                      ? "; the shutdown waits for it, and another signal ends kvd at once"
@@ -446,7 +446,7 @@ void Server::StopServing() {
 
 // Retries a linearizable read until it succeeds, which proves that the cluster has a leader.
 void Server::AwaitLeader() {
-  node_.replica().Read(kReadyAttempt, [this](ReadResult result) {
+  node_.replica().Read(kReadinessReadTimeout, [this](ReadResult result) {
     if (result.error == ReplicaError::kStopped) return;
     if (result.error != ReplicaError::kNone) {
       spdlog::info("waiting for a leader; only serializable reads are served");
@@ -520,7 +520,8 @@ void Server::Stop(std::function<void()> stopped) {
 
 void Server::ShutDown(std::function<void()> stopped) {
   phase_ = Phase::kShuttingDown;
-  disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Log a hang again.
+  disk_loop_->Post(
+      [this] { disk_hang_logged_at_ = -absl::InfiniteDuration(); });  // Log a hang again.
   loop_->Post([this, stopped = std::move(stopped)] {
     StopAll();
     stopped();
@@ -543,7 +544,7 @@ void Server::StopAll() {
   }
   std::promise<void> stopped;
   const std::future<void> node_stopped = stopped.get_future();
-  node_.Stop(kDrainGrace, [done = std::move(stopped)]() mutable { done.set_value(); });
+  node_.Stop(kNodeStopTimeout, [done = std::move(stopped)]() mutable { done.set_value(); });
   node_stopped.wait();
   services_.reset();
   monitor_.reset();

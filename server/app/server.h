@@ -102,7 +102,7 @@ class Server final : private ProcessHooks {
   std::atomic<bool> serving_ = false;
   std::atomic<bool> failed_ = false;
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
-  absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
+  absl::Duration disk_hang_logged_at_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
   CpuMeter cpu_;
   DirectoryWatch directory_{config_};  // Check runs on `directory_loop_`, because it may block.
   const std::unique_ptr<Loop> directory_loop_ = runtime_.NewSequence("directory-watch");

@@ -136,13 +136,14 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
     config.marker->Write(*output.write_marker, [this, handle = handle_](absl::Status status) {
       FAILPOINT("founding.marked", status.ok());
       handle->Post([this, status = std::move(status)] {
-        if (Forgotten forgotten = std::exchange(forgotten_, nullptr)) std::move(forgotten)(status);
+        if (Forgotten forgotten = std::exchange(forget_done_, nullptr))
+          std::move(forgotten)(status);
         CarryOut(bootstrap_.OnMarkerWritten(status));
       });
     });
   }
   // Builds a read callback that clears `*reading` and passes the result to `input`.
-  const auto then = [this](bool* reading, auto input) {
+  const auto on_read = [this](bool* reading, auto input) {
     return OnLoop(handle_, [this, reading, input](const auto& result) {
       *reading = false;
       CarryOut(std::invoke(input, bootstrap_, result));
@@ -150,18 +151,18 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
   };
   if (output.read_marker && !reading_marker_) {
     reading_marker_ = true;
-    config.marker->ReadForBootstrap(then(&reading_marker_, &Bootstrap::OnMarkerRead));
+    config.marker->ReadForBootstrap(on_read(&reading_marker_, &Bootstrap::OnMarkerRead));
   }
   if (output.read_names && !reading_names_) {
     reading_names_ = true;
-    cluster::ReadNames(config.names, then(&reading_names_, &Bootstrap::OnNames));
+    cluster::ReadNames(config.names, on_read(&reading_names_, &Bootstrap::OnNames));
   }
   if (output.read_desired && config.desired == nullptr) {
     CarryOut(
         bootstrap_.OnDesiredCount({.reason = "no source of the number of members is configured"}));
   } else if (output.read_desired && !reading_desired_) {
     reading_desired_ = true;
-    config.desired->Read(then(&reading_desired_, &Bootstrap::OnDesiredCount));
+    config.desired->Read(on_read(&reading_desired_, &Bootstrap::OnDesiredCount));
   }
 }
 
@@ -174,7 +175,7 @@ void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
       fmt::format("an operator gives up cluster {:x}, whose disks are all lost: blank "
                   "disks may found a new one",
                   cluster_id));
-  forgotten_ = std::move(done);
+  forget_done_ = std::move(done);
   CarryOut(std::move(output));
 }
 
@@ -184,10 +185,10 @@ void BootstrapDriver::Report() {
   context_.Report(halt.ok() ? disk_.identity().state : State::kHalted, missing);
   // Log a new halt or restore error at once, and anything else once per kReportInterval.
   const absl::Status contradiction = halt.ok() ? bootstrap_.CheckRestore() : halt;
-  const bool is_new = !contradiction.ok() && contradiction != reported_contradiction_;
-  if (!is_new && context_.runtime.Uptime() - reported_ < kReportInterval) return;
-  reported_ = context_.runtime.Uptime();
-  reported_contradiction_ = contradiction;
+  const bool is_new = !contradiction.ok() && contradiction != last_logged_error_;
+  if (!is_new && context_.runtime.Uptime() - last_logged_at_ < kReportInterval) return;
+  last_logged_at_ = context_.runtime.Uptime();
+  last_logged_error_ = contradiction;
   if (missing.empty()) return;
   if (!halt.ok()) {
     context_.Warn(fmt::format("HALTED: {}", fmt::join(missing, "; ")));

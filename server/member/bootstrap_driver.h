@@ -62,9 +62,9 @@ class BootstrapDriver {
   bool reading_names_ = false;
   bool reading_marker_ = false;
   std::map<std::string, size_t> url_choices_;  // The index of the URL in use, by peer name.
-  absl::Duration reported_ = context_.runtime.Uptime();
-  absl::Status reported_contradiction_;
-  Forgotten forgotten_;  // The callback of Forget, while the bootstrap marker is being written.
+  absl::Duration last_logged_at_ = context_.runtime.Uptime();
+  absl::Status last_logged_error_;
+  Forgotten forget_done_;  // The callback of Forget, while the bootstrap marker is being written.
 };
 
 }  // namespace kv

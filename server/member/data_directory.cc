@@ -123,9 +123,9 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
   if (plan.corruption_confirmed && identity_.superseded_by == 0)
     identity_ = identity_.Retired(cluster::State::kStale);
-  const bool leaves =
+  const bool is_retired =
       identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
-  if (leaves && identity_.next_uuid.empty())
+  if (is_retired && identity_.next_uuid.empty())
     identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;
   unreadable_ = plan.unreadable;
   log_summary_ = unreadable_ ? std::nullopt : facts.holds;
@@ -254,10 +254,10 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   ForgetCorruption();
   {
     MemberData data;
-    LogStore::Contents none;
+    LogStore::Contents unused_contents;
     DatabaseOptions log = LogOptions();
     log.create_if_missing = true;
-    RETURN_IF_ERROR(OpenLog(identity_, log, MachineOptions(), data, none));
+    RETURN_IF_ERROR(OpenLog(identity_, log, MachineOptions(), data, unused_contents));
     LogUpdate begin;
     begin.hard_state = HardState{.term = at.term, .vote = 0};
     begin.reset = at;
@@ -269,8 +269,9 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
   // In a StatefulSet, the marker and the pod names already guard against a second cluster.
-  identity_.on_probation = identity_.record && identity_.record->initial_members_size() == 1 &&
-                           !restore && !(config_.discovery && config_.discovery->in_stateful_set());
+  const bool in_stateful_set = config_.discovery && config_.discovery->in_stateful_set();
+  const bool bootstrapped_alone = identity_.record && identity_.record->initial_members_size() == 1;
+  identity_.on_probation = bootstrapped_alone && !restore && !in_stateful_set;
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);
@@ -310,22 +311,22 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                    VerifySnapshot(env_, restore->snapshot, restore->options.checksums));
   // After a forced recovery, the old members are recorded as removed, so that they stop when they
   // come back. An ordinary restore does not do that, because the old cluster may still be in use.
-  const auto before = raft::DecodeMembers(snapshot.manifest.members);
+  const auto old_members = raft::DecodeMembers(snapshot.manifest.members);
   cluster::Ancestors ancestors;
-  if (before && identity_.supersedes != 0) {
+  if (old_members && identity_.supersedes != 0) {
     // Members that join later will poll the ancestor's addresses without knowing which ones were
     // replaced, so leave those out.
     *ancestors.add_clusters() =
         cluster::MakeAncestor(restore->options.cluster_id, snapshot.manifest.position,
-                              WithoutUrls(*before, identity_.replaced_urls));
+                              WithoutUrls(*old_members, identity_.replaced_urls));
     // After a fork, the new cluster may replace the old cluster's successor. Record that cluster as
     // an ancestor too, at kBootstrapPosition, because none of its data is kept.
     if (identity_.supersedes != restore->options.cluster_id) {
       *ancestors.add_clusters() =
           cluster::MakeAncestor(identity_.supersedes, cluster::kBootstrapPosition, {});
     }
-    members.removed = before->removed;
-    std::ranges::copy(before->All(), std::back_inserter(members.removed));
+    members.removed = old_members->removed;
+    std::ranges::copy(old_members->All(), std::back_inserter(members.removed));
     std::erase_if(members.removed, [&members](MemberId id) { return members.IsMember(id); });
     std::ranges::sort(members.removed);
   }
@@ -440,7 +441,8 @@ void DataDirectory::ConfirmCorruption() {
 void DataDirectory::OnStateCorruption() {
   const StateCorruption::Finding finding = state_corruption_->finding();
   repair::RepairRecord next = repair_record_;
-  for (; state_repairs_ < finding.repairs; ++state_repairs_) next.CountRepair(config_.now());
+  for (; counted_state_repairs_ < finding.repairs; ++counted_state_repairs_)
+    next.CountRepair(config_.now());
   next.state_corruption = {finding.text, finding.type};
   next.diverged = finding.kind == StateCorruption::Kind::kDiverged;
   UpdateRepairRecord(std::move(next));
@@ -462,7 +464,7 @@ void DataDirectory::WithdrawLogCorruption(bool repaired) {
 
 void DataDirectory::ForgetCorruption() {
   state_corruption_->OnReplaced();
-  state_repairs_ = state_corruption_->finding().repairs;
+  counted_state_repairs_ = state_corruption_->finding().repairs;
   repair::RepairRecord next{.last_repair = repair_record_.last_repair,
                             .previous_repair = repair_record_.previous_repair};
   if (log_corrupt() && !identity_.record)
@@ -489,7 +491,9 @@ void DataDirectory::RemoveCorruptFilesIfLowOnSpace() {
   const std::string path = Path(kCorruptFiles);
   if (!storage_.measure_disk || !FileExists(env_, path).value_or(false)) return;
   const std::optional<DiskSpace> disk = storage_.measure_disk();
-  if (!disk || disk->free > 2 * disk->used || !RemoveDirectory(env_, path).ok()) return;
+  const bool low_on_space = disk && disk->free <= 2 * disk->used;
+  if (!low_on_space) return;
+  if (!RemoveDirectory(env_, path).ok()) return;
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
@@ -517,7 +521,7 @@ void DataDirectory::RetireAsCorrupt() {
   COVER("repair.running_member_gives_up_its_id");
   std::string message =
       fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
-  RecordEnd(cluster::State::kStale, message);
+  RecordRetirement(cluster::State::kStale, message);
   context_.process.Restart(message);
 }
 
@@ -531,19 +535,19 @@ std::string DataDirectory::GiveUpForSuccessor() {
   std::string message = fmt::format(
       "cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
       identity_.cluster_id, identity_.superseded_by, StaleNextStep(identity_, config_, storage_));
-  RecordEnd(cluster::State::kStale, message);
+  RecordRetirement(cluster::State::kStale, message);
   return message;
 }
 
 void DataDirectory::RetireAs(cluster::State state, std::string message) {
   if (!context_.active() || identity_.state != cluster::State::kMember) return;
-  const bool recorded = RecordEnd(state, message);
+  const bool recorded = RecordRetirement(state, message);
   if (recorded && state == cluster::State::kRemoved) return context_.process.Removed(message);
   context_.process.Fatal(message);
 }
 
 // Stores `state` in the identity. If that fails, appends the error to `message` and returns false.
-bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
+bool DataDirectory::RecordRetirement(cluster::State state, std::string& message) {
   identity_ = identity_.Retired(state);
   identity_.next_uuid = NewUuid();
   if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())

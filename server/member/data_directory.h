@@ -118,7 +118,7 @@ class DataDirectory {
   DatabaseOptions LogOptions();
   KvStateMachineOptions MachineOptions();
   void RetireAs(cluster::State state, std::string message);
-  bool RecordEnd(cluster::State state, std::string& message);
+  bool RecordRetirement(cluster::State state, std::string& message);
   std::string AsidePath() const;  // Where ResetToEmpty moves this member's data.
   std::string NewUuid();
 
@@ -131,7 +131,8 @@ class DataDirectory {
   const std::shared_ptr<StateCorruption> state_corruption_;
   repair::RepairRecord repair_record_;
   repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
-  uint64_t state_repairs_ = 0;  // How many state repairs `repair_record_` has already counted.
+  uint64_t counted_state_repairs_ =
+      0;  // How many state repairs `repair_record_` has already counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;

@@ -75,7 +75,8 @@ absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, Di
                      VerifySnapshot(env, restore->snapshot, restore->options.checksums));
     ASSIGN_OR_RETURN(const auto source, ReadFile(env, dir + "/restore" + kAutomaticFile));
     facts.restored_from = source.value_or("");
-    if (source && source->empty())
+    const bool chosen_automatically = source && source->empty();
+    if (chosen_automatically)
       facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
   }
   facts.restore = restore->options;

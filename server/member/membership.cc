@@ -18,17 +18,17 @@ namespace {
 
 using kvd::internal::MemberResponse;
 
-constexpr absl::Duration kMembershipTick = absl::Seconds(1);
-constexpr absl::Duration kFormingTick = absl::Milliseconds(200);
+constexpr absl::Duration kTickInterval = absl::Seconds(1);
+constexpr absl::Duration kFormingTickInterval = absl::Milliseconds(200);
 constexpr absl::Duration kAskTimeout = absl::Seconds(3);
 constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
-constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
-// Intervals of AskWhetherRemoved. The short one applies after kLeaderlessMin without a leader.
+constexpr absl::Duration kLeaderlessWarningDelay = absl::Seconds(10);
+// Intervals of AskWhetherRemoved. The short one applies after kLeaderlessAskDelay without a leader.
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
 constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
-constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
+constexpr absl::Duration kLeaderlessAskDelay = absl::Seconds(5);
 constexpr char kIntroduceCall[] = "introduce";  // The request is a Hello, and the answer is empty.
-constexpr int kOpenCallersMax = 8;
+constexpr int kCallerChecksMax = 8;
 
 // Returns a completion that decodes the leader's answer and passes it to `done`. It also calls
 // `done` if the loop stops first.
@@ -79,21 +79,21 @@ Membership::Membership(NodeContext& context, const MembershipOptions& options, D
 
 void Membership::Start(std::function<void(absl::Status)> formed,
                        std::function<void(uint64_t)> superseded) {
-  formed_ = std::move(formed);
-  superseded_ = std::move(superseded);
+  on_formed_ = std::move(formed);
+  on_superseded_ = std::move(superseded);
   last_members_ = replica_.Status().core.members;
   leader_.Start([this] { return !marker_protocol_ || marker_protocol_->formed(); });
   for (const MemberId other : machine_.members().All()) {
     if (other != replica_.id()) AskWhetherRemoved(other);
   }
-  context_.After(kMembershipTick, [this] { Tick(); });
+  context_.After(kTickInterval, [this] { Tick(); });
   if (context_.config.discovery && context_.config.marker != nullptr) {
     const cluster::Identity& identity = disk_.identity();
     marker_protocol_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
     marker_log_limit_.Allow(context_.runtime.Uptime());  // Suppresses the first log lines.
     TickMarker();
   }
-  if (!marker_protocol_ || marker_protocol_->formed()) formed_(absl::OkStatus());
+  if (!marker_protocol_ || marker_protocol_->formed()) on_formed_(absl::OkStatus());
 }
 
 void Membership::Tick() {
@@ -106,15 +106,15 @@ void Membership::Tick() {
   AskWhetherRemoved(status);
   LogMissingLeader(status);
   const raft::Members& members = status.core.members;
-  const bool has_one_voter = members.voters.size() == 1 && !members.IsVoter(replica_.id());
-  if (has_one_voter && status.leaderless >= kMembershipTick)
+  const bool another_is_sole_voter = members.voters.size() == 1 && !members.IsVoter(replica_.id());
+  if (another_is_sole_voter && status.leaderless >= kTickInterval)
     IntroduceToVoter(context_, disk_, members);
   if (members.IsVoter(replica_.id()) || IsStandby(members, replica_.id())) disk_.RemoveOldCopies();
-  context_.After(kMembershipTick, [this] { Tick(); });
+  context_.After(kTickInterval, [this] { Tick(); });
 }
 
 void Membership::LogMissingLeader(const ReplicaStatus& status) {
-  if (status.leaderless < kLeaderlessReport) return;
+  if (status.leaderless < kLeaderlessWarningDelay) return;
   if (!leaderless_log_limit_.Allow(context_.runtime.Uptime())) return;
   context_.Warn(
       fmt::format("no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
@@ -194,14 +194,15 @@ void Membership::AskUnconfirmed() {
 // Requests the status of the peer that introduced itself with `request`.
 void Membership::AskCaller(const std::string& request) {
   const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
-  if (!hello.ok() || hello->self().peer_urls().empty() || open_callers_ >= kOpenCallersMax) return;
-  ++open_callers_;
+  if (!hello.ok() || hello->self().peer_urls().empty() || caller_checks_ >= kCallerChecksMax)
+    return;
+  ++caller_checks_;
   // Try only one random URL, to limit the calls that an attacker can trigger. Learners retry.
   const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
   const cluster::ListedMember who{.name = hello->self().name(),
                                   .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
   SurveyPeers(context_, cluster::BlankStatus(), {who}, [this](const PeerStatuses& seen) {
-    --open_callers_;
+    --caller_checks_;
     OnCallerStatus(seen);
   });
 }
@@ -237,7 +238,7 @@ void Membership::OnUnconfirmedStatus(const PeerStatuses& seen) {
         "that with \"kvctl member update\"",
         cluster::NameOf(replica_.Status().core.members, *unconfirmed_.members.begin())));
   }
-  context_.After(kMembershipTick, [this] { AskUnconfirmed(); });
+  context_.After(kTickInterval, [this] { AskUnconfirmed(); });
 }
 
 // Returns the evidence in `seen` that this data directory is an old copy. If there is none, returns
@@ -268,24 +269,24 @@ std::string Membership::FindEvidence(const PeerStatuses& seen) {
 // because the whole cluster may have been replaced (force.h).
 void Membership::AskWhetherRemoved(const ReplicaStatus& status) {
   const absl::Duration now = context_.runtime.Uptime();
-  const bool leaderless = status.leaderless >= kLeaderlessMin;
-  if (now - asked_at_ < (leaderless ? kAskIntervalLeaderless : kAskInterval)) return;
+  const bool leaderless = status.leaderless >= kLeaderlessAskDelay;
+  if (now - last_removal_check_at_ < (leaderless ? kAskIntervalLeaderless : kAskInterval)) return;
   std::vector<MemberId> others = machine_.members().All();
   std::erase(others, replica_.id());
-  if (!others.empty()) AskWhetherRemoved(others[asked_++ % others.size()]);
+  if (!others.empty()) AskWhetherRemoved(others[removal_checks_++ % others.size()]);
 }
 
 void Membership::AskWhetherRemoved(MemberId other) {
   const auto record = RecordOf(machine_.members(), other);
   if (removed_ || !record || record->peer_urls.empty()) return;
-  asked_at_ = context_.runtime.Uptime();
+  last_removal_check_at_ = context_.runtime.Uptime();
   const auto done = [this](const absl::StatusOr<std::string>& bytes) {
     const auto answer = ParseAnswer<MemberResponse>(bytes);
     if (!answer || !answer->done()) return;
     removed_ = true;
     const uint64_t by = answer->cluster_id();
     if (by == 0 || by == replica_.cluster_id()) return disk_.RetireAsRemoved();
-    superseded_(by);
+    on_superseded_(by);
   };
   // Pick a random URL. The call is periodic, so it eventually uses a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;
@@ -315,8 +316,10 @@ void Membership::ReleaseOwnRestartLock() {
   if (releasing_lock_) return;
   releasing_lock_ = true;
   const auto caught_up = [this, held_lock](ReadResult read) {
-    releasing_lock_ = read.error == ReplicaError::kNone;
-    if (!releasing_lock_) return;
+    if (read.error != ReplicaError::kNone) {
+      releasing_lock_ = false;  // The next tick retries.
+      return;
+    }
     replica_.Propose(
         RestartLockCommand(*held_lock, /*given_back=*/true), kProposalTimeout,
         OnLoop(context_.handle, [this](const ProposalResult&) { releasing_lock_ = false; }));
@@ -329,14 +332,14 @@ void Membership::ReleaseOwnRestartLock() {
 void Membership::TickMarker() {
   const raft::CoreStatus core = replica_.Status().core;
   CarryOut(marker_protocol_->Tick(core.role == raft::Role::kLeader && core.established));
-  context_.After(marker_protocol_->formed() ? kMembershipTick : kFormingTick,
+  context_.After(marker_protocol_->formed() ? kTickInterval : kFormingTickInterval,
                  [this] { TickMarker(); });
 }
 
 void Membership::CarryOut(const cluster::BootstrapMarkerProtocol::Output& output) {
   if (!context_.active()) return;
-  if (!output.halt.ok()) return formed_(output.halt);
-  if (output.superseded_by != 0) return superseded_(output.superseded_by);
+  if (!output.halt.ok()) return on_formed_(output.halt);
+  if (output.superseded_by != 0) return on_superseded_(output.superseded_by);
   if (!output.warning.empty()) context_.Warn(output.warning);
   if (output.formed) {
     cluster::Identity identity = disk_.identity();
@@ -344,7 +347,7 @@ void Membership::CarryOut(const cluster::BootstrapMarkerProtocol::Output& output
     const absl::Status written = disk_.Write(std::move(identity));
     if (!written.ok()) return context_.Fail(written);
     FAILPOINT("forming.formed", true);
-    formed_(written);
+    on_formed_(written);
   }
   if (output.read) {
     context_.config.marker->Read(

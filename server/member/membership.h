@@ -68,16 +68,16 @@ class Membership {
   raft::Members last_members_;            // The member list at the last call of ReuseAddresses.
   bool publishing_ = false;
   bool releasing_lock_ = false;
-  bool removed_ = false;  // Another member has reported the removal.
-  size_t asked_ = 0;      // The number of periodic calls of AskWhetherRemoved.
-  absl::Duration asked_at_;
+  bool removed_ = false;       // Another member has reported the removal.
+  size_t removal_checks_ = 0;  // The number of periodic calls of AskWhetherRemoved.
+  absl::Duration last_removal_check_at_;
   LogLimit leaderless_log_limit_;
   cluster::Unconfirmed unconfirmed_;
-  int open_callers_ = 0;  // Status requests to callers that are still in flight.
+  int caller_checks_ = 0;  // Status requests to callers that are still in flight.
   LogLimit quarantine_log_limit_;
   std::optional<cluster::BootstrapMarkerProtocol> marker_protocol_;  // Empty if there is no marker.
-  std::function<void(absl::Status)> formed_;
-  std::function<void(uint64_t)> superseded_;
+  std::function<void(absl::Status)> on_formed_;
+  std::function<void(uint64_t)> on_superseded_;
   LogLimit marker_log_limit_;
 };
 

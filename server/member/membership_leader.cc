@@ -88,7 +88,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   // Delay joins until the marker is written, because a new member would halt if the marker still
   // named the cluster that this one replaces.
   if (!is_formed_()) co_return cluster::RetryJoin("the leader has yet to write the marker");
-  const absl::Duration until = context_.runtime.Uptime() + timeout;
+  const absl::Duration deadline = context_.runtime.Uptime() + timeout;
   // Do a linearizable read first, because the decision must see all membership changes so far.
   const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
       [&](auto done) { replica_.Read(timeout, std::move(done)); });
@@ -137,7 +137,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
                             decision.member_id, QuoteForLog(request.name()),
                             QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
-  const absl::Duration time_left = std::max(until - now, absl::ZeroDuration());
+  const absl::Duration time_left = std::max(deadline - now, absl::ZeroDuration());
   // The code after this co_await might resume on the replica's loop, so it must use only locals.
   const MembersResult result = co_await Await<MembersResult>(
       [&](auto done) { replica_.ChangeMembers(*decision.change, time_left, std::move(done)); });
@@ -197,12 +197,13 @@ cluster::RestartLockManager::Facts MembershipLeader::RestartLockFacts() const {
 
 void MembershipLeader::RevokeOverdueRestartLock() {
   const std::optional<RestartLock> overdue = leadership_->permits.Overdue(RestartLockFacts());
-  if (!overdue || revoking_) return;
-  revoking_ = true;
+  if (!overdue || revoking_lock_) return;
+  revoking_lock_ = true;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member_id()));
-  replica_.Propose(RestartLockCommand(*overdue, /*given_back=*/true), kLeaderTimeout,
-                   OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
-                   Replica::Route::kThisLeader);
+  replica_.Propose(
+      RestartLockCommand(*overdue, /*given_back=*/true), kLeaderTimeout,
+      OnLoop(context_.handle, [this](const ProposalResult&) { revoking_lock_ = false; }),
+      Replica::Route::kThisLeader);
 }
 
 // The leader's periodic work.
@@ -215,7 +216,7 @@ void MembershipLeader::Tick() {
   if (!leadership_ || leadership_->term != status.core.term) {
     leadership_.emplace(Leadership{.term = status.core.term,
                                    .reconciler = cluster::Reconciler(options_.reconciler),
-                                   .acknowledged_at = now});
+                                   .acknowledged_recorded_at = now});
   }
   Reconcile(status);
   if (now - leadership_->count_read_at >= options_.reconciler.membership_timeout ||
@@ -223,8 +224,8 @@ void MembershipLeader::Tick() {
     ReadCount();
   }
   RevokeOverdueRestartLock();
-  if (now - leadership_->acknowledged_at >= options_.acknowledged_interval) {
-    leadership_->acknowledged_at = now;
+  if (now - leadership_->acknowledged_recorded_at >= options_.acknowledged_interval) {
+    leadership_->acknowledged_recorded_at = now;
     RecordAcknowledged(status);
   }
 }
@@ -236,7 +237,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
                                    .self = replica_.id(),
                                    .members = core.members,
                                    .settled = core.members_committed && !core.members.IsJoint() &&
-                                              core.successor == 0 && !changing_,
+                                              core.successor == 0 && !changing_members_,
                                    .commit = status.commit,
                                    .followers = status.followers,
                                    .restart_lock_holder = held ? held->member_id() : 0};
@@ -260,10 +261,10 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
 }
 
 void MembershipLeader::Change(raft::MemberChange change, const std::string& description) {
-  changing_ = true;
+  changing_members_ = true;
   context_.Info(description);
   const auto done = [this, description](const MembersResult& result) {
-    changing_ = false;
+    changing_members_ = false;
     if (result.error == ReplicaError::kNone) return;
     context_.Info(fmt::format("membership change failed and will be retried: {}: {}", description,
                               DescribeFailure(result)));

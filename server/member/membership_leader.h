@@ -52,7 +52,7 @@ class MembershipLeader {
   struct Leadership {
     Term term = 0;
     cluster::Reconciler reconciler;
-    absl::Duration acknowledged_at;  // When RecordAcknowledged last ran.
+    absl::Duration acknowledged_recorded_at;  // When RecordAcknowledged last ran.
     cluster::RestartLockManager permits{};
     absl::Duration count_read_at = -absl::InfiniteDuration();
     std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
@@ -83,8 +83,8 @@ class MembershipLeader {
   std::optional<Leadership> leadership_;
   std::function<bool()> is_formed_;
   // Each flag is true while its request is outstanding, even if the term has changed.
-  bool changing_ = false;
-  bool revoking_ = false;
+  bool changing_members_ = false;
+  bool revoking_lock_ = false;
   bool reading_count_ = false;
   LogLimit refusal_log_limit_;
 };

@@ -15,11 +15,11 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
-constexpr absl::Duration kStuckAfter = absl::Seconds(3);
-constexpr absl::Duration kFinishTasksMax = absl::Seconds(2);
-constexpr absl::Duration kSuccessorPoll = absl::Seconds(2);
-constexpr absl::Duration kResponseTime = absl::Seconds(1);
+constexpr absl::Duration kDataPollInterval = absl::Milliseconds(20);
+constexpr absl::Duration kStuckTimeout = absl::Seconds(3);
+constexpr absl::Duration kFinishTasksTimeout = absl::Seconds(2);
+constexpr absl::Duration kSuccessorPollInterval = absl::Seconds(2);
+constexpr absl::Duration kExitDelay = absl::Seconds(1);
 
 // Returns the cluster version that is safe even if some members are unreachable: the newest one
 // that all initial members support. A member that joined later doesn't know the initial members, so
@@ -245,7 +245,7 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
       if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id))
         disk_.SetSupersededBy(marker->cluster_id);
     }
-    co_await context_.Sleep(kSuccessorPoll, NodePhase::kStopping);
+    co_await context_.Sleep(kSuccessorPollInterval, NodePhase::kStopping);
   }
 }
 
@@ -258,7 +258,7 @@ absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
   }
   if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
     return absl::OkStatus();
-  context_.loop->PostAfter(kResponseTime, [this, message = disk_.GiveUpForSuccessor()] {
+  context_.loop->PostAfter(kExitDelay, [this, message = disk_.GiveUpForSuccessor()] {
     context_.process.Fatal(message);
   });
   return absl::OkStatus();
@@ -271,15 +271,16 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (!context_.active()) return;
   const auto look_again = [&] {
-    context_.After(kDataPoll, std::bind_front(&Node::LookForData, this, std::move(done)));
+    context_.After(kDataPollInterval, std::bind_front(&Node::LookForData, this, std::move(done)));
   };
   if (probation_->DelaysClients()) return look_again();
   const bool trusted = machine_->store().IsTrusted();
   const Position applied = machine_->applied();
   const bool replays =
       applied.index < commit_at_start_ && machine_->health() != raft::Health::kStalled;
-  if (trusted && !replays &&
-      (applied != cluster::kBootstrapPosition || machine_->members().IsVoter(replica_->id()))) {
+  const bool awaits_first_data =
+      applied == cluster::kBootstrapPosition && !machine_->members().IsVoter(replica_->id());
+  if (trusted && !replays && !awaits_first_data) {
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }
@@ -302,31 +303,31 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
     std::move(stopped)();
   };
   context_.loop->Post([this, drain, close = std::move(close)]() mutable {
-    const bool runs = context_.phase() == NodePhase::kRunning;
+    const bool was_running = context_.phase() == NodePhase::kRunning;
     context_.Enter(NodePhase::kStopping);
     repair_.Close();
-    if (!runs) return close();
+    if (!was_running) return close();
     FinishTasks([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
       replica_->Stop(drain, std::move(closed));
     });
   });
 }
 
-// Lets the background tasks finish their work. Runs `then` afterwards, or after kFinishTasksMax at
-// the latest.
+// Lets the background tasks finish their work. Runs `then` afterwards, or after kFinishTasksTimeout
+// at the latest.
 void Node::FinishTasks(Loop::Task then) {
-  const auto once = [waiting = std::make_shared<Loop::Task>(std::move(then))] {
+  const auto run_once = [waiting = std::make_shared<Loop::Task>(std::move(then))] {
     if (*waiting) std::exchange(*waiting, nullptr)();
   };
   const auto unfinished = std::make_shared<int>(0);
-  const auto finished = [once, unfinished] {
-    if (--*unfinished == 0) once();
+  const auto finished = [run_once, unfinished] {
+    if (--*unfinished == 0) run_once();
   };
   for (const auto& task : tasks_) {
     if (task->Finish(OnLoop(context_.handle, finished))) ++*unfinished;
   }
-  if (*unfinished == 0) return once();
-  context_.loop->PostAfter(kFinishTasksMax, once);
+  if (*unfinished == 0) return run_once();
+  context_.loop->PostAfter(kFinishTasksTimeout, run_once);
 }
 
 void Node::DescribeTasks(kvd::v1::MemberStatus& status) const {
@@ -348,9 +349,11 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   node_status.set_leader_id(
       cluster::StateOf(node_status) == cluster::State::kHalted ? 0 : replica_->leader());
   const absl::Duration now = context_.runtime.Uptime();
-  if (status.applied.index >= awaited_.first)
-    awaited_ = {std::min(status.last.index, status.applied.index + 1), now};
-  node_status.set_stuck(now - awaited_.second > kStuckAfter);
+  if (status.applied.index >= awaited_index_) {
+    awaited_index_ = std::min(status.last.index, status.applied.index + 1);
+    awaited_since_ = now;
+  }
+  node_status.set_stuck(now - awaited_since_ > kStuckTimeout);
   *node_status.mutable_ancestors() = cluster::DecodeAncestors(machine_->store().Ancestors());
   cluster::LogSummary& holds = *node_status.mutable_holds();
   holds =

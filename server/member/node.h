@@ -133,7 +133,8 @@ class Node {
   absl::AnyInvocable<void(absl::Status) &&> started_;
   // For detecting a stuck state machine: the index of the next entry to apply, and the time when a
   // status report first saw that entry in the log.
-  mutable std::pair<Index, absl::Duration> awaited_;
+  mutable Index awaited_index_ = 0;
+  mutable absl::Duration awaited_since_;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvStateMachine> machine_;
   // `leases_` and `tasks_` form a reference cycle with `replica_`. So ~Node first closes the lease

@@ -88,7 +88,7 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
   const std::vector<ListedMember> listed = ListedPeers(context.config, more);
   more.insert(more.begin(), listed.begin(), listed.end());
   const ListedMember own = cluster::ListingOf(self);
-  SurveyRest(context, own, more, {},
+  SurveyRest(context, own, more, /*seen=*/{},
              [&context, own, done = std::move(done)](PeerStatuses seen) mutable {
                std::vector<ListedMember> named;
                for (const auto* disk : ResponsesWithLog(seen))
@@ -105,8 +105,9 @@ Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
     const PeerStatuses seen = co_await Await<PeerStatuses>([&](PeersSurveyed done) {
       // Ask only the current members if that suffices, because --initial-cluster may be outdated.
       if (!all_answered || context.config.discovery || !self.ancestors().clusters().empty())
-        return SurveyAll(context, self, {}, std::move(done));
-      SurveyRest(context, {}, cluster::OthersOf(cluster::MembersOf(self), self.member_id()), {},
+        return SurveyAll(context, self, /*more=*/{}, std::move(done));
+      SurveyRest(context, /*self=*/{},
+                 cluster::OthersOf(cluster::MembersOf(self), self.member_id()), /*seen=*/{},
                  std::move(done));
     });
     if (!context.active()) co_return absl::CancelledError();

@@ -13,9 +13,9 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kSurveyPause = absl::Seconds(1);
+constexpr absl::Duration kSurveyInterval = absl::Seconds(1);
 // The other members are asked several times, because they may be starting at the same moment.
-constexpr int kLossSurveys = 5;
+constexpr int kSurveysToConfirmLoss = 5;
 
 // Copies the state with the whole log applied, because any entry may have been acknowledged.
 absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirectory& disk,
@@ -111,7 +111,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
       if (!marker.ok()) {
         context.Report(cluster::StateOf(self),
                        {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
-        co_await context.Sleep(kSurveyPause);
+        co_await context.Sleep(kSurveyInterval);
         continue;
       }
       facts.marker = *marker;
@@ -123,9 +123,9 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
       context.Warn(decision.reason);
       co_return absl::OkStatus();
     }
-    if (++surveys == kLossSurveys) break;
+    if (++surveys == kSurveysToConfirmLoss) break;
     // Read the backups just before the last survey, because partitioned members may still upload.
-    if (surveys == kLossSurveys - 1) {
+    if (surveys == kSurveysToConfirmLoss - 1) {
       const auto found = co_await Await<BackupSurvey::Found>([&](auto done) {
         backups.Read(self.cluster_id(), BackupSurvey::kTimeout, Lineage(), std::move(done));
       });
@@ -137,7 +137,7 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
                      end.error);
       }
     }
-    co_await context.Sleep(kSurveyPause);
+    co_await context.Sleep(kSurveyInterval);
   }
   CO_ASSIGN_OR_RETURN(const auto restore,
                       SnapshotOwnData(context, disk, facts, highest_in_backups));
@@ -173,7 +173,7 @@ Task<cluster::Unconfirmed> CheckSoleVoter(NodeContext& context, DataDirectory& d
     if (log_limit.Allow(now))
       context.Info("this member does not become leader yet; waiting " + decision.reason);
     context.Report(cluster::StateOf(self), {decision.reason});
-    co_await context.Sleep(kSurveyPause);
+    co_await context.Sleep(kSurveyInterval);
   }
 }
 

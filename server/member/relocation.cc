@@ -36,11 +36,11 @@ void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::stri
   std::vector<std::string> recorded = PeerUrlsOf(known);
   const std::vector<std::string> listed = PeerUrlsOf(ListedPeers(config, known));
   const auto is_own = std::bind_front(HasAddress, own_urls);
-  const auto is_new = [&](const std::string& url) {
+  const auto is_new_peer_url = [&](const std::string& url) {
     return !is_own(url) && !HasAddress(recorded, url) && !HasAddress(identity.listed_urls, url);
   };
   const bool has_moved = !std::ranges::all_of(identity.published_urls, is_own);
-  if (has_moved && std::ranges::any_of(listed, is_new)) {
+  if (has_moved && std::ranges::any_of(listed, is_new_peer_url)) {
     // Include the ancestors' addresses, because after a forced recovery the original cluster's
     // members usually still use them.
     for (const cluster::Ancestor& ancestor : ancestors.clusters()) {

@@ -23,7 +23,7 @@ void SelfRepair::Watch(Replica& replica, KvStateMachine& machine, LogStore& log)
   replica_ = &replica;
   machine_ = &machine;
   log_ = &log;
-  trusts_files_ = !disk_.had_state_corruption();
+  trusts_checksums_ = !disk_.had_state_corruption();
   if (options_.scrub_interval > absl::ZeroDuration()) {
     scrubber_.emplace(context_.runtime, options_.scrub_interval, [&machine, &log] {
       const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
@@ -38,7 +38,7 @@ void SelfRepair::Watch(Replica& replica, KvStateMachine& machine, LogStore& log)
 void SelfRepair::Close() {
   closed_ = true;
   scrubber_.reset();
-  rechecks_.reset();
+  recheck_loop_.reset();
 }
 
 void SelfRepair::StartScrubber() {
@@ -78,7 +78,7 @@ void SelfRepair::OnChange() {
     replica_->SetLogCorrupt(log_corrupt);
     disk_.recheck().Restart(repair_record.least_certain());
   }
-  ++changes_;
+  ++change_count_;
   most_free_bytes_ = 0;
   if (!repair_record.corrupt()) {
     health_.clear_next_step();
@@ -92,44 +92,45 @@ void SelfRepair::OnChange() {
 void SelfRepair::RecheckFiles() {
   if (closed_) return;
   if (!IsRunning()) return Survey();
-  if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
+  if (recheck_loop_ == nullptr) recheck_loop_ = context_.runtime.NewSequence("recheck");
   auto done =
-      OnLoop(context_.handle, [this, change = changes_, repair_record = disk_.repair_record()](
+      OnLoop(context_.handle, [this, change = change_count_, repair_record = disk_.repair_record()](
                                   bool log_intact, bool state_intact) {
         // If a recheck can detect this corruption, a later one can also tell when it is gone.
-        trusts_files_ |= !state_intact && !repair_record.state_corruption.empty() &&
-                         !repair_record.state_corruption.transient();
-        const bool is_outdated = change != changes_ || repair_record != disk_.repair_record();
+        trusts_checksums_ |= !state_intact && !repair_record.state_corruption.empty() &&
+                             !repair_record.state_corruption.transient();
+        const bool is_outdated = change != change_count_ || repair_record != disk_.repair_record();
         if (closed_ || is_outdated || !IsRunning()) return;
-        if (WithdrawIfPassed(log_intact, state_intact)) return;
+        if (WithdrawIfDisproved(log_intact, state_intact)) return;
         const DiskErrorReport& finding = repair_record.least_certain();
         if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
         Survey();
       });
-  const bool checks_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
-  rechecks_->Post([this, done, checks_log, finding = disk_.state_corruption().finding()]() mutable {
-    bool state_intact = false;
-    if (finding.kind == StateCorruption::Kind::kLost) {
-      const auto opened = KvStateMachine::Open(
-          ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
-      state_intact = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
-    } else if (finding.kind != StateCorruption::Kind::kNone) {
-      state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
-                     machine_->backend().database()->Recheck(finding.text).ok();
-    }
-    // Also check the values themselves, because a value may have been corrupted before its file was
-    // checksummed.
-    if (state_intact && !finding.transient()) {
-      const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
-      state_intact = view.CheckValues(View::Values::kAll).ok();
-    }
-    done(checks_log && log_->database().Recheck({}).ok(), state_intact);
-  });
+  const bool recheck_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
+  recheck_loop_->Post(
+      [this, done, recheck_log, finding = disk_.state_corruption().finding()]() mutable {
+        bool state_intact = false;
+        if (finding.kind == StateCorruption::Kind::kLost) {
+          const auto opened = KvStateMachine::Open(
+              ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
+          state_intact = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
+        } else if (finding.kind != StateCorruption::Kind::kNone) {
+          state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
+                         machine_->backend().database()->Recheck(finding.text).ok();
+        }
+        // Also check the values themselves, because a value may have been corrupted before its file
+        // was checksummed.
+        if (state_intact && !finding.transient()) {
+          const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
+          state_intact = view.CheckValues(View::Values::kAll).ok();
+        }
+        done(recheck_log && log_->database().Recheck({}).ok(), state_intact);
+      });
 }
 
 // Withdraws a finding that the recheck has disproved. Returns true if it withdrew one, which
 // triggers OnChange, or if it restarted the process.
-bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
+bool SelfRepair::WithdrawIfDisproved(bool log_intact, bool state_intact) {
   using Kind = StateCorruption::Kind;
   // A log that has lost entries is intact only after it was rewritten from memory.
   const bool lost_entries =
@@ -142,10 +143,10 @@ bool SelfRepair::WithdrawIfPassed(bool log_intact, bool state_intact) {
   const StateCorruption::Finding finding = disk_.state_corruption().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
-  if (!state_intact || (wrong_bytes && !trusts_files_)) return false;
+  if (!state_intact || (wrong_bytes && !trusts_checksums_)) return false;
   if (finding.kind <= Kind::kFiles) {
     COVER("repair.error_has_passed");
-    trusts_files_ &= !wrong_bytes;
+    trusts_checksums_ &= !wrong_bytes;
     disk_.state_corruption().Withdraw(finding.text);
     StartScrubber();
     return true;
@@ -174,13 +175,13 @@ void SelfRepair::Confirm() {
 }
 
 void SelfRepair::Survey() {
-  SurveyAll(context_, read_self_(), {}, [this, change = changes_](PeerStatuses others) {
-    if (closed_ || change != changes_) return;
+  SurveyAll(context_, read_self_(), {}, [this, change = change_count_](PeerStatuses others) {
+    if (closed_ || change != change_count_) return;
     Decide(std::move(others));
     if (IsRunning()) return disk_.recheck().Schedule([this] { RecheckFiles(); });
     // Until the member is running, Startup rereads the files, so only repeat the survey.
     context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
-      if (!closed_ && change == changes_) Survey();
+      if (!closed_ && change == change_count_) Survey();
     });
   });
 }

@@ -44,7 +44,7 @@ class SelfRepair {
   void StartScrubber();
   void CheckFiles();
   void RecheckFiles();
-  bool WithdrawIfPassed(bool log_intact, bool state_intact);
+  bool WithdrawIfDisproved(bool log_intact, bool state_intact);
   void Confirm();
   void Survey();
   void Decide(std::vector<cluster::PeerStatus> others);
@@ -59,13 +59,13 @@ class SelfRepair {
   KvStateMachine* machine_ = nullptr;
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
-  std::unique_ptr<Loop> rechecks_;  // Rereads suspect files. Created on first use.
+  std::unique_ptr<Loop> recheck_loop_;  // Rereads suspect files. Created on first use.
   // Whether valid file checksums are enough to withdraw a finding of corruption in the state. Such
   // a withdrawal is allowed only once, because data may have been corrupted before its file was
   // checksummed.
-  bool trusts_files_ = true;
+  bool trusts_checksums_ = true;
   kvd::v1::DiskHealth health_;
-  uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
+  uint64_t change_count_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
   // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.
   uint64_t most_free_bytes_ = 0;
   bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.

@@ -283,10 +283,11 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   const std::string who =
       fmt::format("member {:x} of cluster {:x}", identity.member_id, identity.cluster_id);
   if (identity.state == State::kRemoved) {
-    const bool returns = config.member.discovery && config.member.discovery->in_stateful_set();
+    const bool in_stateful_set =
+        config.member.discovery && config.member.discovery->in_stateful_set();
     return {Step::kRejoin,
             who + " was removed; it joins again " +
-                (returns ? "when its slot is wanted" : "only with an empty directory")};
+                (in_stateful_set ? "when its slot is wanted" : "only with an empty directory")};
   }
   // After a fork, --force-new-cluster must name the successor cluster.
   const bool forked = identity.superseded_by != 0;
@@ -327,8 +328,8 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
 StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
                          absl::Duration failing_for) {
   for (const absl::Status& error : {facts.log_error, facts.state_error}) {
-    const bool runs = facts.identity.state == State::kMember;
-    if (runs && !error.ok() && !IsCorruption(error)) return CannotUse(error, config);
+    const bool is_member = facts.identity.state == State::kMember;
+    if (is_member && !error.ok() && !IsCorruption(error)) return CannotUse(error, config);
   }
   const DiskErrorReport corruption = IsCorruption(facts.voting_error())
                                          ? DiskErrorReport::Of(facts.voting_error())
@@ -546,12 +547,13 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
   }
   // Wait until the backup has stopped growing, because a cluster that is partitioned from this
   // process might still be uploading.
-  const absl::Duration quiet = std::max(3 * config.restore.backup_interval, absl::Seconds(5));
+  const absl::Duration quiet_period =
+      std::max(3 * config.restore.backup_interval, absl::Seconds(5));
   return {
       .wait = fmt::format("{}; kvd restores it when it has not grown for {} s, and all founders "
                           "answer without data",
-                          found, absl::ToInt64Seconds(quiet)),
-      .restore = unchanged_for >= quiet ? newest.cluster_id() : 0};
+                          found, absl::ToInt64Seconds(quiet_period)),
+      .restore = unchanged_for >= quiet_period ? newest.cluster_id() : 0};
 }
 
 }  // namespace kv

@@ -15,12 +15,12 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kLockRetry = absl::Seconds(1);
-constexpr absl::Duration kSpacePoll = absl::Seconds(1);
+constexpr absl::Duration kLockRetryInterval = absl::Seconds(1);
+constexpr absl::Duration kSpacePollInterval = absl::Seconds(1);
 // The minimum time between restarts, in case the disk fills up again immediately.
-constexpr absl::Duration kFullDiskPause = absl::Seconds(3);
-constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
-constexpr absl::Duration kStorePoll = absl::Seconds(5);
+constexpr absl::Duration kFullDiskRestartDelay = absl::Seconds(3);
+constexpr absl::Duration kKvctlRestorePollInterval = absl::Milliseconds(200);
+constexpr absl::Duration kStorePollInterval = absl::Seconds(5);
 constexpr absl::Duration kStoreTimeout = absl::Minutes(1);
 constexpr absl::Duration kHaltLogInterval = absl::Seconds(10);
 constexpr absl::Duration kOldDriverLifetime = absl::Seconds(10);
@@ -53,12 +53,13 @@ void Startup::Start() {
   // directory's contents.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
-  const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
+  const bool needs_recheck =
+      plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
   if (plan_ != plan) {
     plan_ = plan;
     Execute();
   }
-  if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
+  if (needs_recheck && plan_) disk_.recheck().Schedule([this] { Start(); });
 }
 
 // Returns true if the directory is locked. Otherwise it has scheduled a retry or reported an error.
@@ -74,7 +75,7 @@ bool Startup::Lock() {
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
                     options_.storage.data_dir));
   }
-  Later(kLockRetry, [this] { Start(); });
+  Later(kLockRetryInterval, [this] { Start(); });
   return false;
 }
 
@@ -107,7 +108,7 @@ void Startup::Execute() {
     case kHalt:
       return Halt(plan.reason);
     case kAwaitSpace:
-      return AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
+      return AwaitSpace(context_.runtime.Uptime() + kFullDiskRestartDelay);
     case kConvert:
       return PrepareDirectory(plan);
     case kGiveUp:
@@ -171,18 +172,18 @@ void Startup::AwaitSpace(absl::Duration earliest) {
   }
   const DiskSpace disk = options_.storage.measure_disk().value_or(DiskSpace());
   // Startup may replay the whole log into the state, which needs as much space again.
-  const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
-  if (context_.runtime.Uptime() >= earliest && disk.free >= mib << 20 &&
+  const uint64_t needed_mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
+  if (context_.runtime.Uptime() >= earliest && disk.free >= needed_mib << 20 &&
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
     return context_.process.Restart("the disk has free space again; kvd restarts");
   }
   kvd::v1::DiskHealth health;
-  health.set_awaited_free_bytes(mib << 20);
+  health.set_awaited_free_bytes(needed_mib << 20);
   context_.SetDiskHealth(health);
   Halt(fmt::format(
-      "waiting for {} MiB of free space and for free inodes in {}, because the disk was full", mib,
-      options_.storage.data_dir));
-  Later(kSpacePoll, [this, earliest] { AwaitSpace(earliest); });
+      "waiting for {} MiB of free space and for free inodes in {}, because the disk was full",
+      needed_mib, options_.storage.data_dir));
+  Later(kSpacePollInterval, [this, earliest] { AwaitSpace(earliest); });
 }
 
 void Startup::Force() {
@@ -271,24 +272,26 @@ void Startup::PollBackup() {
   const auto decide = [this, generation = driver_generation_,
                        asked = context_.runtime.Uptime()](const cluster::RecoveryFacts& seen) {
     if (generation != driver_generation_ || !context_.active()) return;
-    if (backup_ends_ != seen.backups) backup_since_ = context_.runtime.Uptime();
+    if (backup_ends_ != seen.backups) backup_unchanged_since_ = context_.runtime.Uptime();
     backup_ends_ = seen.backups;
-    bootstrap_->OnBackup(DecideFromBackup(facts_, seen, options_, asked - backup_since_));
-    Later(kStorePoll, [this] { PollBackup(); });
+    bootstrap_->OnBackup(DecideFromBackup(facts_, seen, options_, asked - backup_unchanged_since_));
+    Later(kStorePollInterval, [this] { PollBackup(); });
   };
-  backups_->Read(0, kStoreTimeout, Lineage(), [this, decide](const BackupSurvey::Found& found) {
-    if (!facts_.automatic_restore) return decide({{}, found.ends});
-    SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
-              [=, this](const PeerStatuses& processes) {
-                // Keep the last response of an unreachable peer, which may just be restarting.
-                cluster::RecoveryFacts seen{{}, found.ends};
-                for (const cluster::PeerStatus& peer : processes) {
-                  if (peer.node_status.ok()) last_answers_.insert_or_assign(peer.who.name, peer);
-                }
-                for (const auto& [name, peer] : last_answers_) seen.processes.push_back(peer);
-                decide(seen);
-              });
-  });
+  backups_->Read(
+      /*cluster_id=*/0, kStoreTimeout, Lineage(), [this, decide](const BackupSurvey::Found& found) {
+        if (!facts_.automatic_restore) return decide({.processes = {}, .backups = found.ends});
+        SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
+                  [=, this](const PeerStatuses& processes) {
+                    // Keep the last response of an unreachable peer, which may just be restarting.
+                    cluster::RecoveryFacts seen{.processes = {}, .backups = found.ends};
+                    for (const cluster::PeerStatus& peer : processes) {
+                      if (peer.node_status.ok())
+                        last_answers_.insert_or_assign(peer.who.name, peer);
+                    }
+                    for (const auto& [name, peer] : last_answers_) seen.processes.push_back(peer);
+                    decide(seen);
+                  });
+      });
 }
 
 // Fills restore/, and then plans again, so that the node bootstraps as if kvctl had restored the
@@ -303,13 +306,13 @@ void Startup::StageBackup(uint64_t cluster_id) {
         options_.storage.data_dir, context_.config.name);
     if (wait_log_limit_.Allow(begun)) context_.Info("waiting for " + wanted);
     context_.Report(disk_.identity().state, {wanted});
-    return Later(kBackupPoll, [this, cluster_id] { StageBackup(cluster_id); });
+    return Later(kKvctlRestorePollInterval, [this, cluster_id] { StageBackup(cluster_id); });
   }
   plan_.reset();
   if (staged.ok()) return Start();
   Halt(std::string(Message(staged.status())));
   // Back off, so that a corrupt backup is not downloaded continuously.
-  Later(2 * kStorePoll + 10 * (context_.runtime.Uptime() - begun), [this] { Start(); });
+  Later(2 * kStorePollInterval + 10 * (context_.runtime.Uptime() - begun), [this] { Start(); });
 }
 
 void Startup::OpenData(const std::optional<raft::Members>& joined) {
@@ -354,16 +357,16 @@ void Startup::LogHalt() {
 }
 
 void Startup::Close() {
-  calls_->Close();
+  peer_rpc_handle_->Close();
   if (bootstrap_) bootstrap_->Close();
 }
 
 // Requests from other processes and from operators.
 
 absl::Status Startup::Listen() {
-  calls_->Open(context_.loop.get());
+  peer_rpc_handle_->Open(context_.loop.get());
   const auto serve = [this](const char* method, auto answer) {
-    context_.network.Handle(method, ServeOnLoop(calls_, answer));
+    context_.network.Handle(method, ServeOnLoop(peer_rpc_handle_, answer));
   };
   serve(cluster::kHelloCall,
         [this](const std::string& request, absl::Duration, PeerCompletion caller) {

@@ -83,11 +83,11 @@ class Startup {
   uint64_t driver_generation_ = 0;  // DropBootstrap increments it to cancel the tasks of Later.
   bool ports_open_ = false;
   // Posts peer RPCs to the loop. After Close, they fail with "the member is stopping".
-  const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();
+  const std::shared_ptr<LoopHandle> peer_rpc_handle_ = std::make_shared<LoopHandle>();
   std::string halt_reason_;  // Empty unless the process is halted.
-  // The last backup survey. It has not changed since `backup_since_`.
+  // The last backup survey. It has not changed since `backup_unchanged_since_`.
   std::vector<cluster::BackupEnd> backup_ends_;
-  absl::Duration backup_since_;
+  absl::Duration backup_unchanged_since_;
   // The last response of each member that the backup lists, by name.
   std::map<std::string, cluster::PeerStatus> last_answers_;
   const std::unique_ptr<BackupSurvey> backups_ = NewBackupSurvey(options_.restore, context_);

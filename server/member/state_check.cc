@@ -18,7 +18,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kCallTimeout = absl::Seconds(30);
-constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
+constexpr absl::Duration kCatchUpTimeout = absl::Seconds(1);
 constexpr absl::Duration kProposalTimeout = absl::Seconds(10);
 // The pause after a check is at least kPauseFactor * hashing time, so hashing uses about 5%.
 constexpr int kPauseFactor = 20;
@@ -145,7 +145,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   if (revision <= machine_.store().applied_state().revision && index <= machine_.applied().index)
     return Hash(revision, index, std::move(answer));
   // This member is behind. Catch up with a linearizable read, then hash.
-  replica_.Read(kCatchUpMax,
+  replica_.Read(kCatchUpTimeout,
                 OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
                   Hash(revision, index, std::move(answer));
                 }));
@@ -204,8 +204,8 @@ Task<> StateCheck::Run() {
         });
       });
     }
-    const absl::StatusOr<absl::Duration> at_least = co_await Compare();
-    pause = std::max(interval_, *at_least);
+    const absl::StatusOr<absl::Duration> min_pause = co_await Compare();
+    pause = std::max(interval_, *min_pause);
   }
 }
 
@@ -214,7 +214,7 @@ Task<absl::Duration> StateCheck::Compare() {
     // Propose a STATE_CHECK entry only if the cluster is busy. In an idle cluster all members are
     // already at the same index, and the check should not make the log grow.
     Index index = machine_.applied().index;
-    if (busy_) {
+    if (log_grew_) {
       const ProposalResult result = co_await Await<ProposalResult>(
           [&](auto done) { Propose(/*mismatch=*/false, std::move(done)); });
       if (result.error != ReplicaError::kNone) co_return absl::ZeroDuration();
@@ -222,11 +222,11 @@ Task<absl::Duration> StateCheck::Compare() {
     }
     const absl::Duration begun = context_.runtime.Uptime();
     const auto own = co_await Await<absl::StatusOr<StateHash>>(
-        [&](auto done) { Hash(0, index, std::move(done)); });
+        [&](auto done) { Hash(/*revision=*/0, index, std::move(done)); });
     const absl::Duration took = context_.runtime.Uptime() - begun;
     // ABORTED means that the state has moved past `index`, so retry with a STATE_CHECK entry.
-    if (absl::IsAborted(own.status()) && !busy_) {
-      busy_ = true;
+    if (absl::IsAborted(own.status()) && !log_grew_) {
+      log_grew_ = true;
       continue;
     }
     if (!own.ok()) {
@@ -256,9 +256,9 @@ Task<absl::Duration> StateCheck::Compare() {
     }
     // If the log grew during a round that had no STATE_CHECK entry, some members' hashes may be
     // missing, so repeat the round with one.
-    const bool was_busy = busy_;
-    busy_ = replica_.Status().last.index != index;
-    if (busy_ && !was_busy) continue;
+    const bool had_check_entry = log_grew_;
+    log_grew_ = replica_.Status().last.index != index;
+    if (log_grew_ && !had_check_entry) continue;
     if (!Evaluate(round)) co_return kPauseFactor* took;
     co_await context_.Sleep(retry_pause_);
   }
@@ -308,7 +308,7 @@ bool StateCheck::Evaluate(const Round& round) {
           "This member may be the only one that is right. Next: run \"kvctl status\"; you may "
           "have to restore a backup",
           member, round.revision));
-      Raise(member);
+      RaiseCorruptAlarm(member);
     }
   }
   return repeat;
@@ -382,7 +382,7 @@ void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
        DiskErrorType::kCorrupt});
 }
 
-void StateCheck::Raise(MemberId member) {
+void StateCheck::RaiseCorruptAlarm(MemberId member) {
   if (HasAlarm(*machine_.store().maintenance(), etcdserverpb::CORRUPT, member)) return;
   // No retry: the next check finds the difference again.
   replica_.Propose(RaiseAlarmCommand(etcdserverpb::CORRUPT, member), kProposalTimeout,

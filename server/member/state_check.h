@@ -82,7 +82,7 @@ class StateCheck {
   void VerifyVerdict(const std::string& claimed);
   void ServeVerdict(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   void OnVerdict(const StateHash& hash, Verdict verdict);
-  void Raise(MemberId member);
+  void RaiseCorruptAlarm(MemberId member);
 
   NodeContext& context_;
   Replica& replica_;
@@ -96,7 +96,7 @@ class StateCheck {
   // The members that differed in their last comparison, and whether each was outvoted.
   std::map<MemberId, bool> differed_;
   std::map<MemberId, std::string> verdicts_;  // The last verdict sent to each member.
-  bool busy_ = false;                         // The log grew during the last round.
+  bool log_grew_ = false;                     // The log grew during the last round.
 };
 
 }  // namespace kv

@@ -109,7 +109,7 @@ Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_
 void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t initial_members,
                             std::string config_hash, const std::vector<ListedMember>& candidates) {
   required_ = std::move(required);
-  initial_members_ = initial_members;
+  initial_member_count_ = initial_members;
   config_hash_ = std::move(config_hash);
   // Rebuild `peers_`. Keep Peer::member, but drop responses that were checked against the old list.
   std::map<std::string, Peer, std::less<>> old_peers = std::exchange(peers_, {});
@@ -154,7 +154,7 @@ std::vector<ListedMember> Bootstrap::peers() const {
 
 Bootstrap::Output Bootstrap::Tick() {
   Output output;
-  if (IsMember() || (!halt_error_.ok() && !lost_)) return output;
+  if (IsMember() || (!halt_error_.ok() && !total_loss_)) return output;
   ++round_;
   if (discovery_) {
     TickDiscovery(output);
@@ -281,14 +281,14 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
 
 Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
   Output output;
-  if (!halt_error_.ok() && !lost_) return output;
+  if (!halt_error_.ok() && !total_loss_) return output;
   if (!IsMember() && !JoinsAsAdded() && StateOf(from) == State::kMember &&
       peers_.contains(from.name())) {
     OnMemberMet(from, output);
   }
   if (!from.backup().empty() && from.token_hash() == options_.token_hash && !required_.empty() &&
       !IsRequired(from.name())) {
-    unlisted_ = from;
+    unlisted_peer_ = from;
     unlisted_round_ = round_;
   }
   return output;
@@ -298,7 +298,7 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   Peer& peer = peers_.at(member.name());
   const bool missed_commit = identity_.state == State::kPromised &&
                              identity_.record->cluster_id() == member.cluster_id() &&
-                             (halt_error_.ok() || lost_);
+                             (halt_error_.ok() || total_loss_);
   if (discovery_ && member.token_hash() != options_.token_hash) {
     peer.answers.clear();
     peer.reason = "has a different --initial-cluster-token";
@@ -406,10 +406,10 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
     const bool all_answered = std::ranges::all_of(peers_, [round](const auto& entry) {
       const Peer& peer = entry.second;
       if (!peer.required && !peer.named) return true;
-      const auto now = peer.answers.find(round);
-      const auto before = peer.answers.find(round - 1);
-      return now != peer.answers.end() && before != peer.answers.end() &&
-             now->second.node_uuid() == before->second.node_uuid();
+      const auto current = peer.answers.find(round);
+      const auto previous = peer.answers.find(round - 1);
+      return current != peer.answers.end() && previous != peer.answers.end() &&
+             current->second.node_uuid() == previous->second.node_uuid();
     });
     if (!all_answered || required_.empty()) continue;
     InitialMembers initial_members;
@@ -425,7 +425,7 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
       if (!initial_member.backup().empty()) backups.insert(initial_member.backup());
     }
     if (std::ssize(uuids) != initial_members.size() || backups.size() > 1) continue;
-    return ChooseInitialMembers(std::move(initial_members), initial_members_);
+    return ChooseInitialMembers(std::move(initial_members), initial_member_count_);
   }
   return std::nullopt;
 }
@@ -434,8 +434,8 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
 
 Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   Output output;
-  backup_ = std::move(verdict);
-  if (options_.automatic_restore && backup_.restore == 0) proposal_.reset();
+  backup_verdict_ = std::move(verdict);
+  if (options_.automatic_restore && backup_verdict_.restore == 0) proposal_.reset();
   if (!proposal_ && !JoinsAsAdded()) ProposeIfAllAnswered(output);
   return output;
 }
@@ -489,12 +489,12 @@ std::map<std::string, std::vector<std::string>> Bootstrap::RequiredBackups() con
 }
 
 absl::Status Bootstrap::CheckNoUnlistedBackup() const {
-  if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
-  if (RequiredBackups().contains(unlisted_->backup())) return absl::OkStatus();
+  if (!unlisted_peer_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
+  if (RequiredBackups().contains(unlisted_peer_->backup())) return absl::OkStatus();
   return FailedPrecondition(
       "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
       "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
-      unlisted_->name(), unlisted_->backup(), options_.name);
+      unlisted_peer_->name(), unlisted_peer_->backup(), options_.name);
 }
 
 absl::Status Bootstrap::CheckBackupsEqual() const {
@@ -521,16 +521,17 @@ void Bootstrap::ContinueBootstrap(Output& output) {
 void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool may_bootstrap =
       identity_.state == State::kBlank || identity_.state == State::kPromised;
-  if (!may_bootstrap || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
+  if (!may_bootstrap || !IsCoordinator() || !CheckNoOtherPromise(identity_.node_uuid).ok()) return;
   std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
   if (!initial_members || !MayPropose(*initial_members) || !CheckNoUnlistedBackup().ok()) return;
   // If a backup is needed but no initial member has one, restore it first, or keep waiting.
-  if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*initial_members)) {
-    const bool restores_own = backup_.restore != 0 && identity_.state == State::kBlank;
-    if (backup_.wait.empty() || restores_own) output.restore = backup_.restore;
+  if ((options_.needs_backup || !backup_verdict_.wait.empty()) && !HoldsBackup(*initial_members)) {
+    const bool restores_own = backup_verdict_.restore != 0 && identity_.state == State::kBlank;
+    if (backup_verdict_.wait.empty() || restores_own) output.restore = backup_verdict_.restore;
     return;
   }
-  if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;
+  if (options_.automatic_restore && !backup_verdict_.wait.empty() && backup_verdict_.restore == 0)
+    return;
   // If a record is already stored, for example from before a crash, reuse it as long as it still
   // applies.
   const bool reuses_record =
@@ -638,8 +639,8 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
     return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
   if (required_.empty())
     return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
-  if (!backup_.wait.empty() && !HoldsBackup(record.initial_members()))
-    return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_.wait);
+  if (!backup_verdict_.wait.empty() && !HoldsBackup(record.initial_members()))
+    return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_verdict_.wait);
   if (record.token_hash() != options_.token_hash)
     return FailedPrecondition("a different --initial-cluster-token");
   if (!HasExpectedInitialMembers(record)) {
@@ -662,7 +663,7 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
     return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
   }
   const InitialMember& proposer = record.initial_members(0);
-  RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid()));
+  RETURN_IF_ERROR(CheckNoOtherPromise(proposer.node_uuid()));
   if (identity_.state == State::kPromised && *identity_.record != record &&
       identity_.record->initial_members(0).node_uuid() == proposer.node_uuid() &&
       record.attempt() <= identity_.record->attempt()) {
@@ -684,10 +685,10 @@ bool Bootstrap::HasExpectedInitialMembers(const BootstrapRecord& record) const {
   }
   return FindInitialMember(record, options_.name) != nullptr &&
          std::ranges::equal(record.initial_members(),
-                            ChooseInitialMembers(std::move(disks), initial_members_));
+                            ChooseInitialMembers(std::move(disks), initial_member_count_));
 }
 
-absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
+absl::Status Bootstrap::CheckNoOtherPromise(std::string_view proposer_uuid) const {
   if (identity_.state != State::kPromised) return absl::OkStatus();
   const InitialMember& promised = identity_.record->initial_members(0);
   // A proposer may replace or abandon its own record, because it knows the record is uncommitted.
@@ -715,15 +716,16 @@ Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
 
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
-  // Do not report HALTED if `lost_` is set, because the process still looks for members.
-  if (!halt_error_.ok() && !lost_) node_status.set_state(ToWire(State::kHalted));
+  // Do not report HALTED if `total_loss_` is set, because the process still looks for members.
+  if (!halt_error_.ok() && !total_loss_) node_status.set_state(ToWire(State::kHalted));
   node_status.set_config_hash(config_hash_);
   node_status.set_list(ListText(required_));
   return node_status;
 }
 
 std::vector<std::string> Bootstrap::Missing() const {
-  if (lost_ && !backup_.wait.empty()) return {std::string(Message(halt_error_)), backup_.wait};
+  if (total_loss_ && !backup_verdict_.wait.empty())
+    return {std::string(Message(halt_error_)), backup_verdict_.wait};
   if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
   if (IsMember()) return {};
   if (discovery_ && identity_.state == State::kRemoved) return {WhyRemoved()};
@@ -733,9 +735,9 @@ std::vector<std::string> Bootstrap::Missing() const {
 
 std::vector<std::string> Bootstrap::MissingForBootstrap() const {
   std::vector<std::string> missing;
-  if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
+  if (!backup_verdict_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
       (options_.automatic_restore || RequiredBackups().empty()))
-    missing.push_back(backup_.wait);
+    missing.push_back(backup_verdict_.wait);
   for (const auto& [name, peer] : peers_) {
     if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;
     missing.push_back(
@@ -749,7 +751,7 @@ std::vector<std::string> Bootstrap::MissingForBootstrap() const {
     }
     return missing;
   }
-  const absl::Status unbound = CheckNotBound(identity_.node_uuid);
+  const absl::Status unbound = CheckNoOtherPromise(identity_.node_uuid);
   if (!unbound.ok()) missing.emplace_back(Message(unbound));
   return missing;
 }

@@ -246,7 +246,7 @@ class Bootstrap {
   absl::Status CheckBackupsEqual() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;
   // Fails if this process has already promised a record from another proposer.
-  absl::Status CheckNotBound(std::string_view proposer_uuid) const;
+  absl::Status CheckNoOtherPromise(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);
   BootstrapRecord MakeRecord(InitialMembers initial_members);
   void AskPromises(Output& output);
@@ -287,20 +287,22 @@ class Bootstrap {
   uint64_t round_ = 0;
   // The listed members, or the desired pods by ordinal. Empty while the count is unknown.
   std::vector<ListedMember> required_;
-  size_t initial_members_ = 0;  // How many entries of `required_` are initial members.
+  size_t initial_member_count_ = 0;  // How many entries of `required_` are initial members.
   std::map<std::string, Peer, std::less<>> peers_;
   std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why the join request has not been granted yet.
-  BackupVerdict backup_{options_.asks_backup ? "an answer from the store of --backup-url" : ""};
+  BackupVerdict backup_verdict_{options_.asks_backup ? "an answer from the store of --backup-url"
+                                                     : ""};
   absl::Status halt_error_;
-  bool lost_ = false;  // Whether `halt_error_` reports total data loss. Reset if a member appears.
+  bool total_loss_ =
+      false;  // Whether `halt_error_` reports total data loss. Reset if a member appears.
   raft::SplitMix64 random_;
   std::string config_hash_;
   uint64_t join_requests_ = 0;
   std::optional<raft::Members> joined_;
   // The last Hello from an unlisted process that holds a backup, and the round in which it came.
-  std::optional<NodeStatus> unlisted_;
+  std::optional<NodeStatus> unlisted_peer_;
   uint64_t unlisted_round_ = 0;
   // The pod names from DNS, if the last read was usable.
   std::optional<std::vector<std::string>> names_;

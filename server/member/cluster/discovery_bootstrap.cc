@@ -31,7 +31,7 @@ constexpr uint64_t kDesiredCountMax = raft::kMembersMax;
 
 // Drops the members of a replaced cluster (force.h), because they will soon stop. If any member has
 // a leader, also drops the members that have none.
-std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members) {
+std::vector<const NodeStatus*> PreferredJoinTargets(std::vector<const NodeStatus*> members) {
   std::erase_if(members, [all = members](const NodeStatus* member) {
     return std::ranges::any_of(
         all, [member](const NodeStatus* other) { return Replaces(*other, member->cluster_id()); });
@@ -164,12 +164,12 @@ std::vector<const NodeStatus*> Bootstrap::Members() const {
 }
 
 bool Bootstrap::JoinMembers(Output& output) {
-  const std::vector<const NodeStatus*> members = WithLeader(Members());
+  const std::vector<const NodeStatus*> members = PreferredJoinTargets(Members());
   if (members.empty()) {
     join_wait_.clear();
     return false;
   }
-  lost_ = false;
+  total_loss_ = false;
   halt_error_ = absl::OkStatus();
   if (!options_.backup.empty() && !CheckRestore().ok()) return true;
   halt_error_ = CheckMembersAgree(members);
@@ -246,8 +246,8 @@ bool Bootstrap::MayPropose(const InitialMembers& initial_members) {
   if (MustKnowNames() && !names_) return false;
   if (discovery_->has_marker) return MarkerAllowsBootstrap();
   // Bootstrapping alone needs the operator's consent: --initial-cluster-state=new, or a backup.
-  if (initial_members_ > 1 || discovery_->may_bootstrap_alone || HoldsBackup(initial_members) ||
-      backup_.restore != 0)
+  if (initial_member_count_ > 1 || discovery_->may_bootstrap_alone ||
+      HoldsBackup(initial_members) || backup_verdict_.restore != 0)
     return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
@@ -259,7 +259,8 @@ bool Bootstrap::MayPropose(const InitialMembers& initial_members) {
 bool Bootstrap::MayReplaceMarked() const {
   if (!marker_) return false;
   if (marker_->ephemeral && discovery_->replaces_ephemeral) return true;
-  return backup_.restore != 0 && IsSameCluster(marker_->cluster_id, backup_.restore);
+  return backup_verdict_.restore != 0 &&
+         IsSameCluster(marker_->cluster_id, backup_verdict_.restore);
 }
 
 bool Bootstrap::MarkerAllowsBootstrap() const {
@@ -270,23 +271,23 @@ bool Bootstrap::MarkerAllowsBootstrap() const {
 // Halts the process if the marker names a cluster, but all desired pods respond as non-members.
 // Returns true if the process is halted, for this or any other reason.
 bool Bootstrap::IsTotalLoss() {
-  if (!halt_error_.ok() && !lost_) return true;
+  if (!halt_error_.ok() && !total_loss_) return true;
   const std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
-  lost_ = discovery_->has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
-          IsRequired(options_.name) && initial_members;
+  total_loss_ = discovery_->has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
+                IsRequired(options_.name) && initial_members;
   halt_error_ = absl::OkStatus();
-  if (lost_ && HoldsBackup(*initial_members)) {
+  if (total_loss_ && HoldsBackup(*initial_members)) {
     halt_error_ = FailedPrecondition(
         "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl recover "
         "forget {:x}\" to found a new cluster with the backup",
         marker_->cluster_id, marker_->cluster_id);
-  } else if (lost_) {
+  } else if (total_loss_) {
     halt_error_ = FailedPrecondition(
         "no disk holds data, but cluster {:x} existed: it is lost. Next: restore a backup, or "
         "\"kvctl recover forget {:x}\" to found a new cluster",
         marker_->cluster_id, marker_->cluster_id);
   }
-  return lost_;
+  return total_loss_;
 }
 
 void Bootstrap::OnAllPromised(Output& output) {
@@ -348,7 +349,7 @@ absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
   }
   if (writing_marker_ || !marker_)
     return FailedPrecondition("the marker is being read or written; try again");
-  if (!lost_) {
+  if (!total_loss_) {
     if (!IsMarkedAsFormed()) return FailedPrecondition("the marker names no cluster that was lost");
     return FailedPrecondition(
         "cluster {:x} may still have data: it can be forgotten only after every wanted slot has "

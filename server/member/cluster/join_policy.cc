@@ -29,11 +29,11 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
 absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
   if (request.added()) return absl::OkStatus();
-  const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
+  const bool created_by_discovery = std::ranges::any_of(members.All(), [&members](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     return record && record->managed;
   });
-  if (discovered && facts.discovers) return absl::OkStatus();
+  if (created_by_discovery && facts.discovers) return absl::OkStatus();
   return FailedPrecondition(
       "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
       "member add {} --peer-urls={}\", and start this member with the settings that it prints",
@@ -63,7 +63,7 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
 
 // The response to a process that conflicts with a connected member, which must not be removed. The
 // process retries, because that member may have just died.
-JoinDecision RetryBesideConnected(const raft::Members& members, MemberId id) {
+JoinDecision RetryWhileConnected(const raft::Members& members, MemberId id) {
   return Retry(fmt::format(
       "{} is still connected, and has the same name, address or disk as this process; if both keep "
       "running, give this one its own name, peer URL and empty data directory",
@@ -77,7 +77,7 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinReq
   const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
   if (!relied_on) return Granted(id, {});
   if (request.added() && ActivityOf(facts.activities, id).active)
-    return RetryBesideConnected(members, id);
+    return RetryWhileConnected(members, id);
   return Refused(fmt::format(
       "this disk belongs to {}, but its data is gone: an old copy of the disk was "
       "restored; {}move the data directory away to join as a new member",
@@ -106,14 +106,14 @@ absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& requ
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || (record->managed && record->name == request.name())) continue;
-    const bool shares = ShareAny(ManagedRecord(request).peer_urls, record->peer_urls);
-    if (!shares && record->name != request.name()) continue;
+    const bool shares_address = ShareAny(ManagedRecord(request).peer_urls, record->peer_urls);
+    if (!shares_address && record->name != request.name()) continue;
     if (ActivityOf(facts.activities, id).active)
-      return absl::FailedPreconditionError(RetryBesideConnected(members, id).reason);
+      return absl::FailedPreconditionError(RetryWhileConnected(members, id).reason);
     return FailedPrecondition(
         "the {} belongs to {}, which was not added automatically; if that member is lost, run "
         "\"kvctl member remove {:x}\"",
-        shares ? "address" : "name", NameOf(members, id), id);
+        shares_address ? "address" : "name", NameOf(members, id), id);
   }
   return absl::OkStatus();
 }
@@ -134,9 +134,9 @@ absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Memb
                               absl::FormatDuration(options.membership_timeout));
   }
   if (!members.IsVoter(existing)) return absl::OkStatus();
-  std::vector<MemberId> rest = members.voters;
-  std::erase(rest, existing);
-  const size_t reachable = CountActive(rest, facts.activities);
+  std::vector<MemberId> other_voters = members.voters;
+  std::erase(other_voters, existing);
+  const size_t reachable = CountActive(other_voters, facts.activities);
   if (IsMajority(reachable, members.voters)) return absl::OkStatus();
   return FailedPrecondition(
       "{} is lost, but only {} of {} voters are reachable, and a replacement needs a majority; "
@@ -217,7 +217,7 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
     std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || !ShareAny(record->peer_urls, ManagedRecord(request).peer_urls)) continue;
     if (!record->node_uuid.empty()) {
-      if (ActivityOf(facts.activities, id).active) return RetryBesideConnected(members, id);
+      if (ActivityOf(facts.activities, id).active) return RetryWhileConnected(members, id);
       refusal = fmt::format(
           "the record of {} belongs to another disk, that of {}; a disk that was emptied cannot "
           "come back under its old id: \"kvctl member remove {:x}\", then \"kvctl member add {}\"",

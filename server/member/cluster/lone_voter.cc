@@ -14,7 +14,7 @@ namespace {
 
 using LoneKind = LoneDecision::Kind;
 
-constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // Timeout for Others::doubtful.
+constexpr absl::Duration kDoubtfulPeerTimeout = absl::Minutes(2);  // Timeout for Others::doubtful.
 constexpr VoterLimit kOneVoter{.max_voters = 1, .standbys = true};
 
 // Whether the cluster has standbys or is configured for one voter plus standbys. The latter covers
@@ -78,19 +78,19 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     return others;
   }
   // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
-  const bool named = names.ok() && std::ranges::find(*names, name) != names->end();
-  const bool counted = desired && desired->kind == DesiredCount::Kind::kCount &&
-                       desired->count > 0 && desired->count <= raft::kMembersMax;
+  const bool has_names = names.ok() && std::ranges::find(*names, name) != names->end();
+  const bool has_count = desired && desired->kind == DesiredCount::Kind::kCount &&
+                         desired->count > 0 && desired->count <= raft::kMembersMax;
   if (names.ok()) {
     for (const std::string& each : *names) add(discovery.Pod(each), /*exists=*/true);
   }
-  if (counted) {
+  if (has_count) {
     for (const ListedMember& candidate : discovery.Pods(desired->first, desired->count))
-      add(candidate, /*exists=*/!named);
+      add(candidate, /*exists=*/!has_names);
   }
-  if (counted) return others;
+  if (has_count) return others;
   const std::string reason = desired && !desired->reason.empty() ? ": " + desired->reason : "";
-  if (!named) {
+  if (!has_names) {
     others.unknown = "neither the number of wanted members nor their names are known" + reason;
   } else if (desired) {
     others.uncounted = "the number of wanted members is not known" + reason;
@@ -104,7 +104,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
   bool has_time_limit = RunsWithStandbys(self.members);
   bool lost = false;  // A known process does not answer; its machine may be lost.
   if (!others.unknown.empty()) wait_reasons.push_back(others.unknown);
-  if (!others.uncounted.empty() && waited < kDoubtfulWaitMax)
+  if (!others.uncounted.empty() && waited < kDoubtfulPeerTimeout)
     wait_reasons.push_back(others.uncounted);
   for (const auto& [who, node_status] : seen) {
     std::string reason;
@@ -121,7 +121,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
       // without a time limit.
       if (!reason.empty() && !self.members.IsMember(node_status->member_id()))
         has_time_limit = false;
-    } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
+    } else if (waited < kDoubtfulPeerTimeout || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());
       lost |= !others.doubtful.contains(who.name);
     }
@@ -133,7 +133,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
                           .last_index = self.last_index};
   if (std::string evidence = unconfirmed.Check(seen); !evidence.empty())
     return {.kind = LoneKind::kStale, .reason = std::move(evidence)};
-  if (wait_reasons.empty() || (has_time_limit && waited >= kDoubtfulWaitMax))
+  if (wait_reasons.empty() || (has_time_limit && waited >= kDoubtfulPeerTimeout))
     return {.unconfirmed = std::move(unconfirmed)};
   COVER("lone_voter.waits");
   const char* outlook = lost ? "; if a machine is permanently lost, delete its pod" : "";

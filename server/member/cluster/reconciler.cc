@@ -12,13 +12,13 @@ namespace {
 
 // A learner can be promoted if it lags by at most min(kLagMax, commit index / 100) entries.
 constexpr Index kLagMax = 1000;
-constexpr absl::Duration kKeepsUpFor = absl::Seconds(3);
+constexpr absl::Duration kCaughtUpDelay = absl::Seconds(3);
 // Promotions wait this long for another learner, because an odd number of voters is better.
-constexpr absl::Duration kGatherCandidates = absl::Seconds(5);
+constexpr absl::Duration kPromotionBatchDelay = absl::Seconds(5);
 // Removals wait this long, so that members that are scaled down together leave in one change.
-constexpr absl::Duration kGatherRequests = absl::Seconds(2);
+constexpr absl::Duration kRemovalBatchDelay = absl::Seconds(2);
 constexpr absl::Duration kLeaveRequestLifetime = absl::Seconds(10);
-constexpr int kSameReadings = 3;
+constexpr int kStableReadingsMin = 3;
 
 bool KeepsUp(const raft::FollowerStatus& follower, Index commit) {
   return follower.match + kLagMax >= commit && follower.match >= commit - commit / 100;
@@ -44,14 +44,14 @@ Reconciler::Reconciler(ReconcilerOptions options) : options_(std::move(options))
 
 void Reconciler::CountRead(absl::Duration now, const DesiredCount& desired) {
   if (desired.kind != DesiredCount::Kind::kCount) {
-    reading_.reset();
+    count_reading_.reset();
     return;
   }
-  const bool same = reading_ && reading_->desired.count == desired.count &&
-                    reading_->desired.first == desired.first;
-  if (!same) reading_ = Reading{.desired = desired, .first = now, .last = now, .times = 0};
-  reading_->last = now;
-  ++reading_->times;
+  const bool same = count_reading_ && count_reading_->desired.count == desired.count &&
+                    count_reading_->desired.first == desired.first;
+  if (!same) count_reading_ = Reading{.desired = desired, .first = now, .last = now, .times = 0};
+  count_reading_->last = now;
+  ++count_reading_->times;
   desired_ = desired;
 }
 
@@ -63,7 +63,7 @@ void Reconciler::RequestLeave(absl::Duration now, MemberId id) {
 
 bool Reconciler::WantsCount() const {
   return std::ranges::any_of(leave_requests_, [this](const auto& entry) {
-    return !reading_ || reading_->last < entry.second.first;
+    return !count_reading_ || count_reading_->last < entry.second.first;
   });
 }
 
@@ -129,7 +129,7 @@ void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& f
   activities_[follower.id] = {
       .active = active,
       .acknowledged = follower.match > 0,
-      .caught_up = tracked.keeps_up_since && facts.now - *tracked.keeps_up_since >= kKeepsUpFor,
+      .caught_up = tracked.keeps_up_since && facts.now - *tracked.keeps_up_since >= kCaughtUpDelay,
       .silent_for = facts.now - tracked.last_active};
 }
 
@@ -151,24 +151,25 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
     record->joins_as_voter = false;
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
-  // A standby has caught up before, so a new leader can promote it without waiting for kKeepsUpFor.
+  // A standby has caught up before, so a new leader can promote it without waiting for
+  // kCaughtUpDelay.
   const bool caught_up = activity.caught_up || record->standby;
   if (!record->managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
   Candidate candidate{.id = id,
-                      .ready_since = *keeps_up_since + kKeepsUpFor,
+                      .ready_since = *keeps_up_since + kCaughtUpDelay,
                       .limit = LimitFor(options_, facts.members, *record)};
   for (const MemberId same_name_id : ManagedMembersNamed(facts.members, record->name)) {
     if (!facts.members.IsVoter(same_name_id)) continue;
     const MemberActivity& same_name_activity = ActivityOf(activities_, same_name_id);
     const bool is_lost =
         !same_name_activity.active && same_name_activity.silent_for >= options_.membership_timeout;
-    if (candidate.lost != 0 || !is_lost) {
+    if (candidate.replaces != 0 || !is_lost) {
       output.messages.push_back(fmt::format(
           "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
           NameOf(facts.members, id), NameOf(facts.members, same_name_id)));
       return std::nullopt;
     }
-    candidate.lost = same_name_id;
+    candidate.replaces = same_name_id;
   }
   return candidate;
 }
@@ -192,7 +193,7 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   std::vector<Candidate> chosen;
   size_t voters = facts.members.voters.size();
   for (Candidate& candidate : ready) {
-    if (candidate.lost == 0 && !candidate.record && voters >= candidate.limit.max_voters) {
+    if (candidate.replaces == 0 && !candidate.record && voters >= candidate.limit.max_voters) {
       if (leaving.empty()) {
         if (candidate.limit.standbys) continue;
         output.messages.push_back(
@@ -200,10 +201,10 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
                         NameOf(facts.members, candidate.id), voters));
         continue;
       }
-      candidate.lost = leaving.back();
+      candidate.replaces = leaving.back();
       leaving.pop_back();
     }
-    if (candidate.lost == 0) ++voters;
+    if (candidate.replaces == 0) ++voters;
     chosen.push_back(candidate);
   }
   return chosen;
@@ -216,12 +217,12 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
   size_t voters = facts.members.voters.size();
   std::optional<absl::Duration> waiting_since;
   for (const Candidate& candidate : chosen) {
-    if (candidate.lost != 0) continue;
+    if (candidate.replaces != 0) continue;
     ++voters;
     waiting_since = std::min(waiting_since.value_or(candidate.ready_since), candidate.ready_since);
   }
   if (!waiting_since || voters % 2 == 1) return false;
-  if (facts.now - *waiting_since >= kGatherCandidates) return false;
+  if (facts.now - *waiting_since >= kPromotionBatchDelay) return false;
   return std::ranges::any_of(facts.members.learners, [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(facts.members, id);
     const MemberActivity& activity = ActivityOf(activities_, id);
@@ -237,7 +238,7 @@ void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& remova
   std::vector<Candidate> chosen = Candidates(facts, removable, output);
   if (ExpectsMoreLearners(facts, chosen)) {
     // Postpone all promotions except replacements and members that were added as voters.
-    std::erase_if(chosen, [](const Candidate& one) { return one.lost == 0 && !one.record; });
+    std::erase_if(chosen, [](const Candidate& one) { return one.replaces == 0 && !one.record; });
   }
   if (chosen.empty()) return;
   raft::MemberChange change;
@@ -249,11 +250,11 @@ void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& remova
         {.id = candidate.id, .role = raft::TargetRole::kVoter, .record = candidate.record});
     voters.push_back(candidate.id);
     promoted.push_back(candidate.id);
-    if (candidate.lost == 0) continue;
+    if (candidate.replaces == 0) continue;
     change.targets.push_back(
-        {.id = candidate.lost, .role = raft::TargetRole::kRemoved, .record = {}});
-    std::erase(voters, candidate.lost);
-    lost.push_back(candidate.lost);
+        {.id = candidate.replaces, .role = raft::TargetRole::kRemoved, .record = {}});
+    std::erase(voters, candidate.replaces);
+    lost.push_back(candidate.replaces);
   }
   const size_t active = CountActive(voters, activities_);
   const size_t before = CountActive(facts.members.voters, activities_);
@@ -327,13 +328,13 @@ void Reconciler::DemoteSurplus(const Facts& facts, Output& output) const {
 }
 
 bool Reconciler::IsCountFresh(absl::Duration now) const {
-  if (!reading_ || now - reading_->last > options_.removal_timeout()) return false;
-  return reading_->desired.count > 0;
+  if (!count_reading_ || now - count_reading_->last > options_.removal_timeout()) return false;
+  return count_reading_->desired.count > 0;
 }
 
 bool Reconciler::IsCountStable() const {
-  return reading_->times >= kSameReadings &&
-         reading_->last - reading_->first >= options_.removal_timeout();
+  return count_reading_->times >= kStableReadingsMin &&
+         count_reading_->last - count_reading_->first >= options_.removal_timeout();
 }
 
 // Whether a member can be removed. The desired count must exclude it. In addition, either the
@@ -347,8 +348,8 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
     if (asked) why_not_removed_[id] = "it was not added automatically; use \"kvctl member remove\"";
     return false;
   }
-  if (!IsCountFresh(facts.now) || (asked && reading_->last < request->second.first)) {
-    const bool suspended = reading_ && reading_->desired.count == 0;
+  if (!IsCountFresh(facts.now) || (asked && count_reading_->last < request->second.first)) {
+    const bool suspended = count_reading_ && count_reading_->desired.count == 0;
     if (asked) {
       why_not_removed_[id] =
           suspended ? "the desired number of members is 0 (suspended), which removes none"
@@ -356,10 +357,10 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
     }
     return false;
   }
-  if (IsWanted(options_, reading_->desired, record->name)) {
+  if (IsWanted(options_, count_reading_->desired, record->name)) {
     if (asked) {
       why_not_removed_[id] = fmt::format("the desired number of members is {}, which includes it",
-                                         reading_->desired.count);
+                                         count_reading_->desired.count);
     }
     return false;
   }
@@ -387,7 +388,8 @@ bool Reconciler::ExpectsMoreRequests(const Facts& facts,
                                      const std::vector<MemberId>& removable) const {
   return std::ranges::any_of(removable, [&](MemberId id) {
     const auto request = leave_requests_.find(id);
-    return request != leave_requests_.end() && facts.now - request->second.first < kGatherRequests;
+    return request != leave_requests_.end() &&
+           facts.now - request->second.first < kRemovalBatchDelay;
   });
 }
 
@@ -400,16 +402,16 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
         fmt::format("cannot remove {} yet: {}", Names(facts.members, removable), std::move(why)));
   };
   if (ExpectsMoreRequests(facts, removable)) return wait("waiting for others that leave, too");
-  std::vector<MemberId> rest = facts.members.voters;
-  for (const MemberId id : removable) std::erase(rest, id);
-  const size_t active = CountActive(rest, activities_);
-  if (!IsMajority(active, rest)) {
-    return wait(
-        fmt::format("only {} of the {} remaining voters would be active", active, rest.size()));
+  std::vector<MemberId> remaining_voters = facts.members.voters;
+  for (const MemberId id : removable) std::erase(remaining_voters, id);
+  const size_t active = CountActive(remaining_voters, activities_);
+  if (!IsMajority(active, remaining_voters)) {
+    return wait(fmt::format("only {} of the {} remaining voters would be active", active,
+                            remaining_voters.size()));
   }
   const bool removes_leader = std::ranges::count(removable, facts.self) > 0;
   if (removes_leader) {
-    for (const MemberId id : rest) {
+    for (const MemberId id : remaining_voters) {
       const MemberActivity& activity = ActivityOf(activities_, id);
       if (activity.caught_up && !activity.stopping && !activity.leaving)
         output.successors.insert(id);
@@ -426,7 +428,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
   change.guard = raft::MemberGuard::kQuorumActive;
   output.change = std::move(change);
   output.description = fmt::format("removing {}: the desired number of members is {}",
-                                   Names(facts.members, removable), reading_->desired.count);
+                                   Names(facts.members, removable), count_reading_->desired.count);
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
 }
 
@@ -434,7 +436,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
 // asks to rejoin because of corruption, and then finds its files intact and resumes under its old
 // ID.
 void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
-  const auto votes = [&](MemberId id) {
+  const auto is_active_voter = [&](MemberId id) {
     return facts.members.IsVoter(id) && ActivityOf(activities_, id).active;
   };
   if (!IsMajority(CountActive(facts.members.voters, activities_), facts.members.voters)) return;
@@ -443,7 +445,7 @@ void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
     const MemberActivity& activity = ActivityOf(activities_, id);
     if (!record || !record->managed || activity.acknowledged ||
         activity.silent_for < options_.removal_timeout() ||
-        std::ranges::none_of(ManagedMembersNamed(facts.members, record->name), votes))
+        std::ranges::none_of(ManagedMembersNamed(facts.members, record->name), is_active_voter))
       continue;
     output.change.emplace().from = facts.members;
     output.change->targets = {{.id = id, .role = raft::TargetRole::kRemoved, .record = {}}};

@@ -85,7 +85,7 @@ class Reconciler {
   // A learner that can become a voter.
   struct Candidate {
     MemberId id = 0;
-    MemberId lost = 0;  // The lost or leaving voter that the learner replaces, or 0.
+    MemberId replaces = 0;  // The lost or leaving voter that the learner replaces, or 0.
     absl::Duration ready_since;
     // The record after the promotion. Set only if an operator has added the member as a voter.
     std::optional<std::string> record{};
@@ -118,7 +118,7 @@ class Reconciler {
   std::optional<Index> last_commit_;  // The commit index at the previous Tick.
   std::map<MemberId, Request> leave_requests_;
   std::map<MemberId, std::string> why_not_removed_;
-  std::optional<Reading> reading_;  // Empty if the last read has failed.
+  std::optional<Reading> count_reading_;  // Empty if the last read has failed.
   std::optional<DesiredCount> desired_;
 };
 

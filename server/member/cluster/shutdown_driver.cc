@@ -5,7 +5,7 @@
 namespace kv::cluster {
 namespace {
 
-constexpr absl::Duration kTick = absl::Milliseconds(200);
+constexpr absl::Duration kTickInterval = absl::Milliseconds(200);
 
 }  // namespace
 
@@ -41,7 +41,7 @@ void ShutdownDriver::SkipWaits() {
 
 void ShutdownDriver::Tick() {
   Perform(policy_.Tick(Now(), parts_.facts()));
-  loop_->PostAfter(kTick, [this] {
+  loop_->PostAfter(kTickInterval, [this] {
     loop_->AssertCurrent();
     Tick();
   });

@@ -9,11 +9,11 @@
 namespace kv::cluster {
 namespace {
 
-constexpr absl::Duration kAskPeriod = absl::Seconds(1);
-constexpr absl::Duration kReadPeriod = absl::Seconds(2);
-constexpr absl::Duration kReportPeriod = absl::Seconds(10);
+constexpr absl::Duration kAskInterval = absl::Seconds(1);
+constexpr absl::Duration kReadInterval = absl::Seconds(2);
+constexpr absl::Duration kReportInterval = absl::Seconds(10);
 // The timeout of the first read of the desired count. It allows two requests of 2 s each.
-constexpr absl::Duration kReadCountMax = absl::Seconds(5);
+constexpr absl::Duration kFirstCountReadTimeout = absl::Seconds(5);
 // Part of the grace period that is reserved for transferring leadership and draining requests.
 constexpr absl::Duration kGraceMargin = absl::Seconds(15);
 // How long a member that is scaled down waits for its removal from the cluster.
@@ -42,7 +42,7 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
       return output;
     }
   }
-  if (options_.ordinal && (!read_ || now - *read_ >= kReadPeriod)) {
+  if (options_.ordinal && (!read_ || now - *read_ >= kReadInterval)) {
     read_ = now;
     output.read_desired = true;
   }
@@ -62,7 +62,7 @@ void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
     } else {
       Begin(now, StopReason::kRestart, output);
     }
-  } else if (step_ == Step::kReadCount && now - step_began_ >= kReadCountMax) {
+  } else if (step_ == Step::kReadCount && now - step_began_ >= kFirstCountReadTimeout) {
     output.lines.emplace_back("cannot read the desired number of members; assuming a restart");
     Begin(now, StopReason::kUnknown, output);
   }
@@ -124,7 +124,7 @@ void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) 
 
 void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
   if (step_ != Step::kRestartLock && step_ != Step::kLeave) return;
-  if (asked_ && now - *asked_ < kAskPeriod) return;
+  if (asked_ && now - *asked_ < kAskInterval) return;
   asked_ = now;
   output.request_restart_lock = plan_;
 }
@@ -169,7 +169,7 @@ ShutdownPolicy::Output ShutdownPolicy::OnLeaderResponse(absl::Duration now, Stop
   }
   if (leaves) refused_ = absl::IsFailedPrecondition(answer);
   waits_for_ = Message(answer);
-  if (reported_ && now - *reported_ < kReportPeriod) return output;
+  if (reported_ && now - *reported_ < kReportInterval) return output;
   reported_ = now;
   output.lines.push_back(fmt::format(
       "waiting {}: {}", leaves ? "to be removed from the cluster" : "for the permit to stop",

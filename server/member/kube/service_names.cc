@@ -17,7 +17,8 @@ namespace kv::kube {
 namespace {
 
 constexpr int kTryMilliseconds = 1000;
-constexpr absl::Duration kStep = absl::Milliseconds(100);  // How often to check for a shutdown.
+constexpr absl::Duration kShutdownPollInterval =
+    absl::Milliseconds(100);  // How often to check for a shutdown.
 
 struct Answer {
   int status = ARES_SUCCESS;
@@ -89,7 +90,7 @@ absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
       &answer);
   const absl::Duration until = runtime_->Uptime() + options_.timeout;
   while (!answer && !worker_->stopping() && runtime_->Uptime() < until) {
-    ProcessEvents(channel, kStep);
+    ProcessEvents(channel, kShutdownPollInterval);
   }
   if (!answer) return failed("timeout");
   if (answer->status != ARES_SUCCESS) return failed(ares_strerror(answer->status));

@@ -18,7 +18,7 @@ constexpr int kHashIntervals = 6;
 constexpr int kBackoffIntervalsMax = 6;
 constexpr int kHashPauseFactor = 100;   // Hashing may use 1/100 of a thread's time.
 constexpr int kVerificationTries = 24;  // A failure is retried after verify_interval / 24.
-constexpr absl::Duration kVerificationMax = absl::Hours(4);
+constexpr absl::Duration kVerificationTimeout = absl::Hours(4);
 
 // Estimates the download time during a restore, assuming only 50 MB/s.
 absl::Duration DownloadTime(uint64_t bytes) { return absl::Nanoseconds(20) * bytes; }
@@ -30,12 +30,13 @@ bool ReplayTakesTooLong(const Chain& chain, const BaseManifest& base) {
   return replay > std::max(absl::Minutes(3), 2 * DownloadTime(base.snapshot.TotalBytes()));
 }
 
-absl::Status Failed(std::string_view what, const absl::Status& status) {
+absl::Status AddContext(std::string_view what, const absl::Status& status) {
   return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
 }
 
 // Returns the name of the corrupt object. If `error` names none, RocksDB has rejected `base`.
-std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
+std::string CorruptObjectName(const Repository& repository, const absl::Status& error,
+                              const Base& base) {
   const std::string folder = repository.UrlOf("");
   const std::string url = kCorruptObjectTag.SubjectOf(error).value_or("");
   return url.starts_with(folder) ? url.substr(folder.size()) : base.Name();
@@ -97,8 +98,8 @@ bool BaseManager::NeedsCheck() const {
 // Disk space counts as low once the spare space has dropped to 1/8 of its value at this call. Both
 // checkpoints and verifications use up space.
 std::function<bool()> BaseManager::CancelIfDiskIsLow() const {
-  return [this, least = parts_.options.spare_bytes() / 8] {
-    return IsOurTurn() && parts_.options.spare_bytes() > least;
+  return [this, min_spare_bytes = parts_.options.spare_bytes() / 8] {
+    return IsOurTurn() && parts_.options.spare_bytes() > min_spare_bytes;
   };
 }
 
@@ -109,8 +110,8 @@ void BaseManager::Work() {
     Finish(status);
   }
   upload_.reset();
-  if (upload_wanted_) {
-    upload_wanted_ = nullptr;
+  if (upload_may_continue_) {
+    upload_may_continue_ = nullptr;
     RemoveDirectory(parts_.env, CheckpointPath(parts_)).IgnoreError();
   }
   const MutexLock lock(mutex_);
@@ -125,8 +126,8 @@ void BaseManager::Finish(const absl::Status& status) {
   next_try_ = now + std::max(backoff_, interval / 4);
   if (!status.ok()) next_check_ = now;
   absl::Status shown = absl::IsAborted(status) ? absl::OkStatus() : status;
-  shown.Update(verification_);
-  shown.Update(expired_);
+  shown.Update(verification_status_);
+  shown.Update(deletion_status_);
   const std::string error(Message(shown));
   if (!shown.ok() && IsOurTurn() && error != findings().error && error_limit_.Allow(now)) {
     spdlog::warn("backup: {}", error);
@@ -151,14 +152,14 @@ absl::Status BaseManager::TryWork() {
     const bool scrubs = !NeedsCheck() && backoff_ == absl::ZeroDuration();
     ASSIGN_OR_RETURN(const Inventory inventory, Check(repository, scrubs));
     const std::string reason = WhyNewBase(repository, inventory);
-    expired_ = Failed("cannot delete expired objects",
-                      DeleteExpired(repository, inventory, options.retention, parts_.Now(),
-                                    now - std::min(now, newest_since_),
-                                    options.verify_interval != absl::ZeroDuration()));
+    deletion_status_ = AddContext("cannot delete expired objects",
+                                  DeleteExpired(repository, inventory, options.retention,
+                                                parts_.Now(), now - std::min(now, newest_since_),
+                                                options.verify_interval != absl::ZeroDuration()));
     if (!reason.empty()) {
       if (backoff_ == absl::ZeroDuration())
         spdlog::info("backup: making a base, because {}", reason);
-      made = Failed("cannot make a base", BeginBase(repository, inventory.bases));
+      made = AddContext("cannot make a base", BeginBase(repository, inventory.bases));
       if (made.ok() || corrupt_ || NeedsCheck()) return made;
     }
   }
@@ -167,18 +168,20 @@ absl::Status BaseManager::TryWork() {
   if (made.ok() && now >= next_hash_) made = RecordHash();
   if (options.verify_interval == absl::ZeroDuration() ||
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
-    verification_ = absl::OkStatus();
+    verification_status_ = absl::OkStatus();
   } else if (now >= next_verification_) {
-    verification_ = Failed("the verification has failed", Verify(repository));
+    verification_status_ = AddContext("the verification has failed", Verify(repository));
   }
   return made;
 }
 
 absl::StatusOr<Repository> BaseManager::OpenRepository() const {
-  return parts_.OpenRepository([this] {
+  uint64_t timeline = 0;
+  {
     const MutexLock lock(mutex_);
-    return timeline_;
-  }());
+    timeline = timeline_;
+  }
+  return parts_.OpenRepository(timeline);
 }
 
 absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool scrubs) {
@@ -259,20 +262,20 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
   const bool is_old = age >= BaseInterval(parts_.options.retention);
   const bool is_only_state = std::ranges::all_of(bases, [&](const Base& base) {
     // Retention keeps the last verified base, or the oldest one until a verification has run.
-    const bool stays =
+    const bool kept_by_retention =
         verifications.empty()
             ? &base == &bases.front() && parts_.options.verify_interval != absl::ZeroDuration()
             : verifications.back().IsOf(base);
-    return base.at.index == applied || (&base != &newest && stays);
+    return base.at.index == applied || (&base != &newest && kept_by_retention);
   });
   return is_old && !is_only_state ? "the newest one is old" : "";
 }
 
 absl::Status BaseManager::BeginBase(const Repository& repository, std::vector<Base> usable) {
   const std::string path = CheckpointPath(parts_);
-  upload_wanted_ = CancelIfDiskIsLow();
+  upload_may_continue_ = CancelIfDiskIsLow();
   // Check the space first: Checkpoint flushes, and a flush to a full disk exits the process.
-  if (!upload_wanted_()) return NoSpaceError();
+  if (!upload_may_continue_()) return NoSpaceError();
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
   ASSIGN_OR_RETURN(const View view, parts_.backend.Checkpoint(path));
@@ -293,20 +296,20 @@ absl::Status BaseManager::BeginBase(const Repository& repository, std::vector<Ba
 }
 
 absl::Status BaseManager::ContinueBase() {
-  if (!upload_wanted_()) return Failed("cannot make a base", NoSpaceError());
+  if (!upload_may_continue_()) return AddContext("cannot make a base", NoSpaceError());
   const absl::StatusOr<bool> complete = upload_->Step();
   parts_.backend.CheckSourceFiles(complete.status());
-  if (!complete.value_or(false)) return Failed("cannot make a base", complete.status());
+  if (!complete.value_or(false)) return AddContext("cannot make a base", complete.status());
   spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
   if (corrupt_) {
     corrupt_ = false;
-    verification_ = absl::DataLossError(
+    verification_status_ = absl::DataLossError(
         "a verification has found damage, so older states may be lost; a new base was made, and "
         "\"kvctl backup verify\" checks it");
   }
-  if (verification_.ok()) next_verification_ = {};  // The base may begin a new chain.
+  if (verification_status_.ok()) next_verification_ = {};  // The base may begin a new chain.
   newest_ = upload_->base();
   newest_since_ = parts_.runtime.Uptime();
   // Postpone the next check, so that another base cannot delay a verification that is due.
@@ -339,7 +342,8 @@ absl::Status BaseManager::Verify(const Repository& repository) {
   }
   // A verification blocks new bases. So cancel it if the backup gets a gap, or if it runs too long.
   const auto wanted = [&, may_continue = CancelIfDiskIsLow()] {
-    return may_continue() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
+    return may_continue() && !NeedsCheck() &&
+           parts_.runtime.Uptime() - begun < kVerificationTimeout;
   };
   const std::string path = parts_.directory + "/verification";
   absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
@@ -352,7 +356,9 @@ absl::Status BaseManager::Verify(const Repository& repository) {
   }
   corrupt_ = absl::IsDataLoss(status);
   if (corrupt_) {
-    Report([&](Findings& found) { found.corrupt.push_back(Culprit(repository, status, newest_)); });
+    Report([&](Findings& found) {
+      found.corrupt.push_back(CorruptObjectName(repository, status, newest_));
+    });
   }
   RETURN_IF_ERROR(status);
   Report([this](Findings& found) { found.verified = parts_.Now(); });

@@ -77,12 +77,12 @@ class BaseManager {
   std::vector<std::string> logged_corruption_;
   Base newest_;  // The newest usable base. This member first saw it at newest_since_.
   absl::Duration newest_since_;
-  std::string checked_key_;    // The id of the encryption key at the last Check.
-  absl::Status expired_;       // The result of the last DeleteExpired.
-  absl::Status verification_;  // The result of the last verification.
-  bool corrupt_ = false;       // If true, the next base must upload all its files again.
+  std::string checked_key_;       // The id of the encryption key at the last Check.
+  absl::Status deletion_status_;  // The result of the last DeleteExpired.
+  absl::Status verification_status_;
+  bool corrupt_ = false;  // If true, the next base must upload all its files again.
   std::optional<BaseUpload> upload_;
-  std::function<bool()> upload_wanted_;
+  std::function<bool()> upload_may_continue_;
   absl::Duration upload_begun_;
   LogLimit error_limit_{.interval = absl::Minutes(10), .burst = 3};
 

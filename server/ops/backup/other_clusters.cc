@@ -47,10 +47,11 @@ void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
   const ClusterBackup other{id, *found->head};
   // A 0.3.0 cluster doesn't record which clusters it has seen, so it counts as concurrent if its
   // backup is new or has advanced.
-  const bool uploads = is_new || (heads_.contains(id) && heads_.at(id).last != other.head.last);
+  const bool has_uploaded =
+      is_new || (heads_.contains(id) && heads_.at(id).last != other.head.last);
   heads_[id] = other.head;
   const bool is_concurrent =
-      other.head.relations ? HasSeen(other, parts_.replica.cluster_id()) : uploads;
+      other.head.relations ? HasSeen(other, parts_.replica.cluster_id()) : has_uploaded;
   if (is_concurrent && concurrent_.insert(id).second) {
     spdlog::warn(
         "backup: cluster {:x} has also uploaded to this URL; give each cluster its own "

@@ -47,8 +47,8 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
                                                     const ReplayOptions& options) {
   while (true) {
     absl::StatusOr<Plan> plan = planner.Choose(options.target);
-    const size_t corrupt = planner.corruption().size();
-    if (options.verify && corrupt > 0) {
+    const size_t known_corrupt = planner.corruption().size();
+    if (options.verify && known_corrupt > 0) {
       return WithTagsOf(planner.first_corruption(),
                         absl::DataLossError(plan.ok() ? planner.corruption().front() +
                                                             "; a restore would try other objects"
@@ -61,7 +61,7 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
     if (made.ok()) return replay;
     if (options.verify && NeedsOtherKey(made)) return made;  // The key may have been rotated.
     // Retry only if this attempt found another corrupt object, which the next plan will avoid.
-    if (planner.corruption().size() == corrupt) return made;
+    if (planner.corruption().size() == known_corrupt) return made;
   }
 }
 

@@ -113,15 +113,15 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
     }
     add(std::move(end));
   } else {
-    const auto is_first = [first](uint64_t id) { return IsSameCluster(id, first); };
-    if (first != 0 && std::ranges::none_of(*ids, is_first)) ids->push_back(first);
-    std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_first(id), id); });
+    const auto is_preferred = [first](uint64_t id) { return IsSameCluster(id, first); };
+    if (first != 0 && std::ranges::none_of(*ids, is_preferred)) ids->push_back(first);
+    std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_preferred(id), id); });
     for (const uint64_t id : *ids) {
       if (is_late()) return;
       const Repository repository(options_.store, id, *keys);
       const auto end = FindRestorableEnd(repository);
       cluster::BackupEnd row = ToBackupEnd(options_, id, end);
-      row.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
+      row.foreign = end.ok() && is_preferred(id) && std::ranges::count_if(*ids, is_preferred) > 1 &&
                     IsForeign(repository, *end, request->own);
       const auto found = repository.ReadHead();
       // If `head` is unreadable or missing, assume that the cluster has used --restore-from.

@@ -40,8 +40,8 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
   const BackupHead head = end.found.head.value_or(BackupHead());
   // Start with the claim of the `head` object, even if it is not authenticated. It may come from a
   // copy of the cluster that uses another key, and this member must then avoid the timeline.
-  const EntryClaim of_head{head.last.index, 0, head.digest, head.landmark};
-  end.claim = of_head;
+  const EntryClaim head_claim{head.last.index, 0, head.digest, head.landmark};
+  end.claim = head_claim;
   EntryClaim base;
   if (end.found.authentic.ok()) {
     end.last = head.last;
@@ -59,7 +59,7 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
     ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(repository, end));
     end.locked = locked != 0;
     if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged)
-      end.claim = end.found.head ? of_head : EntryClaim{.index = locked};
+      end.claim = end.found.head ? head_claim : EntryClaim{.index = locked};
   }
   end.match = lineage.Compare(end.claim);
   return end;

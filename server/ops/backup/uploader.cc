@@ -87,15 +87,15 @@ void Uploader::Round() {
   const bool complete = IsRestorable(parts_.kv_store.applied_state(), stored_);
   const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
   const MutexLock lock(mutex_);
-  const std::string error(Message(status.ok() ? authentic_ : status));
+  const std::string error(Message(status.ok() ? head_authenticity_ : status));
   if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
-  published_ = {stored_,
-                complete ? parts_.Now() : published_.complete_at,
-                error,
-                TimelineId(),
-                other_timelines_,
-                other_clusters_.Concurrent(),
-                competing};
+  published_ = {.head = stored_,
+                .complete_at = complete ? parts_.Now() : published_.complete_at,
+                .error = error,
+                .timeline = TimelineId(),
+                .other_timelines = other_timelines_,
+                .other_clusters = other_clusters_.Concurrent(),
+                .competing_backups = competing};
   // The claim to be the only uploader has an expiry time. If the next round hangs, the claim
   // expires before a member that takes over can make its own.
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
@@ -126,16 +126,15 @@ absl::Status Uploader::TryRound() {
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
-  if (head_.last.index == 0 || parts_.runtime.Uptime() >= next_choice_) {
+  if (!HasJoinedTimeline() || parts_.runtime.Uptime() >= next_timeline_choice_at_) {
     // Ignore the error if this member already knows its timeline, so that it keeps uploading.
-    if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && head_.last.index == 0)
-      return chosen;
+    if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && !HasJoinedTimeline()) return chosen;
   }
   ASSIGN_OR_RETURN(const Repository repository, parts_.OpenRepository(TimelineId()));
   encrypts_ = repository.keys().encrypts();
   ASSIGN_OR_RETURN(TimelineEnd end, ReadTimelineEnd(parts_, repository));
-  authentic_ = end.found.head ? end.found.authentic : absl::OkStatus();
-  if (!encrypts_ && !authentic_.ok()) {
+  head_authenticity_ = end.found.head ? end.found.authentic : absl::OkStatus();
+  if (!encrypts_ && !head_authenticity_.ok()) {
     uploads_ = false;
     return FailedPrecondition(
         "{} is encrypted, so this member uploads nothing without a key; set --backup-key-file, or "
@@ -145,15 +144,15 @@ absl::Status Uploader::TryRound() {
   // A timeline that ends at head_ is this member's own. The lineage may not confirm that yet,
   // because entries reach the journal before they reach the lineage.
   const bool matches_head = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
-  const bool is_emptied = end.last.index == 0 && head_.last.index != 0 && !end.locked;
-  if (matches_head || is_emptied) end.match = Lineage::Match::kSame;
+  const bool timeline_was_wiped = end.last.index == 0 && HasJoinedTimeline() && !end.locked;
+  if (matches_head || timeline_was_wiped) end.match = Lineage::Match::kSame;
   // If the log may have forked, join this timeline only if the lineage proves a match. A fork is
   // possible if there are other timelines, or objects that need an unknown key. Without such signs,
   // don't require proof, because a valid backup may have none: its head may predate every landmark,
   // or the cluster may have just enabled encryption and be unable to authenticate older objects.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
-  if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
+  if (end.match == Lineage::Match::kUnknown && !HasJoinedTimeline() && may_be_foreign) {
     return LeaveTimeline(repository, std::nullopt);
   }
   ASSIGN_OR_RETURN(const bool is_own, MatchesOwnLog(repository, end.claim, end.match));
@@ -172,22 +171,23 @@ absl::Status Uploader::TryRound() {
   journal_.DropThrough(head_.last.index);
   other_clusters_.Refresh(repository.keys());
   // Only the leader overwrites an unauthenticated `head`. A follower may just lack a new key.
-  uploads_ = IsOurTurn() && (authentic_.ok() || parts_.replica.leading());
+  uploads_ = IsOurTurn() && (head_authenticity_.ok() || parts_.replica.leading());
   return uploads_ ? Upload(repository) : absl::OkStatus();
 }
 
 absl::Status Uploader::ChooseTimeline() {
-  const bool forks = fork_ == Fork::kConfirmed;
-  if (forks) fork_ = Fork::kNone;
+  const bool starts_new_timeline = fork_ == Fork::kConfirmed;
+  if (starts_new_timeline) fork_ = Fork::kNone;
   ASSIGN_OR_RETURN(Timelines found, ListTimelines(parts_, timeline_));
-  next_choice_ = parts_.runtime.Uptime() + kListTimelinesIntervals * parts_.options.interval;
+  next_timeline_choice_at_ =
+      parts_.runtime.Uptime() + kListTimelinesIntervals * parts_.options.interval;
   const uint64_t before = timeline_;
   if (!found.own.empty() && found.own.back() >= lowest_timeline_) {
     lowest_timeline_ = timeline_ = found.own.back();
-  } else if (forks) {
+  } else if (starts_new_timeline) {
     lowest_timeline_ = timeline_ = found.unused;
     spdlog::warn("backup: the history has forked; this cluster begins timeline {:x}", TimelineId());
-  } else if (head_.last.index == 0 && !found.all.empty()) {
+  } else if (!HasJoinedTimeline() && !found.all.empty()) {
     timeline_ = std::max(timeline_, found.all.back());
   }
   other_timelines_.clear();
@@ -222,21 +222,21 @@ absl::StatusOr<bool> Uploader::MatchesOwnLog(const Repository& repository, const
 absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
-  next_choice_ = {};
+  ExpireTimelineChoice();
   // True if nothing contradicts the timeline, but this member can't prove that it matches its log.
-  const bool only_lacks_proof = !claim && head_.last.index == 0;
+  const bool left_for_lack_of_proof = !claim && !HasJoinedTimeline();
   const auto confirm = [=, this, timeline = timeline_](const ProposalResult& result) {
     fork_ = Fork::kNone;
     // A later round may have found the proof, for example with a new key, and joined the timeline.
-    if (only_lacks_proof && head_.last.index != 0) return;
+    if (left_for_lack_of_proof && HasJoinedTimeline()) return;
     const absl::StatusOr<Lineage> lineage = Lineage::Read(parts_.kv_store.Latest());
     if (!lineage.ok() || timeline != timeline_) return;
     if (result.error != ReplicaError::kNone || !parts_.replica.leading()) return;
     const auto match = claim ? lineage->Compare(*claim) : Lineage::Match::kDiverged;
     if (match == Lineage::Match::kSame || match == Lineage::Match::kUnknown) return;
-    if (head_.last.index != 0) lowest_timeline_ = timeline_ + 1;
+    if (HasJoinedTimeline()) lowest_timeline_ = timeline_ + 1;
     fork_ = Fork::kConfirmed;
-    next_choice_ = {};
+    ExpireTimelineChoice();
     Round();
   };
   if (parts_.replica.leading() && fork_ == Fork::kNone) {
@@ -258,7 +258,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   const Repository::HeadResult& found = end.found;
   const bool is_authentic = found.authentic.ok();
   const BackupHead read = is_authentic ? *found.head : BackupHead();
-  if (!is_authentic && head_.last.index == 0 && end.digest != 0) {
+  if (!is_authentic && !HasJoinedTimeline() && end.digest != 0) {
     SetLastPoint(head_, end.last, end.digest);
     head_.gap_through = end.last.index;
   }
@@ -292,7 +292,7 @@ bool Uploader::IsOurTurn() {
   const bool can_begin =
       parts_.replica.leader() != 0 && parts_.kv_store.applied_state().time_ms != 0;
   // A member that lags or has just started has nothing to add.
-  if (applied < head_.last.index || (head_.last.index == 0 && !can_begin)) {
+  if (applied < head_.last.index || (!HasJoinedTimeline() && !can_begin)) {
     waiting_since_ = now;
     return false;
   }
@@ -324,9 +324,9 @@ absl::Status Uploader::Upload(const Repository& repository) {
   const AppliedState applied = parts_.kv_store.applied_state();
   const Point state = parts_.PointOf(applied);
   // A new backup starts at `state`. No restore needs earlier entries, which may lack timestamps.
-  if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
+  if (!HasJoinedTimeline()) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   // Stop after one RoundPeriod and write `head`, so that other members see the progress.
-  const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
+  const absl::Duration deadline = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
   while (head_.last.index < state.index) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
     if (!entries) break;
@@ -334,7 +334,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
     RETURN_IF_ERROR(repository.WriteSegment(entries->segment, entries->bytes));
     SetLastPoint(head_, entries->segment.to, entries->digest);
     journal_.DropThrough(head_.last.index);
-    if (parts_.runtime.Uptime() >= until) return WriteHead(repository);
+    if (parts_.runtime.Uptime() >= deadline) return WriteHead(repository);
   }
   if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   RETURN_IF_ERROR(WriteHead(repository));
@@ -359,7 +359,7 @@ absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, u
   if (to.index == head_.last.index) {
     return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);
   }
-  if (head_.last.index != 0) {
+  if (HasJoinedTimeline()) {
     COVER("backup.gap");
     spdlog::warn(
         "backup: this member cannot upload the log entries {} to {}, because it was restarted or "
@@ -395,14 +395,14 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   // without a quorum may have outlived its cluster.
   if (parts_.replica.leading())
     head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
-  if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();
+  if (head_ == stored_ && head_authenticity_.ok()) return absl::OkStatus();
   RETURN_IF_ERROR(repository.WriteHead(head_));
   if (stored_.uploader != head_.uploader) {
     spdlog::info("backup: this member uploads now: url={}", repository.UrlOf(""));
   }
   stored_ = head_;
   stored_since_ = parts_.runtime.Uptime();
-  authentic_ = absl::OkStatus();
+  head_authenticity_ = absl::OkStatus();
   return absl::OkStatus();
 }
 

@@ -47,6 +47,10 @@ class Uploader {
   absl::Status TryRound();
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
   absl::Status ChooseTimeline();
+  // Makes the next round call ChooseTimeline.
+  void ExpireTimelineChoice() { next_timeline_choice_at_ = absl::ZeroDuration(); }
+  // Whether this member has adopted the current timeline's head, or has begun that timeline.
+  bool HasJoinedTimeline() const { return head_.last.index != 0; }
   // Returns true if `claim` matches this member's log, and false if its entry is not applied yet.
   // If the logs have diverged, returns the error from LeaveTimeline.
   absl::StatusOr<bool> MatchesOwnLog(const Repository& repository, const EntryClaim& claim,
@@ -69,12 +73,13 @@ class Uploader {
   uint64_t timeline_ = 0;                  // The number of the current timeline, not its id.
   uint64_t lowest_timeline_ = 0;           // The lower bound for timeline_. It never decreases.
   std::vector<uint64_t> other_timelines_;  // The ids of the cluster's other timelines.
-  absl::Duration next_choice_;
+  absl::Duration next_timeline_choice_at_;
   OtherClusters other_clusters_{parts_};
   enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
-  BackupHead head_;         // The newest known state of the backup. WriteHead stores it.
-  BackupHead stored_;       // The `head` object as this member last read or wrote it.
-  absl::Status authentic_;  // An error if the stored `head` object could not be authenticated.
+  BackupHead head_;    // The newest known state of the backup. WriteHead stores it.
+  BackupHead stored_;  // The `head` object as this member last read or wrote it.
+  absl::Status
+      head_authenticity_;  // An error if the stored `head` object could not be authenticated.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
   // This member has been the only uploader since this time.

@@ -94,18 +94,18 @@ std::string_view DirectoryOf(const Sample* sample) {
 
 // Groups the samples by directory, and merges each group that is not heavy into its parent.
 std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
-  std::map<std::string_view, Group> open = GroupBy(all, DirectoryOf);
+  std::map<std::string_view, Group> pending = GroupBy(all, DirectoryOf);
   std::map<std::string_view, Group> heavy;
-  while (!open.empty()) {
+  while (!pending.empty()) {
     // Go in reverse sort order, so that subdirectories are handled before their parent.
-    auto last = open.extract(std::prev(open.end()));
+    auto last = pending.extract(std::prev(pending.end()));
     const std::string_view name = last.key();
     const std::string_view parent =
         name.substr(0, name.substr(0, name.size() - 1).find_last_of("/:") + 1);
     if (name.empty() || last.mapped().IsHeavyIn(all)) {
       heavy.insert(std::move(last));
     } else {
-      for (const Sample* sample : last.mapped().samples) open[parent].Add(sample);
+      for (const Sample* sample : last.mapped().samples) pending[parent].Add(sample);
     }
   }
   return heavy;
@@ -139,9 +139,9 @@ void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
   }
 }
 
-// Adds the rows of a member to `all`, sorts them by descending `order`, and keeps `most` rows.
+// Adds the rows of a member to `all`, sorts them by descending `order`, and keeps `rows_max` rows.
 template <typename Rows>
-void MergeRows(const std::string& member, const Rows& rows, auto order, int most, Rows& all) {
+void MergeRows(const std::string& member, const Rows& rows, auto order, int rows_max, Rows& all) {
   for (const auto& row : rows) {
     auto& added = *all.Add();
     added = row;
@@ -149,7 +149,7 @@ void MergeRows(const std::string& member, const Rows& rows, auto order, int most
   }
   std::sort(all.pointer_begin(), all.pointer_end(),
             [order](const auto* a, const auto* b) { return (a->*order)() > (b->*order)(); });
-  if (all.size() > most) all.DeleteSubrange(most, all.size() - most);
+  if (all.size() > rows_max) all.DeleteSubrange(rows_max, all.size() - rows_max);
 }
 
 // Takes the usage from the most up-to-date member, and the rejections from all members.
@@ -165,8 +165,8 @@ void MergeQuotas(const std::vector<kvd::internal::Report>& reports,
   rows = std::ranges::max_element(reports, {}, applied)->quotas();
   for (auto& row : rows) row.set_refusals(refusals[row.quota().prefix()]);
   std::sort(rows.pointer_begin(), rows.pointer_end(), [](const auto* a, const auto* b) {
-    const double more = UsedPercent(*a) - UsedPercent(*b);
-    return more != 0 ? more > 0 : a->quota().prefix() < b->quota().prefix();
+    const double difference = UsedPercent(*a) - UsedPercent(*b);
+    return difference != 0 ? difference > 0 : a->quota().prefix() < b->quota().prefix();
   });
 }
 

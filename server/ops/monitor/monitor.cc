@@ -28,13 +28,13 @@ constexpr char kReportCall[] = "report";
 constexpr char kEventsCall[] = "events";
 constexpr absl::Duration kEventsInterval = absl::Milliseconds(200);
 constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
-constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
+constexpr absl::Duration kMinSurveyInterval = absl::Milliseconds(250);
 // At most this many clients wait for a survey, which collects a report from every member. Further
 // clients get the last result, if it is recent.
 constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
 // How long a status request waits for MeasureHistoryShare. After that, it uses the previous result.
-constexpr absl::Duration kShareWait = absl::Seconds(1);
+constexpr absl::Duration kHistoryShareTimeout = absl::Seconds(1);
 // After a measurement that took time t, the next one waits for kSharePauseFactor * t.
 constexpr int kSharePauseFactor = 10;
 
@@ -145,7 +145,7 @@ void Monitor::Ask(Query* query, Encoding encoding, Done<std::string> done) {
         }
         query->callers.emplace_back(encoding, std::move(caller));
         if (query->callers.size() > 1) return;  // The first caller has already scheduled a survey.
-        loop_->PostAfter(kSurveyPause - std::min(age, kSurveyPause),
+        loop_->PostAfter(kMinSurveyInterval - std::min(age, kMinSurveyInterval),
                          [this, query] { BeginSurvey(*query); });
       });
 }
@@ -191,19 +191,20 @@ void Monitor::EndSurvey(const Query& query, const raft::Members& members,
 }
 
 // Measures the fraction of the data that old revisions take up. Calls `then` when done, or after
-// kShareWait if that is sooner. It scans all keys, because a sample could miss large live values
-// and lead the operator to a useless compaction.
+// kHistoryShareTimeout if that is sooner. It scans all keys, because a sample could miss large live
+// values and lead the operator to a useless compaction.
 void Monitor::MeasureHistoryShare(std::function<void()> then) {
   const View view = parts_.store->Latest();
   const uint64_t data = parts_.store->data_bytes();
   const absl::Duration began = parts_.runtime->Uptime();
-  const bool current = view.revision() == history_share_.revision && data == share_data_bytes_;
-  if (current || began < next_measurement_) return then();
+  const bool is_up_to_date =
+      view.revision() == history_share_.revision && data == share_data_bytes_;
+  if (is_up_to_date || began < next_measurement_) return then();
   next_measurement_ = absl::InfiniteDuration();  // Blocks other measurements until this one ends.
   const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
     if (*waiting) std::exchange(*waiting, nullptr)();
   };
-  loop_->PostAfter(kShareWait, once);
+  loop_->PostAfter(kHistoryShareTimeout, once);
   auto measured =
       OnLoop(handle_, [=, this, revision = view.revision()](const absl::StatusOr<uint64_t>& live) {
         const absl::Duration now = parts_.runtime->Uptime();
@@ -347,13 +348,13 @@ MemberStatus Monitor::OwnStatus() const {
 }
 
 void Monitor::RecordLoad() {
-  constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // A margin for the coarse clock.
+  constexpr absl::Duration kClockMargin = absl::Milliseconds(20);  // A margin for the coarse clock.
   const absl::Time now = parts_.now();
   load_recorder_.Add(
       {parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
-  const absl::Duration left =
+  const absl::Duration until_next_sample =
       LoadRecorder::kInterval - (now - absl::UnixEpoch()) % LoadRecorder::kInterval;
-  loop_->PostAfter(left + kClockStep, [this] { RecordLoad(); });
+  loop_->PostAfter(until_next_sample + kClockMargin, [this] { RecordLoad(); });
 }
 
 void Monitor::PollEvents() {

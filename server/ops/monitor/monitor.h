@@ -73,7 +73,8 @@ class Monitor final : public ClusterMonitor {
   void BeginSurvey(Query& query);
   void AskOthers(Query* query, const absl::StatusOr<std::string>& own_report);
   void EndSurvey(const Query& query, const raft::Members& members, const PeerAnswers& answers);
-  // Updates `history_share_`. Calls `then` when that is done, or after kShareWait at the latest.
+  // Updates `history_share_`. Calls `then` when that is done, or after kHistoryShareTimeout at the
+  // latest.
   void MeasureHistoryShare(std::function<void()> then);
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);

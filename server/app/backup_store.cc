@@ -42,8 +42,8 @@ constexpr int kExitCorrupt = 3;
 // The file descriptor through which the verifier inherits the pinned data directory.
 constexpr int kVerifierDirectory = STDERR_FILENO + 1;
 
-// Returns how many bytes can be written before kvd uses more space than is left free, which is
-// SpaceGuard's limit.
+// Returns how many more bytes kvd can write before it reaches SpaceGuard's limit, where the used
+// space equals the free space.
 uint64_t SpareBytesOf(const std::string& data_dir) {
   const DiskSpace disk = MeasureDiskSpace(data_dir, std::nullopt).value_or(DiskSpace());
   return (disk.free - std::min(disk.free, disk.used)) / 2;
@@ -224,7 +224,7 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
 std::optional<int> RunIfVerification(int argc, char** argv) {
   if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-  // No signal arrives if the member has already died, but then the error pipe has no reader.
+  // PDEATHSIG doesn't fire if the member has already died, so also exit if stderr has no reader.
   if (pollfd errors{STDERR_FILENO, 0, 0}; poll(&errors, 1, 0) > 0) return 1;
   prctl(PR_SET_NAME, kVerifierName);
   // Protect the member: lower the verifier's priority, and make it the OOM killer's first victim.

@@ -13,8 +13,8 @@
 
 namespace kv {
 
-// Installs the signal handlers, unless a sanitizer has its own. `outputs` are those of
-// --log-outputs. A later call replaces them. Call it only during startup.
+// Installs the signal handlers, unless a sanitizer has its own. Reports go to `outputs`, the values
+// of --log-outputs. A later call replaces the outputs. Call it only during startup.
 void ReportCrashes(std::vector<std::string> outputs, bool json);
 
 }  // namespace kv

@@ -18,8 +18,8 @@ void PinDataDirectory(Config& config);
 // with an error, because the init system's restart would bootstrap in an empty directory.
 void RestartIfDirectoryIsLost();
 
-// Remembers the directory across restarts, so that kvd doesn't automatically return to it after the
-// member has run on another one. Call once the directory is locked.
+// Remembers the directory across restarts. If the member later runs on another directory, kvd won't
+// automatically return to this one. Call once the directory is locked.
 void RememberDataDirectory(const Config& config);
 
 class DirectoryWatch {

@@ -21,7 +21,7 @@ constexpr int kCaYears = 10;
 }  // namespace
 
 void GeneratedCa::Tick() {
-  if (ticks_to_poll_ == 0) return;
+  if (ticks_to_poll_ == 0) return;  // A poll is running.
   if (--ticks_to_poll_ > 0) return;
   parts_.platform.ca_secret->Read(
       OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));

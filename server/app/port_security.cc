@@ -220,11 +220,12 @@ void PortSecurity::ReadSecret() {
 }
 
 void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
-  if (absl::IsAborted(content.status())) return ReadSecret();
+  if (absl::IsAborted(content.status())) return ReadSecret();  // Another member wrote it first.
   if (!content.ok()) return ReadSecretLater(content.status());
   kube::Secret::Content wanted = *content;
   std::string& keys = wanted.data[kKeysEntry];
   if (!keys.empty()) return ReadSecretLater(UseKeys(keys));
+  // The Secret is empty. Refill it from this member's copy, or else with a new key.
   keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
   if (!ParsePeerSecret(keys).ok()) {
     if (awaits_keys_) {

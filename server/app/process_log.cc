@@ -91,7 +91,7 @@ class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
   const LogFormat format_;
 };
 
-// Whether `path` names the file with the attributes `opened`.
+// Whether `path` still refers to the open file that `opened` describes.
 bool NamesFile(const std::string& path, const struct stat& opened) {
   struct stat named{};
   return stat(path.c_str(), &named) == 0 && IsSameFile(named, opened);
@@ -184,7 +184,7 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
   if (config.rotation && !name.starts_with("/dev/"))
     output = RotatingOutput{name, *config.rotation};
   std::string error;
-  output("", error);
+  output("", error);  // An empty write opens the file.
   if (error.empty()) return output;
   return InvalidArgument("cannot open the log file {}: {}; correct {}", name, error, flag);
 }

@@ -104,7 +104,8 @@ void ExitInsteadOfRestarting(int exit_status) {
 }
 
 void RestartProcess(std::string_view reason, bool disk_full) {
-  // Do this before taking the mutex: it may block on the disk, and stop signals need the mutex too.
+  // Build the environment before taking the mutex, because that may block on the disk, and a stop
+  // signal needs the mutex too.
   std::vector<std::string> environment = NextEnvironment(disk_full);
   const std::scoped_lock lock(restart_mutex);
   PassOnDirectoryInUse(environment);
@@ -126,7 +127,7 @@ void RestartProcess(std::string_view reason, bool disk_full) {
   // Resolve the link, because otherwise the new process would be named "exe".
   execve(std::filesystem::read_symlink("/proc/self/exe", ignored).c_str(), pointers.data(),
          variables.data());
-  execve("/proc/self/exe", pointers.data(), variables.data());  // The file may have been replaced.
+  execve("/proc/self/exe", pointers.data(), variables.data());  // If the binary was replaced.
   LogAndExit(fmt::format("kvd cannot restart itself: {}; start it again", std::strerror(errno)));
 }
 

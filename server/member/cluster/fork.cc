@@ -21,7 +21,8 @@ bool MayWriteData(const Entry& entry) {
 }
 
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries) {
-  // Unless this log is newer than `kept`, no committed entry is missing (Raft thesis §3.6.1).
+  // If this log is no newer than `kept`, the other log has all its committed entries (Raft thesis
+  // §3.6.1).
   if (!IsNewer(entries.empty() ? base : entries.back()->position(), kept)) return false;
   // True if the other log has the entry `at`, and so all earlier entries (Log Matching, §3.5).
   const auto is_kept = [kept](Position at) {

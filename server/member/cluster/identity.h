@@ -56,7 +56,7 @@ enum class State {
   // leader has accepted it.
   kStale,
 };
-// NodeState has the same values in the same order, after its UNSPECIFIED.
+// NodeState lists the same states in the same order, but starts with UNSPECIFIED.
 constexpr kvd::internal::NodeState ToWire(State state) {
   return static_cast<kvd::internal::NodeState>(static_cast<int>(state) + 1);
 }

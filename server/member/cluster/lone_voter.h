@@ -7,10 +7,10 @@
 // from the voter's member list, or has a higher commit index than the voter's last entry.
 //
 // The voter waits indefinitely for a silent process that the platform says exists, and two minutes
-// for any other. It also waits two minutes if the desired count is unknown, because a restarting
-// pod briefly has no DNS record. That is long enough for machines that boot together, yet lets a
-// member start whose peers are gone or never existed. A voter with standbys never waits longer than
-// two minutes for a response, because a dead standby must not block it.
+// for any other process. It also waits two minutes if the desired count is unknown, because a
+// restarting pod briefly has no DNS record. That is long enough for machines that boot together,
+// yet lets a member start whose peers are gone or never existed. A voter with standbys never waits
+// longer than two minutes for a response, because a dead standby must not block it.
 //
 // Members that are still silent remain `Unconfirmed`. The leader exchanges no Raft messages with
 // them until they respond, so their logs stay intact if its disk was an old copy after all.

@@ -23,8 +23,8 @@ namespace kv::cluster {
 struct DesiredCount {
   enum class Kind {
     kUnknown,  // The read has failed, and `reason` says why. Callers must change nothing.
-    kDenied,   // The platform refuses access (401, 403). Before the first successful read this is a
-               // misconfiguration, later perhaps an uninstall. `reason` has details.
+    kDenied,   // The platform refuses access (401, 403). This means a misconfiguration or,
+               // if an earlier read succeeded, perhaps an uninstall. `reason` has details.
     kCount,    // Ordinals start at `first`. A count of 0 suspends the cluster but removes nobody.
     kEnding,   // The platform is deleting all members, or has done so.
   };

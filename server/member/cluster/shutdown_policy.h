@@ -24,7 +24,7 @@
 namespace kv::cluster {
 
 struct ShutdownOptions {
-  // This member's pod ordinal. Unset without a desired count, in which case it never leaves.
+  // This member's pod ordinal. Unset if there is no desired count; the member then never leaves.
   std::optional<uint64_t> ordinal{};
   // How long to serve clients while reporting "not ready", so that they move to other members.
   absl::Duration delay{};

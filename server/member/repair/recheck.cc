@@ -28,7 +28,8 @@ absl::Status WriteAndReadBack(rocksdb::Env* env, const std::string& directory) {
   return CheckedFile(env, directory, written, ReadFrom::kDisk).ReadAll().status();
 }
 
-// Excludes names like state-000001.tgz, which an operator may have left beside the real state.
+// Matches state-NNNNNN, but not names like state-000001.tgz, which an operator may have left beside
+// the real state.
 bool IsStateDirectory(std::string_view name) {
   constexpr std::string_view kPrefix = "state-";
   constexpr size_t kDigitsMin = 6;

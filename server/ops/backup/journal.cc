@@ -140,6 +140,7 @@ std::optional<Journal::Entries> Journal::ReadAfter(Index index) {
   } else {
     entries.bytes = InputFile(parts_.env, PathOf(chunk.last())).Take(chunk.file_bytes).value_or("");
     if (entries.bytes.size() != chunk.file_bytes || Crc32c(entries.bytes) != chunk.crc32c) {
+      // The file is corrupt, so skip this chunk, which leaves a gap.
       DropThrough(chunk.last());
       return ReadAfter(index);
     }

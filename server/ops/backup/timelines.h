@@ -9,7 +9,8 @@
 
 namespace kv::backup {
 
-// The end of a timeline. It comes from `head` if that is authentic, else from the other objects.
+// The end of a timeline, according to the `head` object. If `head` can't be authenticated, the end
+// is derived from the other objects.
 struct TimelineEnd {
   Repository::HeadResult found;
   Point last = {};      // The index is 0 if nothing is authentic.

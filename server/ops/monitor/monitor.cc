@@ -190,9 +190,8 @@ void Monitor::EndSurvey(const Query& query, const raft::Members& members,
   MeasureHistoryShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
-// Measures the fraction of the data that old revisions take up. Calls `then` when done, or after
-// kHistoryShareTimeout if that is sooner. It scans all keys, because a sample could miss large live
-// values and lead the operator to a useless compaction.
+// Measures the fraction of the data that old revisions take up. It scans all keys, because a sample
+// could miss large live values and lead the operator to a useless compaction.
 void Monitor::MeasureHistoryShare(std::function<void()> then) {
   const View view = parts_.store->Latest();
   const uint64_t data = parts_.store->data_bytes();

@@ -54,8 +54,8 @@ class Monitor final : public ClusterMonitor {
   using Report = kvd::internal::Report;
   struct Query {
     bool activity = false;
-    std::vector<std::pair<Encoding, PeerCompletion>> callers =
-        {};  // The clients of the running survey.
+    // The clients that wait for the running survey.
+    std::vector<std::pair<Encoding, PeerCompletion>> callers = {};
     absl::Duration answered_at = -absl::InfiniteDuration();
     std::string protobuf = {};
     std::string with_clients = {};

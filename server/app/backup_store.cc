@@ -193,9 +193,9 @@ absl::Status BackupStore::CheckKeys() const {
 }
 
 absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions restore) const {
-  const bool is_own = config_.node.restore.from.empty();
-  const std::string& url = is_own ? config_.backup.url : config_.node.restore.from;
-  const uint64_t id = is_own ? restore.cluster_id : config_.backup.restore_cluster_id;
+  const bool uses_backup_url = config_.node.restore.from.empty();
+  const std::string& url = uses_backup_url ? config_.backup.url : config_.node.restore.from;
+  const uint64_t id = uses_backup_url ? restore.cluster_id : config_.backup.restore_cluster_id;
   ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessEnvironment(), &cancelled_));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));
   if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {

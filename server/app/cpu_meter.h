@@ -18,20 +18,21 @@ class CpuMeter {
   // cgroup is looked up again on every call, or on every fifth call if there is no CPU limit.
   void Measure(absl::Duration now) {
     Sample next{now, std::clock(), {}};
-    if (calls_++ % 5 == 0 || last_->group.throttled_us)
-      next.group = ReadCgroupLimits(ReadWholeFile);
+    const bool lookup_is_due = calls_ % 5 == 0;
+    ++calls_;
+    if (lookup_is_due || last_->group.throttled_us) next.group = ReadCgroupLimits(ReadWholeFile);
     const std::optional<Sample> last = std::exchange(last_, next);
     if (!last) return;
-    const double us = absl::ToDoubleMicroseconds(now - last->time);
+    const double elapsed_us = absl::ToDoubleMicroseconds(now - last->time);
     MutexLock lock(mutex_);
-    load_ = {.use = static_cast<double>(next.used_us - last->used_us) / us};
+    load_ = {.use = static_cast<double>(next.used_us - last->used_us) / elapsed_us};
     if (!last->group.throttled_us || next.group.throttled_us < last->group.throttled_us) return;
     // The kernel doesn't report the exact throttled time. Both of its counters are upper bounds, so
     // use the smaller one.
-    const uint64_t stopped =
+    const uint64_t throttled_delta_us =
         std::min(*next.group.throttled_us - *last->group.throttled_us,
                  next.group.throttled_periods_us - last->group.throttled_periods_us);
-    load_.throttled = std::min(1.0, static_cast<double>(stopped) / us);
+    load_.throttled = std::min(1.0, static_cast<double>(throttled_delta_us) / elapsed_us);
   }
   CpuLoad load() const {  // Thread-safe.
     MutexLock lock(mutex_);

@@ -51,11 +51,11 @@ void RememberDataDirectory(const Config& config) {
 
 DirectoryWatch::DirectoryWatch(const Config& config)
     : root_(DataDirFlag(config)),
-      was_left_(WasLeftForAnotherDirectory(DirectoryId(config.data_dir + "/LOCK"))) {}
+      was_abandoned_(WasLeftForAnotherDirectory(DirectoryId(config.data_dir + "/LOCK"))) {}
 
 std::string DirectoryWatch::DescribeWait() const {
   if (ThePinnedDirectory()->HasData()) {
-    if (!was_left_)
+    if (!was_abandoned_)
       return fmt::format("waiting until the new files in {} have stopped changing", root_);
     return fmt::format(
         "waiting for the data in {}: it now has files that kvd used earlier and then left for "
@@ -73,7 +73,7 @@ std::string DirectoryWatch::DescribeWait() const {
 void DirectoryWatch::Check(bool serving) {
   PinnedDirectory& directory = *ThePinnedDirectory();
   if (!serving || directory.FindChange()) RestartIfDirectoryIsLost();
-  if (!MustAwaitData() || was_left_ || !directory.HasData()) return;
+  if (!MustAwaitData() || was_abandoned_ || !directory.HasData()) return;
   // Wait until the size stops changing, because a partial copy would look corrupt. Then restart,
   // because the configuration depends on the files.
   const uint64_t bytes = MeasureDiskSpace(root_, std::nullopt).value_or(DiskSpace()).used;

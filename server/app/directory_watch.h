@@ -36,7 +36,7 @@ class DirectoryWatch {
  private:
   const std::string root_;
   // True if the member once used this directory, but has since run on another one.
-  const bool was_left_;
+  const bool was_abandoned_;
   std::optional<uint64_t> awaited_bytes_;  // The size of the awaited data at the last Check.
 };
 

@@ -21,8 +21,8 @@ constexpr int kCaYears = 10;
 }  // namespace
 
 void GeneratedCa::Tick() {
-  if (ticks_to_poll_ == 0) return;  // A poll is running.
-  if (--ticks_to_poll_ > 0) return;
+  if (ticks_until_poll_ == 0) return;  // A poll is running.
+  if (--ticks_until_poll_ > 0) return;
   parts_.platform.ca_secret->Read(
       OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));
 }
@@ -36,7 +36,7 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
     return stored.Publish(kCaCertificate, ca_[kCaCertificate],
                           OnLoop(parts_.loop, std::bind_front(&GeneratedCa::Finish, this)));
   }
-  if (ca_.empty() && ticks_to_create_ > 0) {
+  if (ca_.empty() && ticks_until_new_ca_ > 0) {
     cluster::BootstrapMarkerStore* const marker = parts_.platform.marker.get();
     if (marker == nullptr) return OnMarker(cluster::BootstrapMarker());
     return marker->Read(OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnMarker, this)));
@@ -62,11 +62,11 @@ void GeneratedCa::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marke
   if (!marker.ok()) return Finish(marker.status());
   if (marker->phase != cluster::BootstrapMarker::Phase::kFormed &&
       parts_.port.context() == nullptr) {
-    ticks_to_create_ = 0;
+    ticks_until_new_ca_ = 0;
     return Finish(absl::OkStatus());
   }
   Finish(absl::NotFoundError("it is empty, and gets a new CA unless a member restores it soon"));
-  ticks_to_create_ -= ticks_to_poll_;
+  ticks_until_new_ca_ -= ticks_until_poll_;
 }
 
 absl::Status GeneratedCa::Sign(Entries ca) {
@@ -90,7 +90,7 @@ absl::Status GeneratedCa::Sign(Entries ca) {
 
 void GeneratedCa::Finish(const absl::Status& result) {
   const bool has_certificate = parts_.port.context() != nullptr;
-  ticks_to_poll_ = has_certificate ? kTicksPerPoll : 1;
+  ticks_until_poll_ = has_certificate ? kTicksPerPoll : 1;
   const std::string before = std::exchange(warning_, "");
   if (result.ok()) return;
   warning_ = fmt::format("cannot use the CA of the Secret {}: {}; this member {} its certificate",

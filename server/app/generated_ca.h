@@ -44,8 +44,8 @@ class GeneratedCa {
   const Parts parts_;
   Entries ca_;  // The CA with which this process last signed the port certificate.
   absl::Time renew_at_ = absl::InfinitePast();
-  int ticks_to_poll_ = 1;                    // 0 while a poll is running.
-  int ticks_to_create_ = 3 * kTicksPerPoll;  // Counts down while the Secret is empty.
+  int ticks_until_poll_ = 1;                    // 0 while a poll is running.
+  int ticks_until_new_ca_ = 3 * kTicksPerPoll;  // Counts down while the Secret is empty.
   std::string warning_;
 };
 

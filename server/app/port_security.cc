@@ -117,9 +117,10 @@ absl::Status PortSecurity::LoadTlsRequired() {
   }
   ASSIGN_OR_RETURN(const bool required, FileExists(WatchedDisk(), Path(kTlsRequiredFile)));
   if (!required) return absl::OkStatus();
-  const bool by_certificates = !config_.peer_tls.trusted_ca_file.empty() &&
-                               std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
-  if (!config_.HasPeerSecret() && !by_certificates) {
+  const bool authenticates_by_certificate =
+      !config_.peer_tls.trusted_ca_file.empty() &&
+      std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
+  if (!config_.HasPeerSecret() && !authenticates_by_certificate) {
     return InvalidArgument(
         "{} says that the members of this cluster authenticate each other, but this process has no "
         "peer secret; set --peer-secret-file again",
@@ -207,9 +208,9 @@ std::string PortSecurity::DescribeSharedCa() const {
       !settings.allowed_common_names.empty() || !settings.allowed_hostnames.empty()) {
     return {};
   }
-  const auto of_peers = peer_->context();
-  const auto of_clients = client_->context();
-  if (!of_peers || !of_clients || !of_peers->MayShareCaWith(*of_clients)) return {};
+  const auto peer_context = peer_->context();
+  const auto client_context = client_->context();
+  if (!peer_context || !client_context || !peer_context->MayShareCaWith(*client_context)) return {};
   return "the peer port and the client port may share a CA: then anybody with a client certificate "
          "can join the cluster and read all data; set --peer-cert-allowed-cn to the members' "
          "common names";

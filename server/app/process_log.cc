@@ -142,9 +142,9 @@ struct RotatingOutput {
   void PinDirectoryOf(const std::filesystem::path& file) {
     const std::filesystem::path parent = file.parent_path() / ".";
     directory = std::make_shared<Descriptor>(open(parent.c_str(), O_PATH | O_CLOEXEC));
-    const bool holds = directory->get() >= 0 && HasDescriptorPaths();
-    pinned = holds ? DescriptorPath(directory->get()) / file.filename() : file;
-    if (!holds) directory = nullptr;
+    const bool can_pin = directory->get() >= 0 && HasDescriptorPaths();
+    pinned = can_pin ? DescriptorPath(directory->get()) / file.filename() : file;
+    if (!can_pin) directory = nullptr;
   }
 
   std::string path;
@@ -241,17 +241,17 @@ LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_ma
 
 void LineWriter::Write(std::string_view line, WhenFull when_full) {
   const MutexLock lock(mutex_);
-  const bool first = queued_.empty();
+  const bool was_empty = queued_.empty();
   // After one dropped line, all lines are dropped until the loop empties the queue. So the report
   // of the loss appears exactly at the gap.
-  const bool full = !first && (dropped_ > 0 || queued_.size() + line.size() > queue_bytes_max_);
+  const bool full = !was_empty && (dropped_ > 0 || queued_.size() + line.size() > queue_bytes_max_);
   if (full && when_full == WhenFull::kDrop) {
     ++dropped_;
     ++lost_total_;
     return;
   }
   queued_ += line;
-  if (first) loop_->Post([this] { WriteQueued(); });
+  if (was_empty) loop_->Post([this] { WriteQueued(); });
 }
 
 void LineWriter::Flush(absl::Duration timeout) {
@@ -273,18 +273,21 @@ void LineWriter::WriteQueued() {
     lines.swap(queued_);
     dropped = std::exchange(dropped_, 0);
   }
-  std::string text = torn_ ? "\n" : "";
-  if (lost_ > 0) text += Report(lost_, fmt::format("could not be written: {}", lost_reason_));
+  std::string text = ends_mid_line_ ? "\n" : "";
+  if (unreported_losses_ > 0)
+    text += Report(unreported_losses_, fmt::format("could not be written: {}", lost_reason_));
   const size_t report_bytes = text.size();
   text += lines;
   if (dropped > 0) text += Report(dropped, "were dropped, because nobody read the log");
   const size_t written = output_(text, lost_reason_);
-  if (written > 0) torn_ = text[written - 1] != '\n';
-  if (written >= report_bytes) lost_ = 0;
-  const size_t taken = std::min(written - std::min(written, report_bytes), lines.size());
-  const int64_t lost = std::ranges::count(std::string_view(lines).substr(taken), '\n');
+  if (written > 0) ends_mid_line_ = text[written - 1] != '\n';
+  if (written >= report_bytes) unreported_losses_ = 0;
+  const size_t written_after_report = written - std::min(written, report_bytes);
+  const size_t line_bytes_written = std::min(written_after_report, lines.size());
+  const int64_t lost = std::ranges::count(std::string_view(lines).substr(line_bytes_written), '\n');
   lost_total_ += static_cast<uint64_t>(lost);
-  lost_ += lost + (written < text.size() ? dropped : 0);  // Carry over unreported drops.
+  unreported_losses_ +=
+      lost + (written < text.size() ? dropped : 0);  // Carry over unreported drops.
 }
 
 absl::Status OpenProcessLog(const LogConfig& config) {

@@ -58,9 +58,9 @@ class LineWriter {
   int64_t dropped_ ABSL_GUARDED_BY(mutex_) = 0;  // The lines dropped since the queue filled up.
 
   // Only the loop uses these fields.
-  int64_t lost_ = 0;  // Lines that failed to be written and are not reported yet.
+  int64_t unreported_losses_ = 0;  // Lines that failed to be written and are not reported yet.
   std::string lost_reason_;
-  bool torn_ = false;  // The last write stopped in the middle of a line.
+  bool ends_mid_line_ = false;  // The last write stopped in the middle of a line.
 
   const std::unique_ptr<Loop> loop_;  // Last member, so that it is destroyed first.
 };

@@ -13,11 +13,12 @@ namespace {
 
 using ForceKind = ForceDecision::Kind;
 
-ForceDecision Over(const ForceFacts& facts, std::string_view evidence, uint64_t now) {
+ForceDecision AlreadyReplaced(const ForceFacts& facts, std::string_view evidence,
+                              uint64_t successor) {
   return {.kind = ForceKind::kOver,
           .reason = fmt::format("cluster {:x} was given up before: {} cluster {:x}. "
                                 "--force-new-cluster has no effect",
-                                facts.given_up, evidence, now)};
+                                facts.given_up, evidence, successor)};
 }
 
 ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
@@ -98,10 +99,11 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const std::optional<BootstrapMarker>& marker = facts.marker;
   const bool replaced = marker && marker->phase != BootstrapMarker::Phase::kNone &&
                         marker->cluster_id != facts.given_up;
-  if (replaced) return Over(facts, "the marker names", marker->cluster_id);
+  if (replaced) return AlreadyReplaced(facts, "the marker names", marker->cluster_id);
   const NodeStatus& self = facts.self;
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
-  if (successor != 0) return Over(facts, "another process knows its successor,", successor);
+  if (successor != 0)
+    return AlreadyReplaced(facts, "another process knows its successor,", successor);
   if (facts.given_up != self.cluster_id()) return DecideByData(facts);
   std::set<MemberId> answering;
   if (!self.holds().log_corrupt() && !self.holds().stale()) answering.insert(self.member_id());
@@ -110,8 +112,8 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
     const NodeStatus& node_status = *other.node_status;
     if (Replaces(self, node_status.cluster_id())) continue;
     if (node_status.cluster_id() != self.cluster_id()) {
-      return Over(facts, fmt::format("\"{}\" is a member of", node_status.name()),
-                  node_status.cluster_id());
+      return AlreadyReplaced(facts, fmt::format("\"{}\" is a member of", node_status.name()),
+                             node_status.cluster_id());
     }
     if (node_status.leader_id() != 0 && node_status.leader_id() != self.member_id()) {
       return Refused(facts, fmt::format("\"{}\" has a leader", node_status.name()));

@@ -55,11 +55,11 @@ RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock
   if (facts.members.IsJoint()) {
     return {.verdict = Verdict::kWait, .reason = "a membership change is in progress"};
   }
-  std::vector<MemberId> rest = facts.members.voters;
-  std::erase(rest, id);
-  std::erase_if(rest,
+  std::vector<MemberId> remaining_voters = facts.members.voters;
+  std::erase(remaining_voters, id);
+  std::erase_if(remaining_voters,
                 [&facts](MemberId other) { return ActivityOf(facts.activities, other).leaving; });
-  const size_t active = CountActive(rest, facts.activities);
+  const size_t active = CountActive(remaining_voters, facts.activities);
   // With one or two voters, skip the quorum check, because it could never pass.
   const bool too_few_voters = facts.members.voters.size() <= 2;
   if (too_few_voters || IsMajority(active, facts.members.voters)) {

@@ -42,8 +42,8 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
       return output;
     }
   }
-  if (options_.ordinal && (!read_ || now - *read_ >= kReadInterval)) {
-    read_ = now;
+  if (options_.ordinal && (!last_count_read_at_ || now - *last_count_read_at_ >= kReadInterval)) {
+    last_count_read_at_ = now;
     output.read_desired = true;
   }
   AwaitCount(now, output);
@@ -106,8 +106,8 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
 void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) {
   plan_ = plan;
   step_began_ = now;
-  asked_.reset();
-  reported_.reset();
+  last_request_at_.reset();
+  last_logged_at_.reset();
   if (plan == StopReason::kLeave) {
     step_ = Step::kLeave;
     waits_for_ = "its removal from the cluster";
@@ -124,14 +124,14 @@ void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) 
 
 void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
   if (step_ != Step::kRestartLock && step_ != Step::kLeave) return;
-  if (asked_ && now - *asked_ < kAskInterval) return;
-  asked_ = now;
+  if (last_request_at_ && now - *last_request_at_ < kAskInterval) return;
+  last_request_at_ = now;
   output.request_restart_lock = plan_;
 }
 
 absl::Duration ShutdownPolicy::LeaveDeadline() const {
   // If the leader refused the removal, keep voting until shortly before the grace period ends.
-  if (refused_ && options_.grace_period > kGraceMargin) {
+  if (removal_refused_ && options_.grace_period > kGraceMargin) {
     return std::max(options_.grace_period - kGraceMargin, step_began_ + kLeaveTimeout);
   }
   return step_began_ + kLeaveTimeout;
@@ -167,10 +167,10 @@ ShutdownPolicy::Output ShutdownPolicy::OnLeaderResponse(absl::Duration now, Stop
     }
     return output;
   }
-  if (leaves) refused_ = absl::IsFailedPrecondition(answer);
+  if (leaves) removal_refused_ = absl::IsFailedPrecondition(answer);
   waits_for_ = Message(answer);
-  if (reported_ && now - *reported_ < kReportInterval) return output;
-  reported_ = now;
+  if (last_logged_at_ && now - *last_logged_at_ < kReportInterval) return output;
+  last_logged_at_ = now;
   output.lines.push_back(fmt::format(
       "waiting {}: {}", leaves ? "to be removed from the cluster" : "for the permit to stop",
       waits_for_));

@@ -85,10 +85,11 @@ class ShutdownPolicy {
   Step step_ = Step::kBegin;
   StopReason plan_ = StopReason::kRestart;
   absl::Duration step_began_;
-  std::optional<absl::Duration> asked_;  // Time of the last request in this step.
-  std::optional<absl::Duration> read_;   // Time of the last read of the desired count.
-  bool refused_ = false;  // The leader answered that the member must still wait for its removal.
-  std::optional<absl::Duration> reported_;
+  std::optional<absl::Duration> last_request_at_;     // Time of the last request in this step.
+  std::optional<absl::Duration> last_count_read_at_;  // Time of the last read of the desired count.
+  bool removal_refused_ =
+      false;  // The leader answered that the member must still wait for its removal.
+  std::optional<absl::Duration> last_logged_at_;
   std::string waits_for_;
 };
 

@@ -28,7 +28,7 @@ struct PeerHealth {
 PeerHealth SummarizePeers(const Facts& facts) {
   PeerHealth peers;
   std::set<MemberId> responded = {facts.self.member_id()};
-  std::set<MemberId> voting;
+  std::set<MemberId> with_intact_log;
   for (const cluster::NodeStatus* other : ResponsesWithLog(facts.others)) {
     if (other->cluster_id() != facts.self.cluster_id()) {
       peers.other_cluster = other->cluster_id();
@@ -46,12 +46,12 @@ PeerHealth SummarizePeers(const Facts& facts) {
       peers.healthy_learner = other->member_id();
     }
     peers.healthy_voter |= healthy && cluster::MembersOf(*other).IsVoter(other->member_id());
-    voting.insert(other->member_id());
+    with_intact_log.insert(other->member_id());
     peers.healthy_leader |= healthy && other->leader_id() == other->member_id();
   }
   const raft::Members members = cluster::MembersOf(facts.self);
   if (members.voters.empty()) return peers;
-  peers.quorum = raft::IsQuorum(members, [&](MemberId id) { return voting.contains(id); });
+  peers.quorum = raft::IsQuorum(members, [&](MemberId id) { return with_intact_log.contains(id); });
   peers.all_responded =
       std::ranges::all_of(members.All(), [&](MemberId id) { return responded.contains(id); });
   return peers;

@@ -36,13 +36,13 @@ void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> e
   uint64_t digest = before.digest;
   const MutexLock lock(mutex_);
   const bool follows_snapshot = !chunks_.empty() && chunks_.back().last() != at.index;
-  if (follows_snapshot) Close();
+  if (follows_snapshot) CloseLastChunk();
   for (const AppliedEntry& applied : entries) {
     const Entry& entry = *applied.entry;
     at.time = parts_.TimeOrNow(applied.time_ms);
     if (!chunks_.empty() && at.time < chunks_.back().range.segment.to.time) {
       COVER("backup.clock_goes_back");
-      Close();
+      CloseLastChunk();
     }
     if (chunks_.empty() || !chunks_.back().open) {
       chunks_.push_back({.range = {.segment = {.from = at, .to = at}, .digest_before = digest},
@@ -54,11 +54,11 @@ void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> e
     chunk.range.segment.to = at;
     chunk.range.digest = digest;
     AppendEntry({at, digest, entry.term, entry.kind, entry.data}, *chunk.bytes);
-    if (chunk.bytes->size() >= parts_.options.segment_bytes) Close();
+    if (chunk.bytes->size() >= parts_.options.segment_bytes) CloseLastChunk();
   }
 }
 
-void Journal::Close() {
+void Journal::CloseLastChunk() {
   Chunk& chunk = chunks_.back();
   if (!chunk.open) return;
   if (unwritten_bytes_ > kUnwrittenBytesMax) Drop(chunk.range.segment.from.index);
@@ -111,7 +111,7 @@ void Journal::DropThrough(Index index) {
 bool Journal::Keeps(Index index) {
   const MutexLock lock(mutex_);
   if (chunks_.empty()) return false;
-  if (chunks_.back().range.segment.from.index < index) Close();
+  if (chunks_.back().range.segment.from.index < index) CloseLastChunk();
   return chunks_.front().range.segment.from.index < index;
 }
 
@@ -131,7 +131,7 @@ std::optional<Journal::Entries> Journal::ReadAfter(Index index) {
     const MutexLock lock(mutex_);
     const Chunk* found = FindAfter(index);
     if (found == nullptr) return std::nullopt;
-    if (found->open) Close();
+    if (found->open) CloseLastChunk();
     chunk = *found;
   }
   Entries entries = chunk.range;

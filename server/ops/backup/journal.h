@@ -49,7 +49,7 @@ class Journal {
     Index last() const { return range.segment.to.index; }
   };
 
-  void Close() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void CloseLastChunk() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Drop(Index through) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   Chunk* FindAfter(Index index) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void WriteFile(Index last);  // Runs on the loop.

@@ -169,11 +169,11 @@ std::string HowToReplaceMember(const raft::Members& members, const MemberStatus&
                            "rejoins automatically."
                          : fmt::format(" If it will not return, {} and add a new member.", remove);
   if (member.standby()) step += fmt::format(" If it will not return, {}.", remove);
-  const auto stands_by = [](const MemberStatus& each) {
+  const auto is_usable_standby = [](const MemberStatus& each) {
     return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
            PercentOfOwnLimit(each) < 100;
   };
-  if (member.voter() && std::ranges::any_of(cluster.members(), stands_by))
+  if (member.voter() && std::ranges::any_of(cluster.members(), is_usable_standby))
     step += fmt::format(" To give its vote to a standby, {}.", remove);
   return step;
 }
@@ -204,12 +204,12 @@ bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
 
 // Whether a member that is low on space may be needed for quorum only because a voter is down. The
 // operator must not delete keys then, because filling that disk would lose the quorum.
-bool ShortDiskReplacesVoter(const Cluster& cluster) {
-  const auto is_short = [&](const MemberStatus& each) {
+bool LowDiskStandsInForDownVoter(const Cluster& cluster) {
+  const auto is_low_on_space = [&](const MemberStatus& each) {
     return !each.standby() && Answers(each) && LacksRoom(each, cluster);
   };
   const auto is_down = [](const MemberStatus& each) { return !each.standby() && !Answers(each); };
-  return std::ranges::any_of(cluster.members(), is_short) &&
+  return std::ranges::any_of(cluster.members(), is_low_on_space) &&
          std::ranges::any_of(cluster.members(), is_down);
 }
 
@@ -219,7 +219,7 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
   };
   const int spare = member.standby() ? 1 : raft::FailureTolerance(members, has_room);
   std::string step = "Enlarge the disk, or delete other files on it.";
-  if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
+  if (spare < 0 && LowDiskStandsInForDownVoter(cluster)) {
     step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
     step.insert(0,
                 "A short disk stands in for a voter that is down, so writes that add data fail "
@@ -307,7 +307,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
         "If that lasts more than a few seconds, check the network between it and the leader.");
   }
   const uint64_t percent = PercentOfLimit(member);
-  if (percent >= kFullPercent && member.alarms().empty() && !ShortDiskReplacesVoter(cluster)) {
+  if (percent >= kFullPercent && member.alarms().empty() && !LowDiskStandsInForDownVoter(cluster)) {
     const bool at_limit = percent >= kAtLimitPercent;
     AddProblem(cluster, at_limit ? Problem::CRITICAL : Problem::WARNING,
                fmt::format("the data of member {} has reached {} % of its limit{}", name, percent,
@@ -367,13 +367,13 @@ void CheckOtherClusters(Cluster& cluster, const kvd::v1::ContinuousBackup& backu
 }
 
 void CheckBackup(Cluster& cluster) {
-  const MemberStatus& best =
+  const MemberStatus& most_advanced =
       *std::ranges::max_element(cluster.members(), {}, [](const MemberStatus& member) {
         return std::tuple(member.has_backup(), member.backup().restorable_revision(),
                           member.backup().uploads(), member.applied_index());
       });
-  if (!best.has_backup()) return;
-  *cluster.mutable_backup() = best.backup();
+  if (!most_advanced.has_backup()) return;
+  *cluster.mutable_backup() = most_advanced.backup();
   const kvd::v1::ContinuousBackup& backup = cluster.backup();
   if (backup.lag_seconds() >
       kBackupLagIntervals * std::max(backup.interval_seconds(), int64_t{5})) {

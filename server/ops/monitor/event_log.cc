@@ -81,7 +81,7 @@ std::string EventLog::WhyElected() const {
 
 // All members record these events, because a leader cannot report its own removal.
 void EventLog::ObserveMembers(const raft::Members& before) {
-  constexpr char kAsked[] = "a client asked for it";
+  constexpr char kClientRequestReason[] = "a client asked for it";
   const raft::Members& members = facts_->members;
   std::vector<std::string> names;
   for (const MemberId id : members.All()) {
@@ -90,10 +90,10 @@ void EventLog::ObserveMembers(const raft::Members& before) {
     const std::string& name = names.emplace_back(MemberDisplayName(members, id));
     if (!before.IsMember(id)) {
       Record(Event::MEMBERSHIP, id, "added", fmt::format("member {} was added", name),
-             record.managed ? "its process asked to join" : kAsked);
+             record.managed ? "its process asked to join" : kClientRequestReason);
     }
     if (members.IsVoter(id) && !before.IsVoter(id)) {
-      std::string reason(kAsked);
+      std::string reason(kClientRequestReason);
       if (old.standby) {
         reason = "a vote became free, or a client asked for it";
       } else if (old.managed || old.joins_as_voter) {
@@ -111,7 +111,7 @@ void EventLog::ObserveMembers(const raft::Members& before) {
     if (members.IsMember(id) || !members.IsRemoved(id)) continue;
     const std::string name = MemberDisplayName(before, id);
     const bool managed = RecordOf(before, id).value_or(MemberRecord()).managed;
-    std::string reason(kAsked);
+    std::string reason(kClientRequestReason);
     if (managed) {
       const bool replaced = std::ranges::count(names, name) > 0;
       reason = replaced ? "a member with a new disk replaces it"
@@ -124,15 +124,16 @@ void EventLog::ObserveMembers(const raft::Members& before) {
 // Only the leader records alarms. An alarm has no ID, so duplicates from several members could not
 // be told apart from an alarm that was raised twice.
 void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
-  const bool space = alarm.type() == etcdserverpb::NOSPACE;
-  if (facts_->leader != self_ || (!space && alarm.type() != etcdserverpb::CORRUPT)) return;
-  const std::string summary = fmt::format("alarm {} on {} {}", space ? "NOSPACE" : "CORRUPT",
+  const bool is_nospace = alarm.type() == etcdserverpb::NOSPACE;
+  if (facts_->leader != self_ || (!is_nospace && alarm.type() != etcdserverpb::CORRUPT)) return;
+  const std::string summary = fmt::format("alarm {} on {} {}", is_nospace ? "NOSPACE" : "CORRUPT",
                                           MemberDisplayName(facts_->members, alarm.member_id()),
                                           raised ? "was raised" : "ended");
   const Event* newest = Newest(Event::ALARM, alarm.member_id());
   if (newest != nullptr && newest->summary() == summary) return;  // The previous leader saw it.
-  const char* const cause = space ? "the store was reported as full"
-                                  : "its data was reported to differ from that of other members";
+  const char* const cause = is_nospace
+                                ? "the store was reported as full"
+                                : "its data was reported to differ from that of other members";
   Record(Event::ALARM, alarm.member_id(),
          fmt::format("alarm-{}-{}", alarm.type(), absl::ToUnixMicros(facts_->now)), summary,
          raised ? cause : "its cause is gone, or a client disarmed it");

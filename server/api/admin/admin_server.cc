@@ -121,7 +121,7 @@ absl::Status AdminServer::Start() {
   return server_.Start(runtime_, http, {}, std::move(routes));
 }
 
-// /livez and /readyz ask all probes of their kind; /readyz/NAME asks one.
+// /livez and /readyz run all probes of their kind; /readyz/NAME runs only the probe NAME.
 void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond) {
   const size_t slash = request.path.rfind('/');
   const std::string only = slash == 0 ? std::string() : request.path.substr(slash + 1);

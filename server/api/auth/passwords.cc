@@ -80,7 +80,7 @@ void PasswordHasher::Verify(const api::Call& call, std::string_view user, std::s
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
   if (hash.empty())
-    hash = NewBcryptSalt(cost_, sources_.secret());  // Just as slow, but never matches.
+    hash = NewBcryptSalt(cost_, sources_.secret());  // Takes a full hash, and never matches.
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
                         std::hash<std::string_view>()(user)});
 }

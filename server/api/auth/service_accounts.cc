@@ -9,8 +9,8 @@
 namespace kv::auth {
 namespace {
 
-// The limit on remembered tokens with an unknown signing key. Forgetting one is harmless: it just
-// gets UNAVAILABLE again until the next fetch.
+// The limit on remembered tokens with an unknown signing key. Forgetting a token is harmless: its
+// client just gets UNAVAILABLE again until the next fetch.
 constexpr size_t kMissedTokensMax = 10'000;
 
 }  // namespace

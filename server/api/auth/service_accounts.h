@@ -51,7 +51,8 @@ class ServiceAccounts {
     uint64_t fetch = 0;  // The number of the fetch that got the keys, or 0 for saved keys.
   };
   std::shared_ptr<const Issuer> issuer();
-  uint64_t NoteMiss(std::string_view token);  // Returns the token's value in `first_missed_`.
+  // Records a token with an unknown key. Returns how many fetches had started at its first use.
+  uint64_t NoteMiss(std::string_view token);
 
   const std::string audience_;
   Mutex mutex_;

@@ -102,7 +102,7 @@ TokenId TokenProvider::IdOf(const std::string& token) const {
   return {in.U64(), in.U64()};
 }
 
-// Returns the current time plus the TTL plus a margin of one to two periods. Thanks to the margin,
+// Returns the current time plus the TTL plus a margin of 5% to 10% of the TTL. With this margin,
 // the token of a short-lived client never needs to be extended.
 absl::Time TokenProvider::ExpiryAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +

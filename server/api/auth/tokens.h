@@ -68,7 +68,7 @@ class TokenProvider {
 
   // Returns a token for `principal`. Signing a JWT may take milliseconds.
   absl::StatusOr<std::string> Issue(const Principal& principal, absl::Time now);
-  // Whether a token from Issue is not replicated yet. If so, the next RecordCommand contains it.
+  // Whether a token from Issue still has to be replicated, which the next RecordCommand does.
   bool NeedsRecord(const std::string& token) const;
 
   // Returns the token's principal, or Principal::Invalid() if the token is forged or expired, and

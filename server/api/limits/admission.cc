@@ -19,7 +19,7 @@ struct Cost {
   int64_t deletions = 0;  // The number of deletions of single keys.
   bool deletes_range = false;
   uint64_t read_keys = 0;      // A lower bound of the keys in the ranges that the command reads.
-  uint64_t compared_keys = 0;  // Likewise for the ranges that it compares.
+  uint64_t compared_keys = 0;  // The same bound for the ranges that it compares.
   uint64_t returned = 0;       // An upper bound of the key-values in the response.
 };
 
@@ -36,7 +36,7 @@ struct RangeCost {
 constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
 constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
 // The minimum cost of a measured range or value. The data can grow before the command is applied,
-// so the Throttle must not admit more than 128 of them at a time.
+// so the Throttle must not admit more than 128 such ranges or values at a time.
 constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
 constexpr uint64_t kMeasuredKeysMax = 2048;
 constexpr double kMicrosecondCost = 256;  // Cost per µs of a dry run, which reveals tombstones.
@@ -194,7 +194,8 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   const Writes all = WritesOf(request);
   const QuotaDemands demands = DemandsOf(quotas, all);
   const bool only_deletes = trial.writes.puts.empty() && QuotasNeedTrial(quotas, all, demands);
-  // Transactions without puts are not rate-limited, so keep one that will fail out of the log.
+  // Transactions without puts are not rate-limited, so failing ones could fill the log. Reject them
+  // here instead.
   if (only_deletes) RETURN_IF_ERROR(trial.refusal);
   RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), trial.writes));
   admitted.changes_nothing = only_deletes && trial.deletion_bytes == 0;

@@ -54,8 +54,8 @@ QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
     if (room.ok()) plan.set.push_back(wanted);
   }
   if (plan.obstacle.ok() || plan.removed.empty()) return plan;
-  // A declared quota is blocked by a conflict. Remove no quotas, because the blocked one may be
-  // meant to replace them.
+  // A declared quota is blocked by a conflict. Keep the quotas that are no longer declared, because
+  // the blocked quota may be meant to replace them.
   plan.removed.clear();
   std::erase_if(plan.set, [&current](const Quota& quota) {
     return !CheckRoomForQuota(*current, quota.prefix).ok();

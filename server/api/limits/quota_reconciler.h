@@ -30,7 +30,8 @@ class QuotaReconciler {
   QuotaReconciler(const Parts& parts, std::vector<Quota> declared);
 
   void Declare(std::vector<Quota> declared);  // The quotas must be valid and not overlap.
-  // Explains why a declared quota is not in effect, without revealing its prefix. Empty if all are.
+  // Explains why a declared quota is not in effect, without revealing its prefix. Returns an
+  // empty string if all declared quotas are in effect.
   std::string warning() const;
   void Tick();  // Call it about once a second, from one loop. Does not block.
   void Stop();  // Cancels a measurement, and waits for it.

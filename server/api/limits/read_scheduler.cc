@@ -40,7 +40,7 @@ struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
   bool known_long;  // Known to be long or large, so it never goes to the backlog again.
   size_t bytes;     // The memory that the read holds, or waits for.
   bool paused = false;
-  bool stopped = false;  // ShouldContinue has returned false, or must do so.
+  bool stopped = false;  // If set, ShouldContinue returns false.
   int checks = 0;        // The calls of ShouldContinue.
   absl::Duration slice_began;
   std::condition_variable wake;
@@ -142,8 +142,8 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   }
   const MutexLock lock(mutex_);
   if (!read.known_long) {
-    // If a read declares itself long at its first check, it has no work to lose yet, so it goes to
-    // the backlog when other reads are waiting.
+    // A read that declares itself long at its first check loses no work by restarting, so move it
+    // to the backlog if other reads are waiting.
     const bool others_wait = !ready_.empty() || !backlog_.empty();
     const bool yields = is_first && read.bytes == kLongReadBytes && others_wait;
     read.stopped = yields || !MayBegin(read);

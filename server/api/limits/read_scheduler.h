@@ -81,7 +81,7 @@ class ReadScheduler {
   };
   explicit ReadScheduler(Parts parts) : parts_(parts) {}
 
-  enum class Kind { kPoint, kLong };  // A read of the kind kLong may still turn out to be short.
+  enum class Kind { kPoint, kLong };  // A kLong read may still turn out to be short.
   struct Request {
     Kind kind = Kind::kLong;
     ConnectionId connection;

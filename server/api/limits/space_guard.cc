@@ -184,7 +184,7 @@ int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberI
   return std::min(LimitOf(needed, all, DataBytes(), shares), DataBytes() + room / shares);
 }
 
-// Writes in flight do not count here, because they may fail.
+// Whether a write of `bytes` triggers rule 1. Writes in flight don't count, because they may fail.
 bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
   return DataBytes() + bytes >= QuotaBytes() &&
          parts_.store->members().IsVoter(parts_.replica->id());
@@ -264,7 +264,7 @@ void SpaceGuard::UpdateAlarm() {
 
 // Clears NOSPACE alarms that a 0.3.0 member might have raised for a full disk, since 0.3.0 never
 // clears an alarm while it has a quota. Alarms don't record their cause, so a voter that is well
-// below its quota clears those of all members, at startup and after the disks were full. If a voter
+// below its quota clears the alarms of all members, at startup and after the disks were full. If a voter
 // really is over its quota, it raises its alarm again.
 void SpaceGuard::ClearDiskAlarms() {
   const KvStore& store = *parts_.store;

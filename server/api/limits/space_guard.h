@@ -59,7 +59,7 @@ class SpaceGuard {
   bool HasRoom(int64_t bytes) const;
   // Whether this member is a standby whose own quota rejects all puts, while the voters have room.
   bool IsFullStandby() const;
-  // Whether rule 2 currently rejects all writes, or at least the most recently rejected one.
+  // Whether the disks lack room (rule 2) for even a minimal write, or for the last rejected write.
   bool IsAtDiskLimit() const;
   // The most data that fits both the quota and the disks of a quorum. 0 if unlimited.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
@@ -85,7 +85,7 @@ class SpaceGuard {
                            const std::vector<MemberId>& absent, int64_t shares);
   uint64_t ProjectedBytes() const;
   int64_t DataBytes() const;
-  int64_t QuotaBytes() const;  // The largest int64_t if there is none.
+  int64_t QuotaBytes() const;  // The largest int64_t if there is no quota.
   bool NeedsAlarm(int64_t bytes) const;
   bool MayLog(LogLimit& limit);
   void LogAlarm();

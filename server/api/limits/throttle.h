@@ -1,7 +1,7 @@
 // A weighted semaphore that limits how much expensive client work is in flight. Work waits in a
 // FairQueue for a ticket, and is never rejected, because the client memory budget bounds the queue.
 //
-// It is mainly for commands that are small but slow to apply. Members apply the log in order, so
+// The throttle is mainly for commands that are small but slow to apply. Members apply the log in order, so
 // without tickets one client could queue thousands of such commands ahead of everyone else's.
 #pragma once
 

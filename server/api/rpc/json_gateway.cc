@@ -57,7 +57,8 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
 
 Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
   if (!json.starts_with('{')) return InvalidJson(*method.input_type(), "");
-  // Estimate the number of elements from the punctuation. Keys and values (base64) contain none.
+  // Estimate the number of elements from the punctuation. Keys and values don't distort the
+  // count, because they are in base64.
   const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
   if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
     return InvalidArgument("the request has more than {} fields and list elements; split it",
@@ -272,7 +273,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
 
   // Only the connection's loop uses the fields below.
   Next next_;
-  bool converting_ = false;                  // A response is on a thread of the gateway.
+  bool converting_ = false;                  // A response is being converted to JSON.
   std::optional<absl::Status> late_status_;  // A status that waits for the conversion to finish.
 };
 

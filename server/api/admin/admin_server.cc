@@ -88,8 +88,8 @@ HttpHandler AdminServer::OnRoutesThread(HttpHandler handler) {
       };
       routes_loop_->Post(std::bind_front(handler, request, std::move(release)));
     };
-    const Call own;
-    throttle->Acquire(request.call != nullptr ? *request.call : own,
+    const Call placeholder;  // For a request that has no call.
+    throttle->Acquire(request.call != nullptr ? *request.call : placeholder,
                       Throttle::kCostMax / kRunningPerRoute, std::move(begin));
   };
 }
@@ -124,6 +124,7 @@ absl::Status AdminServer::Start() {
 // /livez and /readyz run all probes of their kind; /readyz/NAME runs only the probe NAME.
 void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond) {
   const size_t slash = request.path.rfind('/');
+  // Empty unless the path names a single probe.
   const std::string only = slash == 0 ? std::string() : request.path.substr(slash + 1);
   if (!only.empty() && !probes_.Has(kind, only)) {
     return std::move(respond)({404, "404 page not found\n"});
@@ -137,19 +138,19 @@ void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpR
        stopping = std::move(stopping),
        respond = std::move(respond)](Probes::Answers answers) mutable {
         std::string lines;
-        bool good = true;
+        bool all_ok = true;
         for (const Probes::Answer& answer : answers) {
           // The probes are closed during startup and shutdown, but /livez must still succeed then.
           const bool ok =
               answer.status.ok() || (kind == ProbeKind::kLive && answer.name == Probes::kClosed);
-          good = good && ok;
+          all_ok = all_ok && ok;
           metrics->CountProbe(NameOf(kind), answer.name, ok);
           lines += ok ? fmt::format("[+]{} ok\n", answer.name)
                       : fmt::format("[-]{} failed: {}\n", answer.name, Message(answer.status));
         }
         if (kind == ProbeKind::kReady) lines += Remarks();
         if (!stopping.empty()) lines += fmt::format("[ ]stopping waits for: {}\n", stopping);
-        if (!good) {
+        if (!all_ok) {
           std::move(respond)({503, lines + "\n"});
         } else {
           std::move(respond)({200, verbose ? lines + "ok\n" : "ok\n"});
@@ -165,21 +166,22 @@ void AdminServer::AnswerHealth(const HttpRequest& request, HttpRespond respond) 
   probes_.Ask(
       kind,
       [&request](std::string_view name) {  // Only alarms can be excluded.
-        return !((name == "NOSPACE" || name == "CORRUPT") && Excludes(request, name));
+        const bool is_alarm = name == "NOSPACE" || name == "CORRUPT";
+        return !is_alarm || !Excludes(request, name);
       },
       [metrics = metrics_, kind, respond = std::move(respond)](Probes::Answers answers) mutable {
         // Older kubeadm uses this for liveness, so like /livez it must pass during startup.
         if (kind == ProbeKind::kHealthSerializable)
           std::erase_if(answers, [](const auto& answer) { return answer.name == Probes::kClosed; });
-        const auto bad = std::find_if(answers.begin(), answers.end(),
-                                      [](const auto& answer) { return !answer.status.ok(); });
-        metrics->CountHealth(bad == answers.end());
-        if (bad == answers.end()) {
+        const auto first_failure = std::find_if(
+            answers.begin(), answers.end(), [](const auto& answer) { return !answer.status.ok(); });
+        metrics->CountHealth(first_failure == answers.end());
+        if (first_failure == answers.end()) {
           return std::move(respond)({200, R"({"health":"true","reason":""})", kJson});
         }
         std::move(respond)({503,
                             fmt::format("{{\"health\":\"false\",\"reason\":{}}}\n",
-                                        QuoteJson(Message(bad->status))),
+                                        QuoteJson(Message(first_failure->status))),
                             kJson});
       });
 }

@@ -53,7 +53,7 @@ Buckets RpcBuckets() {
   return {.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10};
 }
 
-constexpr absl::Duration kSlowApply = absl::Milliseconds(100);
+constexpr absl::Duration kSlowApplyThreshold = absl::Milliseconds(100);
 
 // The label values, in the order of RpcType.
 constexpr std::array kRpcTypes = {"unary", "client_stream", "server_stream", "bidi_stream"};
@@ -349,7 +349,7 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   }
 }
 
-void AddSpeed(const Gauges& g, MetricsPage& page) {
+void AddSlownessMetrics(const Gauges& g, MetricsPage& page) {
   if (!g.replica.health_stats) return;
   const HealthStats& health_stats = g.replica.health_stats->members.at(g.member_id);
   for (const char* cause : {"disk", "processor", "link", "apply"}) {
@@ -444,7 +444,7 @@ struct Metrics::State {
       CounterFamily("grpc_server_msg_received_total", "Messages received from clients.");
   Family<Counter>& rpc_sent =
       CounterFamily("grpc_server_msg_sent_total", "Messages sent to clients.");
-  Family<Histogram>& rpc_took = HistogramFamily(
+  Family<Histogram>& rpc_duration = HistogramFamily(
       "grpc_server_handling_seconds",
       "Duration of RPCs on the server, without streams and calls that wait by nature.");
   Counter& client_received_bytes =
@@ -484,8 +484,9 @@ struct Metrics::State {
   PerPeer<Counter> peer_receive_failed{"From",
                                        CounterFamily("etcd_network_peer_received_failures_total",
                                                      "Malformed messages from a peer.")};
-  PerPeer<Histogram> peer_took{"To", HistogramFamily("etcd_network_peer_round_trip_time_seconds",
-                                                     "Round-trip time to a peer.")};
+  PerPeer<Histogram> peer_round_trip{
+      "To",
+      HistogramFamily("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a peer.")};
 
   Family<prometheus::Gauge>& certificate_days =
       prometheus::BuildGauge()
@@ -546,23 +547,23 @@ class Metrics::CountedRpc final : public RpcMetrics {
         received_(state->rpc_received.Add(labels_)),
         sent_(state->rpc_sent.Add(labels_)) {
     // Create both series at 0 now, because dashboards show nothing while a series is missing.
-    HandledWith(absl::StatusCode::kOk);
-    HandledWith(absl::StatusCode::kUnavailable);
+    HandledCounterFor(absl::StatusCode::kOk);
+    HandledCounterFor(absl::StatusCode::kUnavailable);
   }
 
   void Started() override { started_.Increment(); }
 
   void Handled(const absl::Status& status, absl::Duration took) override {
     const bool by_quota = !status.ok() && kQuotaExceededTag.IsOn(status);
-    (by_quota ? HandledAt(kQuotaCode) : HandledWith(status.code())).Increment();
+    (by_quota ? HandledCounterAt(kQuotaCode) : HandledCounterFor(status.code())).Increment();
     for (size_t i = 0; !status.ok() && i < kRejections.size(); ++i) {
       if (Message(status) == kRejections[i].first.text) ++state_->refusals[i];
     }
     if (!timed_) return;
-    Histogram* histogram = took_.load(std::memory_order_acquire);
+    Histogram* histogram = duration_histogram_.load(std::memory_order_acquire);
     if (histogram == nullptr) {
-      histogram = &state_->rpc_took.Add(labels_, RpcBuckets());
-      took_.store(histogram, std::memory_order_release);
+      histogram = &state_->rpc_duration.Add(labels_, RpcBuckets());
+      duration_histogram_.store(histogram, std::memory_order_release);
     }
     histogram->Observe(absl::ToDoubleSeconds(took));
   }
@@ -578,7 +579,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
 
   void AddTo(RequestTotals& totals) const {
     using enum absl::StatusCode;
-    const Histogram* histogram = took_.load(std::memory_order_acquire);
+    const Histogram* histogram = duration_histogram_.load(std::memory_order_acquire);
     const std::string& service = labels_.at("grpc_service");
     if (histogram == nullptr || !(service.ends_with(".KV") || service.ends_with(".Lease"))) return;
     const ClientMetric collected = histogram->Collect();
@@ -593,11 +594,11 @@ class Metrics::CountedRpc final : public RpcMetrics {
   }
 
  private:
-  Counter& HandledWith(absl::StatusCode code) {
+  Counter& HandledCounterFor(absl::StatusCode code) {
     const bool is_grpc_code = static_cast<size_t>(code) < kQuotaCode;
-    return HandledAt(static_cast<size_t>(is_grpc_code ? code : absl::StatusCode::kUnknown));
+    return HandledCounterAt(static_cast<size_t>(is_grpc_code ? code : absl::StatusCode::kUnknown));
   }
-  Counter& HandledAt(size_t index) {
+  Counter& HandledCounterAt(size_t index) {
     Counter* counter = handled_[index].load(std::memory_order_acquire);
     if (counter == nullptr) {
       prometheus::Labels labels = labels_;
@@ -615,7 +616,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
   Counter& received_;
   Counter& sent_;
   std::array<std::atomic<Counter*>, kCodes.size()> handled_{};
-  std::atomic<Histogram*> took_ = nullptr;
+  std::atomic<Histogram*> duration_histogram_ = nullptr;
 };
 
 Metrics::Metrics() : state_(std::make_unique<State>()) {}
@@ -630,7 +631,7 @@ ReplicaMetrics Metrics::ForReplica() {
   };
   metrics.applied = [state](absl::Duration took, size_t) {
     state->apply.Observe(absl::ToDoubleSeconds(took));
-    if (took > kSlowApply) state->slow_apply.Increment();
+    if (took > kSlowApplyThreshold) state->slow_apply.Increment();
   };
   metrics.proposal_failed = [state] { state->proposals_failed.Increment(); };
   metrics.leader_changed = [state](MemberId leader) {
@@ -683,7 +684,7 @@ void Metrics::PeerConnected(MemberId peer, bool connected) {
 }
 
 void Metrics::PeerRoundTrip(MemberId to, absl::Duration took) {
-  state_->peer_took.Of(to, RoundTripBuckets()).Observe(absl::ToDoubleSeconds(took));
+  state_->peer_round_trip.Of(to, RoundTripBuckets()).Observe(absl::ToDoubleSeconds(took));
 }
 
 void Metrics::SetCertificateExpiry(const std::string& port, absl::Duration left) {
@@ -769,7 +770,7 @@ std::string Metrics::Scrape() {
       AddGauges(gauges, page);
       AddStorage(gauges, page);
       AddQuotas(gauges.quotas, page);
-      AddSpeed(gauges, page);
+      AddSlownessMetrics(gauges, page);
       AddBackup(gauges.backup, page);
       AddPeers(gauges, std::move(connections), page);
     }

@@ -11,7 +11,7 @@ namespace kv::api {
 struct Probes::Round {
   Answers answers;
   // Counts the pending probes, plus one for Ask itself so that `done` never runs under the lock.
-  std::atomic<size_t> open = 1;
+  std::atomic<size_t> pending = 1;
   Done done;
 };
 
@@ -45,7 +45,7 @@ void Probes::Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wa
     round->answers.reserve(set_.size());  // Keeps the `answer` pointers below valid.
     for (const auto& [probe_kind, probe] : set_) {
       if (probe_kind != kind || !wanted(probe.name)) continue;
-      ++round->open;
+      ++round->pending;
       round->answers.push_back({probe.name, absl::OkStatus()});
       probe.ask([this, round, answer = &round->answers.back()](absl::Status status) {
         answer->status = std::move(status);
@@ -62,7 +62,7 @@ void Probes::Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wa
 }
 
 void Probes::CountDown(Round& round) {
-  if (--round.open > 0) return;
+  if (--round.pending > 0) return;
   std::move(round.done)(std::move(round.answers));
   MutexLock lock(mutex_);
   if (--rounds_ == 0) idle_.notify_all();

@@ -93,6 +93,7 @@ tls::Owned<EVP_PKEY> ParseJwk(json& jwk) {
 
 // Checks that a public or private key fits the algorithm. The error says what key is needed.
 absl::Status CheckKeyFits(const EVP_PKEY& key, const std::string& method) {
+  // An algorithm name is two letters and a hash size, such as RS256.
   const std::string bits = method.size() == 5 ? method.substr(2) : "";
   if (bits != "256" && bits != "384" && bits != "512")
     return absl::InvalidArgumentError("a known algorithm");
@@ -236,6 +237,7 @@ absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
     ASSIGN_OR_RETURN(auto key, ReadJwtKey(path, settings.sign_method, is_private));
     result.keys_.push_back(std::make_shared<Key>(Key{settings.sign_method, std::move(key)}));
   }
+  // Sign once now, so that an unusable key is reported at startup.
   if (result.signs_) RETURN_IF_ERROR(result.Sign({}).status());
   return result;
 }

@@ -88,7 +88,7 @@ void PasswordHasher::Verify(const api::Call& call, std::string_view user, std::s
 bool PasswordHasher::MatchesCache(const Job& job) const {
   const auto cached = cache_.find(job.hash);
   return cached != cache_.end() &&
-         ConstantTimeEquals(cached->second, Hmac(key_, job.hash + job.password));
+         ConstantTimeEquals(cached->second, Hmac(hmac_key_, job.hash + job.password));
 }
 
 void PasswordHasher::Add(const ConnectionId& from, Job job) {
@@ -117,7 +117,7 @@ void PasswordHasher::Add(const ConnectionId& from, Job job) {
 // sent a correct password before. This lets a legitimate client overtake a burst of guesses.
 void PasswordHasher::UpdatePenalty(uint64_t client) {
   size_t work = trusted_.contains(client) ? 0 : queue_.SizeOf(client);
-  if (const auto computed = computed_.find(client); computed != computed_.end()) {
+  if (const auto computed = hashes_computed_.find(client); computed != hashes_computed_.end()) {
     work += computed->second;
   }
   queue_.SetPenalty(client, work);
@@ -149,7 +149,7 @@ void PasswordHasher::RunNext() {
     }
     if (job.user && job.disabled_cache) cache_disabled_.erase(*job.user);
     if (job.user && result.ok()) Trust(client);
-    if (queue_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
+    if (queue_.empty() || hashes_computed_.size() >= kRememberedMax) hashes_computed_.clear();
     UpdatePenalty(client);
   }
   std::move(job.done)(std::move(result));
@@ -161,14 +161,14 @@ absl::StatusOr<std::string> PasswordHasher::Run(uint64_t client, const Job& job)
   {
     const MutexLock lock(mutex_);
     if (MatchesCache(job)) return job.hash;
-    ++computed_[client];
+    ++hashes_computed_[client];
   }
   std::string hash =
       Bcrypt(job.password, job.hash.empty() ? NewBcryptSalt(cost_, sources_.secret()) : job.hash);
   if (!job.hash.empty() && !ConstantTimeEquals(hash, job.hash)) return WrongPassword();
   const MutexLock lock(mutex_);
   if (cache_.size() >= kRememberedMax) cache_.clear();
-  cache_[hash] = Hmac(key_, hash + job.password);
+  cache_[hash] = Hmac(hmac_key_, hash + job.password);
   return hash;
 }
 

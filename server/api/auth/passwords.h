@@ -75,11 +75,11 @@ class PasswordHasher {
 
   const int cost_;
   const Sources sources_;
-  const std::string key_ = sources_.secret();
+  const std::string hmac_key_ = sources_.secret();
   Mutex mutex_;
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
   // How many hashes were computed for each client since the queue was last empty.
-  std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
+  std::map<uint64_t, size_t> hashes_computed_ ABSL_GUARDED_BY(mutex_);
   std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Clients that sent a correct password.
   std::set<size_t> cache_disabled_ ABSL_GUARDED_BY(mutex_);  // Users whose cache is disabled.
   // The cache of correct passwords: maps a bcrypt hash to the HMAC of that hash and its password.

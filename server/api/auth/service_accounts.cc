@@ -78,7 +78,8 @@ absl::StatusOr<bool> ServiceAccounts::Verify(std::string_view token, const Claim
   if (current->keys.Verify(token)) return true;
   if (current->keys.HasKeyIdOf(token)) return false;
   const uint64_t fetch_at_first_use = NoteMiss(token);
-  if (fetch_at_first_use < current->fetch) return false;
+  const bool refetched_since_first_use = fetch_at_first_use < current->fetch;
+  if (refetched_since_first_use) return false;
   return absl::UnavailableError(
       "its signing key is unknown, and this member has yet to fetch the current ServiceAccount "
       "keys "

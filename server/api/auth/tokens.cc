@@ -18,7 +18,7 @@ constexpr size_t kTokenCacheBytesMax = size_t{16} << 20;
 constexpr size_t kTokenCacheEntryOverhead = 200;
 constexpr size_t kNonceBytes = 16;
 constexpr absl::Duration kKeyLifetime = absl::Hours(1);
-constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
+constexpr absl::Duration kIssuerClockSkewMax = absl::Minutes(1);
 // How long a verified service account token is cached. Kubernetes may withdraw the signing key.
 constexpr absl::Duration kServiceAccountCacheTime = absl::Seconds(10);
 
@@ -33,7 +33,7 @@ struct OwnToken {
   Principal principal;
 };
 
-std::optional<OwnToken> Split(const std::string& token) {
+std::optional<OwnToken> ParseOwnToken(const std::string& token) {
   const std::string bytes = DecodeBase64Url(token).value_or("");
   ByteReader in(bytes);
   OwnToken parts;
@@ -137,17 +137,18 @@ absl::StatusOr<std::string> TokenProvider::Issue(const Principal& principal, abs
   {
     const MutexLock lock(mutex_);
     const int64_t second = absl::ToUnixSeconds(now);
-    if (signed_second_ != second) {
-      signed_second_ = second;
-      signed_.clear();
+    if (recent_jwts_second_ != second) {
+      recent_jwts_second_ = second;
+      recent_jwts_.clear();
     }
-    if (const auto token = signed_.find(cache_key); token != signed_.end()) return token->second;
+    if (const auto token = recent_jwts_.find(cache_key); token != recent_jwts_.end())
+      return token->second;
   }
   ASSIGN_OR_RETURN(const std::string token,
                    parts_.jwt->Sign({principal.user, principal.revision, now + settings_.jwt->ttl,
                                      ClusterClaim(parts_.cluster_id)}));
   const MutexLock lock(mutex_);
-  signed_[cache_key] = token;
+  recent_jwts_[cache_key] = token;
   return token;
 }
 
@@ -184,10 +185,10 @@ Principal TokenProvider::Extend(VerifiedToken& cached, absl::Time now) {
 }
 
 std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const std::string& token) {
-  std::optional<OwnToken> parts = Split(token);
+  std::optional<OwnToken> parts = ParseOwnToken(token);
   if (!parts || parts_.jwt != nullptr) return std::nullopt;
   const TokenId id = IdOf(token);
-  const auto end_in = [&id](const TokenExpiries& ends) {
+  const auto expiry_in = [&id](const TokenExpiries& ends) {
     const auto found = ends.find(id);
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
@@ -195,15 +196,15 @@ std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const st
   // Read `unreplicated_` first, to avoid missing a token that is being replicated right now.
   {
     const MutexLock lock(mutex_);
-    end = end_in(unreplicated_);
+    end = expiry_in(unreplicated_);
   }
   return VerifiedToken{std::move(parts->principal),
-                       std::max(end, end_in(*parts_.store->token_expiries())), id};
+                       std::max(end, expiry_in(*parts_.store->token_expiries())), id};
 }
 
 // Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
 Principal TokenProvider::VerifySignature(const std::string& token, absl::Time now) const {
-  std::optional<OwnToken> parts = Split(token);
+  std::optional<OwnToken> parts = ParseOwnToken(token);
   if (!parts || parts_.jwt != nullptr || now >= parts->initial_expiry) return Principal::Invalid();
   const std::shared_ptr<const Users> users = parts_.store->users();
   const std::optional<std::string> signature =
@@ -222,7 +223,7 @@ Principal TokenProvider::VerifySignature(const std::string& token, absl::Time no
 absl::StatusOr<std::optional<TokenProvider::VerifiedToken>> TokenProvider::VerifyJwt(
     const std::string& token, absl::Time now) const {
   const std::optional<Claims> claims = PeekClaims(token);
-  if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockAhead) {
+  if (!claims || now >= claims->expires || claims->not_before > now + kIssuerClockSkewMax) {
     return std::nullopt;
   }
   // Reject JWTs from another cluster. A restored cluster has the same key but an older auth
@@ -243,24 +244,24 @@ absl::StatusOr<std::optional<TokenProvider::VerifiedToken>> TokenProvider::Verif
 
 uint64_t TokenProvider::RevisionOf(const std::string& token) {
   if (IsJwt(token)) return PeekClaims(token).value_or(Claims()).revision;
-  return Split(token).value_or(OwnToken()).principal.revision;
+  return ParseOwnToken(token).value_or(OwnToken()).principal.revision;
 }
 
 std::string TokenProvider::UserOf(const std::string& token) {
-  return Split(token).value_or(OwnToken()).principal.user;
+  return ParseOwnToken(token).value_or(OwnToken()).principal.user;
 }
 
 std::optional<std::string> TokenProvider::RecordCommand(absl::Time now) {
   const std::shared_ptr<const TokenExpiries> replicated = parts_.store->token_expiries();
-  const int64_t milliseconds = absl::ToUnixMillis(now);
+  const int64_t now_millis = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);
   std::erase_if(unreplicated_, [&](const auto& token) {
     const auto recorded = replicated->find(token.first);
-    return token.second < milliseconds ||
+    return token.second < now_millis ||
            (recorded != replicated->end() && recorded->second >= token.second);
   });
   if (unreplicated_.empty()) return std::nullopt;
-  return ExtendTokensCommand(unreplicated_, milliseconds);
+  return ExtendTokensCommand(unreplicated_, now_millis);
 }
 
 }  // namespace kv::auth

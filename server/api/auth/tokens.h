@@ -112,8 +112,8 @@ class TokenProvider {
   TokenExpiries unreplicated_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.
   // Caches the JWTs issued in the current second by user and revision, to avoid signing the same
   // claims twice.
-  std::map<std::pair<std::string, uint64_t>, std::string> signed_ ABSL_GUARDED_BY(mutex_);
-  int64_t signed_second_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::map<std::pair<std::string, uint64_t>, std::string> recent_jwts_ ABSL_GUARDED_BY(mutex_);
+  int64_t recent_jwts_second_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
 }  // namespace kv::auth

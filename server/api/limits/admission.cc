@@ -37,16 +37,16 @@ constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
 constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
 // The minimum cost of a measured range or value. The data can grow before the command is applied,
 // so the Throttle must not admit more than 128 such ranges or values at a time.
-constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
+constexpr uint64_t kMeasuredCostMin = Throttle::kCostMax / 128;
 constexpr uint64_t kMeasuredKeysMax = 2048;
-constexpr double kMicrosecondCost = 256;  // Cost per µs of a dry run, which reveals tombstones.
+constexpr double kCostPerMicrosecond = 256;  // Cost per µs of a dry run, which reveals tombstones.
 // Once a transaction costs this much, its remaining ranges are not counted.
-constexpr uint64_t kCountedMax = uint64_t{100} << 20;
+constexpr uint64_t kCountingCutoffCost = uint64_t{100} << 20;
 
 // Adds the cost of a range. Returns the number of keys that it counted.
 uint64_t AddRange(const KvStore& store, const std::string& key, const std::string& range_end,
                   const RangeCost& rate, Cost& cost) {
-  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
+  if (range_end.empty() || cost.bytes >= kCountingCutoffCost) return 0;
   const KeyRange range = KeyRange::FromRequest(key, range_end);
   auto keys = static_cast<uint64_t>(store.mvcc()->CountAtLeast(range));
   const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
@@ -55,7 +55,7 @@ uint64_t AddRange(const KvStore& store, const std::string& key, const std::strin
     keys = 0;
     while (keys < kMeasuredKeysMax && iterator.Next()) ++keys;
   }
-  cost.bytes += (measures ? kMeasuredCost : rate.range) + keys * rate.key;
+  cost.bytes += (measures ? kMeasuredCostMin : rate.range) + keys * rate.key;
   return keys;
 }
 
@@ -64,11 +64,11 @@ void AddValue(const KvStore& store, const std::string& key, const std::string& r
               Cost& cost) {
   if (store.quotas() != nullptr) {
     cost.bytes += kTenantValueCost;
-  } else if (cost.view == nullptr || cost.bytes >= kCountedMax || !range_end.empty()) {
+  } else if (cost.view == nullptr || cost.bytes >= kCountingCutoffCost || !range_end.empty()) {
     cost.bytes += kValueCost;
   } else {
     KeyIterator at = cost.view->NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);
-    cost.bytes += kMeasuredCost + (at.Next() ? at.record().value_bytes() : 0);
+    cost.bytes += kMeasuredCostMin + (at.Next() ? at.record().value_bytes() : 0);
   }
 }
 
@@ -119,12 +119,13 @@ void AddCost(const KvStore& store, const etcdserverpb::TxnRequest& request, Cost
 }
 
 bool MayReturnTooMuch(const Cost& cost, uint64_t request_bytes_max, uint64_t reply_bytes_max) {
-  const uint64_t fitting = reply_bytes_max / (request_bytes_max + kKeyValueFrameBytes);
-  return cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
+  const uint64_t key_values_that_fit = reply_bytes_max / (request_bytes_max + kKeyValueFrameBytes);
+  return cost.returned > std::max<uint64_t>(key_values_that_fit, 1) ||
+         cost.read_keys > kReadRowsMax / 2;
 }
 
 // Whether a put might exceed its quota, or a deletion that involves a quota might be a no-op.
-bool QuotasNeedTrial(const Quotas& quotas, const Writes& writes, const QuotaDemands& demands) {
+bool QuotasNeedDryRun(const Quotas& quotas, const Writes& writes, const QuotaDemands& demands) {
   const auto is_affected = [&](const KeyRange& range) {
     return !demands.empty() || quotas.FindOverlap(range).has_value();
   };
@@ -157,7 +158,7 @@ std::optional<AdmittedWrite> WriteAdmission<Request>::AdmitFast(const Quotas* qu
   if (quotas == nullptr) return admitted;
   const Writes writes = WritesOf(request);
   const QuotaDemands demands = DemandsOf(*quotas, writes);
-  if (QuotasNeedTrial(*quotas, writes, demands)) return std::nullopt;
+  if (QuotasNeedDryRun(*quotas, writes, demands)) return std::nullopt;
   admitted.rate_charges = RateChargesOf(cost, *quotas, demands, OverRate::kRefuse);
   return admitted;
 }
@@ -175,30 +176,30 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   if (MayReturnTooMuch(assumed, request_bytes_max, reply_bytes_max)) reply_limit = reply_bytes_max;
 
   const absl::Duration began = clock.Uptime();
-  ASSIGN_OR_RETURN(const WritePrecheck trial,
+  ASSIGN_OR_RETURN(const WritePrecheck dry_run,
                    PrecheckWrite(view, request, may_be_large ? large : usual, reply_limit));
   Cost measured{.view = &view};
   AddCost(store, request, measured);
-  const auto time_cost =
-      static_cast<uint64_t>(absl::ToDoubleMicroseconds(clock.Uptime() - began) * kMicrosecondCost);
+  const auto time_cost = static_cast<uint64_t>(absl::ToDoubleMicroseconds(clock.Uptime() - began) *
+                                               kCostPerMicrosecond);
   AdmittedWrite admitted{.cost = std::max(measured.bytes, std::min(time_cost, assumed.bytes)),
                          .limits = usual};
-  if (admitted.cost > 0) admitted.cost = std::max(admitted.cost, trial.deletion_bytes);
-  if (trial.keys > usual.keys || trial.deletion_bytes > deletion_bytes_max) {
+  if (admitted.cost > 0) admitted.cost = std::max(admitted.cost, dry_run.deletion_bytes);
+  if (dry_run.keys > usual.keys || dry_run.deletion_bytes > deletion_bytes_max) {
     admitted.limits = large;
-    admitted.large_deletion_bytes = trial.deletion_bytes;
+    admitted.large_deletion_bytes = dry_run.deletion_bytes;
   }
 
   if (view.quotas() == nullptr) return admitted;
   const Quotas& quotas = *view.quotas();
   const Writes all = WritesOf(request);
   const QuotaDemands demands = DemandsOf(quotas, all);
-  const bool only_deletes = trial.writes.puts.empty() && QuotasNeedTrial(quotas, all, demands);
+  const bool only_deletes = dry_run.writes.puts.empty() && QuotasNeedDryRun(quotas, all, demands);
   // Transactions without puts are not rate-limited, so failing ones could fill the log. Reject them
   // here instead.
-  if (only_deletes) RETURN_IF_ERROR(trial.refusal);
-  RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), trial.writes));
-  admitted.changes_nothing = only_deletes && trial.deletion_bytes == 0;
+  if (only_deletes) RETURN_IF_ERROR(dry_run.refusal);
+  RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), dry_run.writes));
+  admitted.changes_nothing = only_deletes && dry_run.deletion_bytes == 0;
   admitted.rate_charges =
       RateChargesOf(assumed, quotas, demands, only_deletes ? OverRate::kMark : OverRate::kRefuse);
   return admitted;

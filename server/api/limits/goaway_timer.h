@@ -14,10 +14,10 @@ class GoAwayTimer {
   bool Due(bool keeps_up, absl::Duration now) {
     if (keeps_up_ != keeps_up) {
       keeps_up_ = keeps_up;
-      since_ = now;
+      last_change_at_ = now;
     }
-    if (keeps_up && now - since_ >= kRearmAfter) sent_ = false;
-    if (keeps_up || sent_ || now - since_ < kDelay) return false;
+    if (keeps_up && now - last_change_at_ >= kRearmDelay) sent_ = false;
+    if (keeps_up || sent_ || now - last_change_at_ < kGoAwayDelay) return false;
     sent_ = true;
     return true;
   }
@@ -25,7 +25,7 @@ class GoAwayTimer {
   // Like Due, but for a member without a leader; `leaderless` is how long it has had none. This
   // GOAWAY is repeated, because a client that reconnects to the same member still can't write.
   bool DueWithoutLeader(absl::Duration leaderless) {
-    const int64_t delays = leaderless / kDelay;
+    const int64_t delays = leaderless / kGoAwayDelay;
     const bool is_due = delays > leaderless_delays_;
     leaderless_delays_ = delays;
     return is_due;
@@ -34,12 +34,12 @@ class GoAwayTimer {
  private:
   // The readiness probe takes 15 s to remove the pod from the Kubernetes Service. The delay must be
   // longer, or clients could reconnect to this member.
-  static constexpr absl::Duration kDelay = absl::Seconds(20);
-  static constexpr absl::Duration kRearmAfter = absl::Minutes(1);
+  static constexpr absl::Duration kGoAwayDelay = absl::Seconds(20);
+  static constexpr absl::Duration kRearmDelay = absl::Minutes(1);
 
   bool keeps_up_ = true;
   bool sent_ = false;
-  absl::Duration since_;
+  absl::Duration last_change_at_;
   int64_t leaderless_delays_ = 0;
 };
 

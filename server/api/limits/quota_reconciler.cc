@@ -13,7 +13,7 @@
 namespace kv::api {
 namespace {
 
-constexpr int kPausePerMeasurement = 4;  // Limits measuring to 20% of a thread.
+constexpr int kPauseToMeasurementRatio = 4;  // Limits measuring to 20% of a thread.
 
 bool NeedsMeasurement(const View& view) {
   for (size_t i = 0; view.quotas() != nullptr && i < view.quotas()->size(); ++i) {
@@ -50,10 +50,10 @@ QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
     const std::optional<size_t> index = quotas.FindPrefix(wanted.prefix);
     if (index && quotas[*index].declared && quotas[*index] == wanted) continue;
     const absl::Status room = CheckRoomForQuota(quotas, wanted.prefix);
-    plan.obstacle.Update(room);
+    plan.conflict_error.Update(room);
     if (room.ok()) plan.set.push_back(wanted);
   }
-  if (plan.obstacle.ok() || plan.removed.empty()) return plan;
+  if (plan.conflict_error.ok() || plan.removed.empty()) return plan;
   // A declared quota is blocked by a conflict. Keep the quotas that are no longer declared, because
   // the blocked quota may be meant to replace them.
   plan.removed.clear();
@@ -64,7 +64,7 @@ QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
 }
 
 std::string QuotaReconciler::warning() const {
-  if (PlanDeclared().obstacle.ok()) return "";
+  if (PlanDeclared().conflict_error.ok()) return "";
   return "a declared quota is not in force, because it conflicts with the quotas from "
          "\"kvctl quota set\"; the leader's log names it";
 }
@@ -79,8 +79,8 @@ void QuotaReconciler::Tick() {
   }
   if (!plan.set.empty()) spdlog::info("setting declared quotas: count={}", plan.set.size());
   for (const Quota& quota : plan.set) Propose(SetQuotaCommand(QuotaMessage(quota)));
-  if (!plan.obstacle.ok() && warnings_.Allow(parts_.runtime->Uptime())) {
-    spdlog::warn("a declared quota is not in force: {}", Message(plan.obstacle));
+  if (!plan.conflict_error.ok() && warnings_.Allow(parts_.runtime->Uptime())) {
+    spdlog::warn("a declared quota is not in force: {}", Message(plan.conflict_error));
   }
   if (!NeedsMeasurement(parts_.store->Latest())) return;
   const bool already_measuring = measuring_.exchange(true);
@@ -88,7 +88,7 @@ void QuotaReconciler::Tick() {
   loop_->Post([this] {
     const absl::Duration began = parts_.runtime->Uptime();
     Measure();
-    loop_->PostAfter(kPausePerMeasurement * (parts_.runtime->Uptime() - began),
+    loop_->PostAfter(kPauseToMeasurementRatio * (parts_.runtime->Uptime() - began),
                      [this] { measuring_ = false; });
   });
 }

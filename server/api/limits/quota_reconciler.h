@@ -40,7 +40,7 @@ class QuotaReconciler {
   struct Plan {
     std::vector<std::string> removed;
     std::vector<Quota> set;
-    absl::Status obstacle;
+    absl::Status conflict_error;
   };
   Plan PlanDeclared() const;
   void Measure();

@@ -13,10 +13,10 @@ namespace {
 // watchers, which share the pool, have to wait.
 constexpr int kPointTasksMax = 16;
 
-constexpr absl::Duration kLongReadTime = absl::Milliseconds(2);
+constexpr absl::Duration kLongReadThreshold = absl::Milliseconds(2);
 constexpr size_t kSharedSlotsPerRunningRead = 4;
 constexpr absl::Duration kTimeSlice = absl::Milliseconds(10);
-constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
+constexpr absl::Duration kMemoryPollInterval = absl::Milliseconds(5);
 
 }  // namespace
 
@@ -119,7 +119,7 @@ void ReadScheduler::RunLongRead(ReadPtr read) {
     const MutexLock lock(mutex_);
     --running_;
     std::erase(slots_, read.get());
-    if (grower_ == read.get()) grower_ = nullptr;
+    if (growing_read_ == read.get()) growing_read_ = nullptr;
     ready_.Defer(read->request.connection);
     Dispatch();
   }
@@ -131,12 +131,12 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   if (read.request.kind == Kind::kPoint) return true;
   read.bytes = bytes.value_or(read.bytes);
   ++read.checks;
-  const bool is_first = read.checks == 1;
+  const bool is_first_check = read.checks == 1;
   const bool grows = read.bytes >= kLongReadBytes && read.bytes > read.held.bytes();
   const absl::Duration time = parts_.runtime->Uptime() - read.slice_began;
-  const absl::Duration time_max = read.known_long ? kTimeSlice : kLongReadTime;
+  const absl::Duration time_max = read.known_long ? kTimeSlice : kLongReadThreshold;
   // Ignore the time at the first check, because a busy machine can delay even a short read.
-  if (!grows && (is_first || time < time_max)) {
+  if (!grows && (is_first_check || time < time_max)) {
     read.held.Resize(read.bytes);
     return true;
   }
@@ -145,7 +145,7 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
     // A read that declares itself long at its first check loses no work by restarting, so move it
     // to the backlog if other reads are waiting.
     const bool others_wait = !ready_.empty() || !backlog_.empty();
-    const bool yields = is_first && read.bytes == kLongReadBytes && others_wait;
+    const bool yields = is_first_check && read.bytes == kLongReadBytes && others_wait;
     read.stopped = yields || !MayBegin(read);
     if (!read.stopped) BeginLongRead(read);
     return !read.stopped;
@@ -190,7 +190,7 @@ void ReadScheduler::Dispatch() {
       running_ < parts_.running_max && (!ready_.empty() || !backlog_.empty());
   if (!waits_for_memory || poll_posted_) return;
   poll_posted_ = true;
-  parts_.point_pool->PostAfter(kRoomPoll, [this] {
+  parts_.point_pool->PostAfter(kMemoryPollInterval, [this] {
     const MutexLock lock(mutex_);
     poll_posted_ = false;
     Dispatch();
@@ -202,7 +202,7 @@ std::optional<ReadScheduler::ReadPtr> ReadScheduler::TakeNext() {
     if (!read->known_long || !read->request.client_waits()) return true;
     return read->paused ? MayGrow(*read) : MayBegin(*read);
   };
-  for (int tries = 0; tries < 2; ++tries) {
+  for (int tries = 0; tries < 2; ++tries) {  // Try both queues, alternating which goes first.
     FairQueue<ReadPtr>& queue = backlog_is_next_ ? backlog_ : ready_;
     backlog_is_next_ = !backlog_is_next_;
     if (std::optional<ReadPtr> next = queue.PopFirst(may_run)) return next;
@@ -230,7 +230,7 @@ bool ReadScheduler::MayBegin(const Read& read) const {
 bool ReadScheduler::MayGrow(const Read& read) const {
   if (read.bytes < kLongReadBytes || read.bytes <= read.held.bytes()) return true;
   if (!read.held.HasRoom(read.bytes)) return false;
-  return grower_ == nullptr || grower_ == &read || !read.CausesMemoryPressure();
+  return growing_read_ == nullptr || growing_read_ == &read || !read.CausesMemoryPressure();
 }
 
 void ReadScheduler::BeginLongRead(Read& read) {
@@ -242,8 +242,8 @@ void ReadScheduler::BeginLongRead(Read& read) {
 // Charges the memory that the read has asked for.
 void ReadScheduler::Grow(Read& read) {
   if (!read.request.client_waits()) return;
-  if (grower_ == nullptr && read.bytes >= kLongReadBytes && read.CausesMemoryPressure())
-    grower_ = &read;
+  if (growing_read_ == nullptr && read.bytes >= kLongReadBytes && read.CausesMemoryPressure())
+    growing_read_ = &read;
   read.held.Resize(read.bytes);
 }
 

@@ -163,7 +163,7 @@ class ReadScheduler {
   std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that run or pause.
   // Under memory pressure, only this read may grow. Otherwise several reads could fill the budget
   // before any of them has a complete response to send.
-  const Read* grower_ ABSL_GUARDED_BY(mutex_) = nullptr;
+  const Read* growing_read_ ABSL_GUARDED_BY(mutex_) = nullptr;
 };
 
 }  // namespace kv::api

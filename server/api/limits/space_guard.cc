@@ -28,19 +28,19 @@ constexpr uint32_t kDiskAlarmVersion = 3;
 // have room again.
 constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
-constexpr int64_t kLeastCost = 256;
+constexpr int64_t kPutCostMin = 256;
 // Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
 constexpr uint64_t kEagerReclaimDivisor = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
-constexpr int64_t kCopies = 3;
+constexpr int64_t kDiskCopiesPerValue = 3;
 // The minimum space to keep free on a nearly full disk while another voter is down (rule 3).
-constexpr uint64_t kLeastReserve = uint64_t{8} << 20;
+constexpr uint64_t kReserveBytesMin = uint64_t{8} << 20;
 // The disk space assumed for a voter that has not reported any since this member started.
 constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
 
 // Whether `data` is at least 90% of `limit`, in which case a large write might have exceeded the
 // limit.
-bool IsNear(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
+bool IsNearLimit(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
 // Returns the largest value that at least `count` disks reach; `value` selects the quantity to
 // compare. If there are fewer disks, returns the smallest value.
@@ -90,11 +90,11 @@ bool SpaceGuard::HasRoom(int64_t bytes) const {
 }
 
 bool SpaceGuard::IsAtDiskLimit() const {
-  return DataBytes() + std::max(kLeastCost, rejected_bytes_.load()) >= disk_limit_;
+  return DataBytes() + std::max(kPutCostMin, rejected_bytes_.load()) >= disk_limit_;
 }
 
 bool SpaceGuard::IsFullStandby() const {
-  return DataBytes() + kLeastCost >= QuotaBytes() &&
+  return DataBytes() + kPutCostMin >= QuotaBytes() &&
          IsStandby(parts_.store->members(), parts_.replica->id()) &&
          !HasAlarm(*parts_.store->maintenance(), etcdserverpb::NOSPACE);
 }
@@ -138,12 +138,14 @@ void SpaceGuard::Measure() {
   std::vector<MemberId> absent;
   ptrdiff_t needed = std::ssize(members.voters) / 2 + 1;
   for (const MemberId id : members.voters) {
-    const auto reaches = [id](const auto& other) { return other.second.round_trips.contains(id); };
+    const auto reaches_voter = [id](const auto& other) {
+      return other.second.round_trips.contains(id);
+    };
     if (const std::optional<DiskSpace>& disk = health_stats[id].disk) {
       disks.push_back(*disk);
       present.push_back(id);
       voter_disks_[id].space = *disk;
-    } else if (needed > 1 && std::ranges::any_of(health_stats, reaches)) {
+    } else if (needed > 1 && std::ranges::any_of(health_stats, reaches_voter)) {
       --needed;  // Only other members can reach this voter. Assume that it has room.
     } else {
       absent.push_back(id);
@@ -153,7 +155,7 @@ void SpaceGuard::Measure() {
   const int64_t capacity = ReachedBy(needed, disks, &DiskSpace::data_limit);
   disk_capacity_ = capacity;
   // All members admit writes at the same time, so each gets a share of the spare space.
-  const int64_t shares = kCopies * std::max<int64_t>(std::ssize(members.All()), 1);
+  const int64_t shares = kDiskCopiesPerValue * std::max<int64_t>(std::ssize(members.All()), 1);
   disk_limit_ = std::max(LimitOf(needed, disks, DataBytes(), shares),
                          LimitWithStandIn(needed, present, absent, shares));
   const int64_t limit = std::min(QuotaBytes(), std::max(capacity, disk_limit_.load()));
@@ -176,7 +178,7 @@ int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberI
     all.push_back(disk.space);
     // The reserve must not shrink along with the free space, or a long outage would fill the disk.
     const uint64_t free = disk.space.free;
-    disk.reserve = absent.empty() ? 0 : std::max({disk.reserve, free - free / 4, kLeastReserve});
+    disk.reserve = absent.empty() ? 0 : std::max({disk.reserve, free - free / 4, kReserveBytesMin});
     usable.push_back({.free = free - std::min(free, disk.reserve)});
   }
   const int64_t room = ReachedBy(needed, usable, &DiskSpace::free);
@@ -245,7 +247,7 @@ void SpaceGuard::UpdateAlarm() {
   const MemberId self = parts_.replica->id();
   const std::shared_ptr<const MaintenanceState> state = store.maintenance();
   const bool raised = HasAlarm(*state, etcdserverpb::NOSPACE, self);
-  if (!raised && NeedsAlarm(kLeastCost)) {
+  if (!raised && NeedsAlarm(kPutCostMin)) {
     LogAlarm();
     return Propose(RaiseAlarmCommand(etcdserverpb::NOSPACE, self));
   }
@@ -264,15 +266,15 @@ void SpaceGuard::UpdateAlarm() {
 
 // Clears NOSPACE alarms that a 0.3.0 member might have raised for a full disk, since 0.3.0 never
 // clears an alarm while it has a quota. Alarms don't record their cause, so a voter that is well
-// below its quota clears the alarms of all members, at startup and after the disks were full. If a voter
-// really is over its quota, it raises its alarm again.
+// below its quota clears the alarms of all members, at startup and after the disks were full. If a
+// voter really is over its quota, it raises its alarm again.
 void SpaceGuard::ClearDiskAlarms() {
   const KvStore& store = *parts_.store;
   const absl::Duration now = parts_.runtime->Uptime();
   // Test for equality, because a new cluster also has a lower version until it has applied its
   // first entries.
   const bool may_have_old_members = store.cluster_version() == kDiskAlarmVersion;
-  if (may_have_old_members && IsNear(DataBytes(), disk_capacity_)) {
+  if (may_have_old_members && IsNearLimit(DataBytes(), disk_capacity_)) {
     disks_full_at_ = now;
     return;  // A 0.3.0 member would raise its alarm again at once.
   }
@@ -284,7 +286,7 @@ void SpaceGuard::ClearDiskAlarms() {
   if (just_started && may_have_old_members) disks_full_at_ = now;
   if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
   const raft::Members members = store.members();
-  if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
+  if (IsNearLimit(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
   const std::shared_ptr<const MaintenanceState> state = store.maintenance();
   for (const RaisedAlarm& alarm : state->alarms()) {
     if (alarm.type() != etcdserverpb::NOSPACE || !members.IsMember(alarm.member_id())) continue;

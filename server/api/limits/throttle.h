@@ -1,8 +1,9 @@
 // A weighted semaphore that limits how much expensive client work is in flight. Work waits in a
 // FairQueue for a ticket, and is never rejected, because the client memory budget bounds the queue.
 //
-// The throttle is mainly for commands that are small but slow to apply. Members apply the log in order, so
-// without tickets one client could queue thousands of such commands ahead of everyone else's.
+// The throttle is mainly for commands that are small but slow to apply. Members apply the log in
+// order, so without tickets one client could queue thousands of such commands ahead of everyone
+// else's.
 #pragma once
 
 #include <cstddef>

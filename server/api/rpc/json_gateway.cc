@@ -131,9 +131,9 @@ class JsonGateway::FairPool {
   std::vector<Waiting> TakeNext() {
     const MutexLock lock(mutex_);
     std::vector<Waiting> tasks;
-    checks_saved_ += checks_max_;
-    if (checks_saved_ >= waiting_.size()) {
-      checks_saved_ = 0;
+    check_credit_ += checks_max_;
+    if (check_credit_ >= waiting_.size()) {
+      check_credit_ = 0;
       tasks = waiting_.RemoveIf([](const Waiting& task) { return !task.client_waits(); });
     }
     if (!waiting_.empty()) tasks.push_back(waiting_.Pop());
@@ -143,7 +143,7 @@ class JsonGateway::FairPool {
   const size_t checks_max_;
   Mutex mutex_;
   FairQueue<Waiting> waiting_ ABSL_GUARDED_BY(mutex_);
-  size_t checks_saved_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t check_credit_ ABSL_GUARDED_BY(mutex_) = 0;
   const std::unique_ptr<Executor> threads_;
 };
 

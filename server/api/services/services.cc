@@ -24,8 +24,8 @@ constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
 // The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
 // How long a shutdown waits for the peers to receive its notification.
-constexpr std::chrono::milliseconds kStopEventWait{250};
-constexpr Index kLagMax = 5000;  // The maximum apply lag of a ready member, in entries.
+constexpr std::chrono::milliseconds kStopAnnouncementTimeout{250};
+constexpr Index kApplyLagMax = 5000;  // The maximum apply lag of a ready member, in entries.
 
 constexpr absl::Duration kClockSkewMax = absl::Seconds(1);  // As in etcd and KvdClockSkew.
 
@@ -103,7 +103,7 @@ class Services::Running {
     started_ = false;
     if (parts_.probes != nullptr) parts_.probes->Close("the member is stopping");
     monitor_.Stop();
-    monitor_.AnnounceStop().wait_for(kStopEventWait);
+    monitor_.AnnounceStop().wait_for(kStopAnnouncementTimeout);
     services_.BeginStop();
     server_.Stop(grace);
     if (parts_.probes != nullptr) parts_.probes->AwaitIdle();
@@ -301,8 +301,8 @@ class Services::Running {
   absl::Status CheckHasApplied() const {
     const ReplicaStatus status = parts_.replica->Status();
     const Index lag = status.commit - std::min(status.commit, status.applied.index);
-    if (lag <= kLagMax) return absl::OkStatus();
-    return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
+    if (lag <= kApplyLagMax) return absl::OkStatus();
+    return Unavailable("{} committed entries are not applied yet, limit {}", lag, kApplyLagMax);
   }
 
   // A standby that has reached its quota is not ready. It raises no alarm, so it would reject

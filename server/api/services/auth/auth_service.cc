@@ -21,10 +21,10 @@ namespace {
 namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
-constexpr absl::Duration kMaintainTokensEvery = absl::Milliseconds(250);
+constexpr absl::Duration kTokenMaintenanceInterval = absl::Milliseconds(250);
 // RecordTokens pauses this long per stored token, because each of its commands rewrites them all.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
-constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
+constexpr absl::Duration kRootPasswordPollInterval = absl::Milliseconds(500);
 
 absl::Status ManagedByFlag(std::string_view rule) {
   return FailedPrecondition("this member runs with --auth-root-password-file: {}", rule);
@@ -103,19 +103,26 @@ void AuthService::Start(RpcService& rpcs) {
   rpcs.AddUnary("Auth/Authenticate", this, &Self::Authenticate);
   rpcs.AddUnary("Auth/UserAdd", this, &Self::UserAdd);
   rpcs.AddUnary("Auth/UserChangePassword", this, &Self::ChangePassword);
-  rpcs.AddUnary("Auth/AuthEnable", this, &Self::Pass<Kind::AUTH_ENABLE, pb::AuthEnableRequest>);
-  rpcs.AddUnary("Auth/AuthDisable", this, &Self::Pass<Kind::AUTH_DISABLE, pb::AuthDisableRequest>);
-  rpcs.AddUnary("Auth/UserDelete", this, &Self::Pass<Kind::USER_DELETE, pb::AuthUserDeleteRequest>);
+  rpcs.AddUnary("Auth/AuthEnable", this,
+                &Self::ProposeUnchanged<Kind::AUTH_ENABLE, pb::AuthEnableRequest>);
+  rpcs.AddUnary("Auth/AuthDisable", this,
+                &Self::ProposeUnchanged<Kind::AUTH_DISABLE, pb::AuthDisableRequest>);
+  rpcs.AddUnary("Auth/UserDelete", this,
+                &Self::ProposeUnchanged<Kind::USER_DELETE, pb::AuthUserDeleteRequest>);
   rpcs.AddUnary("Auth/UserGrantRole", this,
-                &Self::Pass<Kind::USER_GRANT_ROLE, pb::AuthUserGrantRoleRequest>);
+                &Self::ProposeUnchanged<Kind::USER_GRANT_ROLE, pb::AuthUserGrantRoleRequest>);
   rpcs.AddUnary("Auth/UserRevokeRole", this,
-                &Self::Pass<Kind::USER_REVOKE_ROLE, pb::AuthUserRevokeRoleRequest>);
-  rpcs.AddUnary("Auth/RoleAdd", this, &Self::Pass<Kind::ROLE_ADD, pb::AuthRoleAddRequest>);
-  rpcs.AddUnary("Auth/RoleDelete", this, &Self::Pass<Kind::ROLE_DELETE, pb::AuthRoleDeleteRequest>);
-  rpcs.AddUnary("Auth/RoleGrantPermission", this,
-                &Self::Pass<Kind::ROLE_GRANT_PERMISSION, pb::AuthRoleGrantPermissionRequest>);
-  rpcs.AddUnary("Auth/RoleRevokePermission", this,
-                &Self::Pass<Kind::ROLE_REVOKE_PERMISSION, pb::AuthRoleRevokePermissionRequest>);
+                &Self::ProposeUnchanged<Kind::USER_REVOKE_ROLE, pb::AuthUserRevokeRoleRequest>);
+  rpcs.AddUnary("Auth/RoleAdd", this,
+                &Self::ProposeUnchanged<Kind::ROLE_ADD, pb::AuthRoleAddRequest>);
+  rpcs.AddUnary("Auth/RoleDelete", this,
+                &Self::ProposeUnchanged<Kind::ROLE_DELETE, pb::AuthRoleDeleteRequest>);
+  rpcs.AddUnary(
+      "Auth/RoleGrantPermission", this,
+      &Self::ProposeUnchanged<Kind::ROLE_GRANT_PERMISSION, pb::AuthRoleGrantPermissionRequest>);
+  rpcs.AddUnary(
+      "Auth/RoleRevokePermission", this,
+      &Self::ProposeUnchanged<Kind::ROLE_REVOKE_PERMISSION, pb::AuthRoleRevokePermissionRequest>);
   rpcs.AddUnary("Auth/AuthStatus", this,
                 &Self::Describe<pb::AuthStatusRequest, pb::AuthStatusResponse>);
   rpcs.AddUnary("Auth/UserGet", this,
@@ -198,19 +205,19 @@ void AuthService::IssueToken(const Principal& principal, bool has_quorum, Logged
   if (!token.ok()) return std::move(done)(token.status());
   // Delay the response until the token is recorded in the Raft log. Other members would reject an
   // unrecorded token after the next signing key rotation.
-  const bool waits = has_quorum && parts_.tokens.NeedsRecord(*token);
+  const bool waits_for_record = has_quorum && parts_.tokens.NeedsRecord(*token);
   pb::AuthenticateResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
   response.set_token(*std::move(token));
-  if (!waits) return std::move(done)(std::move(response));
+  if (!waits_for_record) return std::move(done)(std::move(response));
   handle_->Post([this, respond = std::bind_front(std::move(done), std::move(response))]() mutable {
-    unrecorded_.emplace_back(std::move(respond));
+    waiting_logins_.emplace_back(std::move(respond));
     RecordTokens();
   });
 }
 
 template <Kind kKind, typename Request>
-void AuthService::Pass(const Call& call, Request request, Changed done) {
+void AuthService::ProposeUnchanged(const Call& call, Request request, Changed done) {
   if (kKind == Kind::AUTH_DISABLE && parts_.context.auth_required()) {
     return std::move(done)(ManagedByFlag("users cannot be disabled"));
   }
@@ -304,12 +311,12 @@ void AuthService::MaintainTokens() {
   RecordTokens();
   std::optional<std::string> command;
   if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.tokens.Now());
-  if (!command) return After(kMaintainTokensEvery, &AuthService::MaintainTokens);
+  if (!command) return After(kTokenMaintenanceInterval, &AuthService::MaintainTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
       spdlog::info("the cluster has a new key for signing tokens");
     }
-    After(kMaintainTokensEvery, &AuthService::MaintainTokens);
+    After(kTokenMaintenanceInterval, &AuthService::MaintainTokens);
   };
   parts_.replica.Propose(*std::move(command), RequestTimeout(parts_.options),
                          OnLoop(handle_, proposed), Replica::Route::kThisLeader);
@@ -320,11 +327,12 @@ void AuthService::MaintainTokens() {
 void AuthService::RecordTokens() {
   if (recording_) return;
   recording_ = true;
-  auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
+  auto proposed = [this,
+                   logins = std::exchange(waiting_logins_, {})](const ProposalResult&) mutable {
     for (Loop::Task& respond : logins) std::move(respond)();
     loop_->PostAfter(kRecordPausePerToken * parts_.store.token_expiries()->size(), [this] {
       recording_ = false;
-      if (!unrecorded_.empty()) RecordTokens();
+      if (!waiting_logins_.empty()) RecordTokens();
     });
   };
   // The command drops tokens that have expired according to this member's clock. Without a leader,
@@ -351,14 +359,14 @@ void AuthService::SyncRootPassword() {
   if (status_changed && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
-  if (!password.ok()) return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
+  if (!password.ok()) return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
   // A follower compares each pair of stored hash and password only once, because every mismatch
   // costs a bcrypt hash.
   if (!parts_.replica.leading() && last_compared_ == hash + password->text) {
-    return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
+    return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   }
   const auto compared = [=, this](const absl::StatusOr<std::string>& verified) {
     const bool differs = absl::IsUnauthenticated(verified.status());
@@ -368,7 +376,7 @@ void AuthService::SyncRootPassword() {
       root_file_differs_ = differs;
     }
     if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
-    After(kRootPasswordPoll, &AuthService::SyncRootPassword);
+    After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   };
   if (password->is_hash) {
     if (password->text == hash) return compared(hash);
@@ -392,10 +400,10 @@ void AuthService::SetRootPassword(auth::PasswordFile password, std::string repla
       spdlog::info("users are enabled, and root has the password in {}",
                    parts_.options.auth.root_password_file);
     }
-    After(kRootPasswordPoll, &AuthService::SyncRootPassword);
+    After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   };
   const auto hashed = [=, this](const absl::StatusOr<std::string>& hash) {
-    if (!hash.ok()) return After(kRootPasswordPoll, &AuthService::SyncRootPassword);
+    if (!hash.ok()) return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
     kvd::internal::Password body;
     body.set_hash(*hash);
     body.set_replaced_hash(replaced_hash);

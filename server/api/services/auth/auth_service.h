@@ -65,7 +65,7 @@ class AuthService {
   void IssueToken(const Principal& principal, bool has_quorum, LoggedIn done);
 
   template <kvd::internal::Kind kKind, typename Request>
-  void Pass(const Call& call, Request request, Changed done);
+  void ProposeUnchanged(const Call& call, Request request, Changed done);
   void UserAdd(const Call& call, etcdserverpb::AuthUserAddRequest request, Changed done);
   void ChangePassword(const Call& call, etcdserverpb::AuthUserChangePasswordRequest request,
                       Changed done);
@@ -87,8 +87,8 @@ class AuthService {
   // Only `loop_` uses these five fields.
   bool maintaining_tokens_ = false;  // MaintainTokens is scheduled.
   bool recording_ = false;  // RecordTokens is waiting for its command, or pausing after it.
-  std::vector<Loop::Task> unrecorded_;  // Login responses waiting for RecordTokens.
-  absl::Status root_file_error_;        // SyncRootPassword's last read error, to log it once.
+  std::vector<Loop::Task> waiting_logins_;  // Login responses waiting for RecordTokens.
+  absl::Status root_file_error_;            // SyncRootPassword's last read error, to log it once.
   std::string last_compared_;  // The hash and the password that `root_file_differs_` describes.
 
   std::atomic<bool> root_file_differs_ = false;

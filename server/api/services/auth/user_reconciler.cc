@@ -21,10 +21,10 @@ using kvd::internal::UsersCheckRequest;
 using kvd::internal::UsersCheckResponse;
 
 constexpr char kUsersCheckCall[] = "users-check";
-constexpr absl::Duration kUsersFilePoll = absl::Seconds(1);
+constexpr absl::Duration kUsersFilePollInterval = absl::Seconds(1);
 // The maximum time for which the readiness probe waits for declared users, so that a bad file can't
 // block a rollout.
-constexpr absl::Duration kUsersWaitMax = absl::Seconds(15);
+constexpr absl::Duration kUsersReadyTimeout = absl::Seconds(15);
 
 LocalIdentity IdentityOf(const Replica& replica) {
   return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
@@ -58,7 +58,7 @@ void UserReconciler::Start() {
   const absl::Duration now = parts_.runtime.Uptime();
   {
     const MutexLock lock(mutex_);
-    ready_at_ = now + kUsersWaitMax;
+    ready_at_ = now + kUsersReadyTimeout;
   }
   loop_ = parts_.runtime.NewSequence("users");
   handle_->Open(loop_.get());
@@ -122,7 +122,7 @@ std::vector<std::string> UserReconciler::Warnings() const {
 }
 
 void UserReconciler::Poll() {
-  loop_->PostAfter(kUsersFilePoll, [this] { Poll(); });
+  loop_->PostAfter(kUsersFilePollInterval, [this] { Poll(); });
   // Read the state before the file. The file counts toward the quorum that approves a change, so it
   // must not be older than the state.
   const std::shared_ptr<const Users> state = parts_.store.users();
@@ -133,8 +133,9 @@ void UserReconciler::Poll() {
 
   const auto exists = [&state](const auto& user) { return IsDeclared(*state, user.name()); };
   const bool ready = !file->ok() || std::ranges::all_of((*file)->declared.users(), exists);
+  // The leader has work if the file declares users, or if the state has declared users to remove.
   const bool has_work = file->ok() && parts_.replica.leading() &&
-                        !(IsEmpty((*file)->declared) && IsEmpty(ChangesFor(*state, {})));
+                        (!IsEmpty((*file)->declared) || !IsEmpty(ChangesFor(*state, {})));
   {
     const MutexLock lock(mutex_);
     file_ = file;

@@ -127,20 +127,21 @@ std::string ServiceContext::WithHeader(std::string response) const {
 
 void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
   const size_t bytes = command.size();
-  const uint64_t load = replica_.inflight_bytes() + bytes;
-  const bool is_tenant = load > kTenantShare.unthrottled_bytes && !call.principal.user.empty() &&
+  const uint64_t inflight_bytes_after = replica_.inflight_bytes() + bytes;
+  const bool is_tenant = inflight_bytes_after > kTenantShare.unthrottled_bytes &&
+                         !call.principal.user.empty() &&
                          had_quotas_.load(std::memory_order_relaxed) &&
                          !PermissionsOf(call.principal).CheckRoot().ok();
   const WriteShare& share = is_tenant ? kTenantShare : kUsualShare;
-  if (load <= share.unthrottled_bytes) {
+  if (inflight_bytes_after <= share.unthrottled_bytes) {
     return replica_.Propose(std::move(command), TimeoutFor(call), std::move(done));
   }
   const uint64_t cost = share.write_cost + bytes * Throttle::kCostMax / share.inflight_bytes_max;
-  WithTicket(
-      writes_, call, cost, std::move(done),
-      [this, command = std::move(command)](const Call& later, Replica::ProposalDone then) mutable {
-        replica_.Propose(std::move(command), TimeoutFor(later), std::move(then));
-      });
+  WithTicket(writes_, call, cost, std::move(done),
+             [this, command = std::move(command)](const Call& admitted_call,
+                                                  Replica::ProposalDone then) mutable {
+               replica_.Propose(std::move(command), TimeoutFor(admitted_call), std::move(then));
+             });
 }
 
 void ServiceContext::WithTicket(

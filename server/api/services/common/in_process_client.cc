@@ -11,7 +11,7 @@
 namespace kv::api {
 namespace {
 
-constexpr int64_t kOwnLeaseTtl = 60;  // Seconds, for leases that EnsureLease grants.
+constexpr int64_t kDefaultLeaseTtlSeconds = 60;  // Seconds, for leases that EnsureLease grants.
 
 template <typename Response>
 absl::StatusOr<Response> Decoded(const absl::StatusOr<Encoded<Response>>& encoded) {
@@ -30,8 +30,8 @@ Task<Response> CallKv(KvService* kv,
   co_return Decoded(encoded);
 }
 
-etcdserverpb::RangeRequest OneUnder(const std::string& prefix,
-                                    etcdserverpb::RangeRequest::SortOrder order) {
+etcdserverpb::RangeRequest FirstByCreation(const std::string& prefix,
+                                           etcdserverpb::RangeRequest::SortOrder order) {
   etcdserverpb::RangeRequest request;
   request.set_key(prefix);
   request.set_range_end(EndOfPrefix(prefix));
@@ -70,7 +70,7 @@ Task<etcdserverpb::DeleteRangeResponse> InProcessClient::Delete(
 Task<int64_t> InProcessClient::EnsureLease(const Call& call, int64_t lease) {
   if (lease != 0) co_return lease;
   etcdserverpb::LeaseGrantRequest request;
-  request.set_ttl(kOwnLeaseTtl);
+  request.set_ttl(kDefaultLeaseTtlSeconds);
   const auto encoded = co_await lease_->Grant(call, request);
   CO_ASSIGN_OR_RETURN(const etcdserverpb::LeaseGrantResponse granted, Decoded(encoded));
   co_return granted.id();
@@ -84,11 +84,11 @@ absl::Status AsUnknown(const absl::Status& status) {
 std::string PrefixOf(const std::string& name) { return name + '/'; }
 
 etcdserverpb::RangeRequest OldestUnder(const std::string& prefix) {
-  return OneUnder(prefix, etcdserverpb::RangeRequest::ASCEND);
+  return FirstByCreation(prefix, etcdserverpb::RangeRequest::ASCEND);
 }
 
 etcdserverpb::RangeRequest NewestBefore(const std::string& prefix, Revision revision) {
-  etcdserverpb::RangeRequest request = OneUnder(prefix, etcdserverpb::RangeRequest::DESCEND);
+  etcdserverpb::RangeRequest request = FirstByCreation(prefix, etcdserverpb::RangeRequest::DESCEND);
   request.set_max_create_revision(revision - 1);
   return request;
 }

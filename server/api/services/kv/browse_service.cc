@@ -117,11 +117,11 @@ class Browser {
   // leases must be skipped to find one. Any other cursor would leak a hidden ID to a user who
   // probes with many requests.
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
-    constexpr size_t kCopiedLeases = 1000;  // Writes wait while the store copies them.
+    constexpr size_t kLeasesPerCopy = 1000;  // Writes wait while the store copies them.
     RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     LeasesResponse response;
     for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
-      const std::vector<Lease> leases = store_.mvcc()->Leases(from, kCopiedLeases);
+      const std::vector<Lease> leases = store_.mvcc()->Leases(from, kLeasesPerCopy);
       for (const Lease& lease : leases) {
         if (!should_continue_()) return CanceledError();
         RETURN_IF_ERROR(AddIfVisible(lease, response));
@@ -130,7 +130,7 @@ class Browser {
         response.set_next(lease.id);
         return response;
       }
-      if (leases.size() < kCopiedLeases || leases.back().id == INT64_MAX) return response;
+      if (leases.size() < kLeasesPerCopy || leases.back().id == INT64_MAX) return response;
       from = leases.back().id + 1;
     }
   }

@@ -54,15 +54,15 @@ bool IsPointRead(const PutRequest&) { return true; }
 bool IsPointRead(const DeleteRangeRequest& deletion) { return deletion.range_end().empty(); }
 
 bool IsPointRead(const TxnRequest& txn) {
-  auto one_key = [](const RequestOp& op) {
+  auto is_point_op = [](const RequestOp& op) {
     return !op.has_request_txn() && IsPointRead(op.request_range()) &&
            IsPointRead(op.request_delete_range());
   };
   return txn.compare_size() + txn.success_size() + txn.failure_size() <= kPointOpsMax &&
          std::all_of(txn.compare().begin(), txn.compare().end(),
                      [](const auto& compare) { return compare.range_end().empty(); }) &&
-         std::all_of(txn.success().begin(), txn.success().end(), one_key) &&
-         std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
+         std::all_of(txn.success().begin(), txn.success().end(), is_point_op) &&
+         std::all_of(txn.failure().begin(), txn.failure().end(), is_point_op);
 }
 
 // Detects a long read up front, so that its first time slice doesn't delay short reads.
@@ -277,9 +277,9 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
   auto read = [&](const ShouldContinue& should_continue) {
     return DryRun<Response>(parts, call, request.message, should_continue);
   };
-  CO_ASSIGN_OR_RETURN(auto tried, co_await RunRead(parts.reads, read_request, std::move(read)));
-  if (auto* response = std::get_if<Encoded<Response>>(&tried)) co_return std::move(*response);
-  AdmittedWrite& admitted = std::get<AdmittedWrite>(tried);
+  CO_ASSIGN_OR_RETURN(auto dry_run, co_await RunRead(parts.reads, read_request, std::move(read)));
+  if (auto* response = std::get_if<Encoded<Response>>(&dry_run)) co_return std::move(*response);
+  AdmittedWrite& admitted = std::get<AdmittedWrite>(dry_run);
   if (admitted.large_deletion_bytes > 0) {
     CO_ASSIGN_OR_RETURN(const uint64_t spare,
                         co_await AskForSpareMemory(*parts.monitor, admitted.large_deletion_bytes));

@@ -33,9 +33,9 @@ constexpr int64_t kLeaseCost = 64;
 constexpr size_t kPendingRenewalsMax = 4096;
 // The memory of a pending renewal, in its stream and in the LeaseManager.
 constexpr size_t kPendingRenewalBytes = 128;
-// One call of Authorize stops after this many leases, or after kPermissionCheckSlice.
+// One call of Authorize stops after this many leases, or after kPermissionCheckTimeSlice.
 constexpr size_t kPermissionChecksMax = 256;
-constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
+constexpr absl::Duration kPermissionCheckTimeSlice = absl::Milliseconds(1);
 
 // One LeaseKeepAlive stream. Responses and errors are sent in request order. The stream ends when
 // the client closes it, on an error, when the leader is lost, or on shutdown.
@@ -92,7 +92,7 @@ class KeepAliveStream final : public WaitingCall,
       const MutexLock lock(mutex_);
       if (ended_) return;
       if (!writing_ && renewed_ > 0) WriteNext();
-      if (!reading_ && !last_status_ && pending_.size() < kPendingRenewalsMax) ReadNext();
+      if (!reading_ && !final_status_ && pending_.size() < kPendingRenewalsMax) ReadNext();
       if (!authorizing_ && authorized_ < pending_.size()) AuthorizeNext();
       if (renewing_ == 0) {
         renewing_ = std::min(authorized_ - renewed_, batch_max_);
@@ -100,7 +100,7 @@ class KeepAliveStream final : public WaitingCall,
         if (renewing_ > 0) users_revision = pending_[renewed_].users_revision;  // The oldest.
       }
       memory_.Resize(pending_.size() * kPendingRenewalBytes);
-      if (pending_.empty() && !writing_) end = last_status_;
+      if (pending_.empty() && !writing_) end = final_status_;
     }
     if (end) return End(*std::move(end));
     if (batch.empty()) return;
@@ -130,7 +130,7 @@ class KeepAliveStream final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       reading_ = false;
-      if (last_status_) return;
+      if (final_status_) return;
       if (unlimited && authorized_ == pending_.size()) ++authorized_;
       pending_.push_back({.id = id, .revision = revision, .users_revision = users_revision});
     }
@@ -150,7 +150,7 @@ class KeepAliveStream final : public WaitingCall,
   // reads from disk.
   void Authorize(const std::vector<int64_t>& ids) {
     const Permissions permissions = parts_.store.PermissionsWithLeases(principal_);
-    const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
+    const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckTimeSlice;
     size_t allowed = 0;
     absl::Status status = permissions.CheckUser();
     for (const int64_t id : ids) {
@@ -172,13 +172,13 @@ class KeepAliveStream final : public WaitingCall,
   void FailAt(size_t index, absl::Status error) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     pending_.resize(index);
     authorized_ = index;
-    last_status_ = std::move(error);
+    final_status_ = std::move(error);
   }
 
   void EndAfterResponses(absl::Status status) {
     {
       const MutexLock lock(mutex_);
-      if (!last_status_) last_status_ = std::move(status);
+      if (!final_status_) final_status_ = std::move(status);
     }
     Advance();
   }
@@ -238,7 +238,7 @@ class KeepAliveStream final : public WaitingCall,
   bool authorizing_ ABSL_GUARDED_BY(mutex_) = false;
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   // If this is set, the stream takes no more requests, and ends after the last response.
-  std::optional<absl::Status> last_status_ ABSL_GUARDED_BY(mutex_);
+  std::optional<absl::Status> final_status_ ABSL_GUARDED_BY(mutex_);
   HeldMemory memory_ ABSL_GUARDED_BY(mutex_);
   // The reader and the writer are valid until Finish.
   Reader<etcdserverpb::LeaseKeepAliveRequest>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
@@ -342,17 +342,17 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     if (parts_.store.mvcc()->FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
   }
   request.set_ttl(std::max(request.ttl(), LeaseTtlMin(parts_.options.election_timeout)));
-  const bool any_id = request.id() == 0;
+  const bool server_chooses_id = request.id() == 0;
   while (true) {
     // As in etcd, an id that the server chooses is positive. It must not be predictable, because
     // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
-    if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
+    if (server_chooses_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
     if (IsTtlLease(request.id())) continue;
     auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
         call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
-    if (!any_id || !taken_or_zero) co_return response;
+    if (!server_chooses_id || !taken_or_zero) co_return response;
   }
 }
 

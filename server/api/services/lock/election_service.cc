@@ -80,7 +80,7 @@ class ElectionService::Observer final : public WaitingCall,
       if (writer_ == nullptr) return;
       send_queue_.clear();
       SetQueuedBytes(0);
-      watch = watch_;
+      watch = watch_id_;
       std::exchange(writer_, nullptr)->Finish(std::move(status));
     }
     if (watch != 0) parts_.hub.Close(watch);
@@ -138,7 +138,7 @@ class ElectionService::Observer final : public WaitingCall,
   void Watch(WatchSpec spec) {
     const MutexLock lock(mutex_);
     if (writer_ == nullptr) return;
-    watch_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec), shared_from_this());
+    watch_id_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec), shared_from_this());
   }
 
   void SendLeader(Revision revision, mvccpb::KeyValue kv) {
@@ -178,7 +178,7 @@ class ElectionService::Observer final : public WaitingCall,
       Write(std::move(next));
       if (!send_queue_.empty()) return;
       full_ = false;
-      watch = watch_;
+      watch = watch_id_;
     }
     parts_.hub.Resume(watch);
   }
@@ -197,7 +197,7 @@ class ElectionService::Observer final : public WaitingCall,
   std::deque<LeaderResponse> send_queue_ ABSL_GUARDED_BY(mutex_);
   size_t queued_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
   HeldMemory held_ ABSL_GUARDED_BY(mutex_){call_.memory, 0, HeldMemory::Use::kResponses};
-  WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
+  WatchHub::StreamId watch_id_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
 void ElectionService::Campaign(const Call& call, CampaignRequest request,

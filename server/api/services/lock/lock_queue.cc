@@ -57,14 +57,15 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     // As in etcd, an error deletes the key for a lock, but not for an election.
     if (!own.ok() && is_lock()) End(own.status());
     CO_RETURN_IF_ERROR(own.status());
-    if (own->kvs().empty() || own->kvs(0).create_revision() != entry_.revision) co_return Lost();
+    if (own->kvs().empty() || own->kvs(0).create_revision() != entry_.revision)
+      co_return KeyLostError();
     // Reclaim the key if another attempt has claimed it since, because the client might have
     // abandoned that attempt, which would then delete the key. Don't update claimed_at_, because
     // the other attempt might also have succeeded.
     if (own->kvs(0).mod_revision() != claimed_at_) {
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
                           co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
-      if (!claim.succeeded()) co_return Lost();
+      if (!claim.succeeded()) co_return KeyLostError();
     }
     if (is_lock()) entry_.header = own->header();
     co_return entry_;
@@ -73,7 +74,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   void Respond(absl::StatusOr<QueueEntry> entry) {
     // Check the lease too, because a lease with very many keys ends a moment before all its keys
     // are deleted.
-    if (entry.ok() && parts_.context.LeaseHasEnded(entry->lease)) return End(Lost());
+    if (entry.ok() && parts_.context.LeaseHasEnded(entry->lease)) return End(KeyLostError());
     Finish(std::move(entry), OwnKey::kKeep);
   }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
@@ -107,7 +108,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       }
       if (ended()) break;
       // The claim must not be canceled: once it commits, only this attempt can delete the key.
-      const Call detached = Detached();
+      const Call detached = DetachedCall();
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
                           co_await parts_.inner.Txn(detached, Claim(keeps_value)));
       claimed_at_ = claim.header().revision();
@@ -150,8 +151,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   void Watch(WatchSpec spec, Task<>::Done done) {
     const MutexLock lock(mutex_);
     if (done_ == nullptr) return;
-    watch_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec),
-                       std::make_shared<FirstEvent>(std::move(done)));
+    watch_id_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec),
+                          std::make_shared<FirstEvent>(std::move(done)));
   }
 
   // The transaction also reads the oldest key, for IsFirst.
@@ -176,7 +177,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   }
 
   bool is_lock() const { return request_.kind == QueueRequest::Kind::kLock; }
-  absl::Status Lost() const {
+  absl::Status KeyLostError() const {
     return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");
   }
   bool ended() {
@@ -199,7 +200,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       const MutexLock lock(mutex_);
       if (done_ == nullptr) return;
       done = std::exchange(done_, nullptr);
-      watch = watch_;
+      watch = watch_id_;
       waiting = waits_;
     }
     if (watch != 0) parts_.hub.Close(watch);
@@ -209,7 +210,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   }
 
   // Returns a Call for the same client that has no deadline and cannot be canceled.
-  Call Detached() const {
+  Call DetachedCall() const {
     Call call;
     call.principal = call_.principal;
     call.connection = call_.connection;
@@ -220,7 +221,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     if (parts_.context.stopping()) return;
     TxnRequest txn = IfPutAt(entry_.key, claimed_at_);
     txn.add_success()->mutable_request_delete_range()->set_key(entry_.key);
-    const auto call = std::make_shared<Call>(Detached());
+    const auto call = std::make_shared<Call>(DetachedCall());
     parts_.inner.Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }
 
@@ -235,7 +236,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   Mutex mutex_;
   Done<QueueEntry> done_ ABSL_GUARDED_BY(mutex_);  // Null after the response.
   bool waits_ ABSL_GUARDED_BY(mutex_) = false;
-  WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
+  WatchHub::StreamId watch_id_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
 }  // namespace

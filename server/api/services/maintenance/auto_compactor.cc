@@ -5,16 +5,17 @@
 namespace kv::api {
 namespace {
 
-constexpr absl::Duration kPeriodMax = absl::Hours(1);  // The longest time between compactions.
+constexpr absl::Duration kPeriodMax =
+    absl::Hours(1);  // The longest time sample_interval compactions.
 constexpr int kSamplesPerPeriod = 10;
-constexpr absl::Duration kRevisionEvery = absl::Minutes(5);
+constexpr absl::Duration kRevisionModeInterval = absl::Minutes(5);
 
 }  // namespace
 
 std::optional<int64_t> AutoCompactor::Target(absl::Duration now, int64_t revision) {
   if (policy_.period <= absl::ZeroDuration()) return revision - policy_.revisions;
-  const absl::Duration between = std::min(policy_.period, kPeriodMax) / kSamplesPerPeriod;
-  if (samples_.empty() || now - samples_.back().at >= between) {
+  const absl::Duration sample_interval = std::min(policy_.period, kPeriodMax) / kSamplesPerPeriod;
+  if (samples_.empty() || now - samples_.back().at >= sample_interval) {
     samples_.push_back({.at = now, .revision = revision});
   }
   while (samples_.size() > 1 && now - samples_[1].at >= policy_.period) samples_.pop_front();
@@ -25,12 +26,13 @@ std::optional<int64_t> AutoCompactor::Target(absl::Duration now, int64_t revisio
 std::optional<int64_t> AutoCompactor::Next(absl::Duration now, Role role, int64_t revision,
                                            int64_t compacted) {
   if (policy_.period <= absl::ZeroDuration() && policy_.revisions <= 0) return std::nullopt;
-  if (!last_) last_ = now;
+  if (!last_due_at_) last_due_at_ = now;
   const std::optional<int64_t> target = Target(now, revision);
-  const absl::Duration every =
-      policy_.period > absl::ZeroDuration() ? std::min(policy_.period, kPeriodMax) : kRevisionEvery;
-  if (!target || now - *last_ < every) return std::nullopt;
-  last_ = now;
+  const absl::Duration interval = policy_.period > absl::ZeroDuration()
+                                      ? std::min(policy_.period, kPeriodMax)
+                                      : kRevisionModeInterval;
+  if (!target || now - *last_due_at_ < interval) return std::nullopt;
+  last_due_at_ = now;
   if (role != Role::kLeader || *target <= compacted || *target <= 0) return std::nullopt;
   return target;
 }

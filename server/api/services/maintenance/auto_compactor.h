@@ -37,8 +37,8 @@ class AutoCompactor {
   std::optional<int64_t> Target(absl::Duration now, int64_t revision);
 
   const AutoCompaction policy_;
-  std::optional<absl::Duration> last_;  // When a compaction was last due, or Next first ran.
-  std::deque<Sample> samples_;          // Oldest first. At most one sample is older than `period`.
+  std::optional<absl::Duration> last_due_at_;  // When a compaction was last due, or Next first ran.
+  std::deque<Sample> samples_;  // Oldest first. At most one sample is older than `period`.
 };
 
 }  // namespace kv::api

@@ -43,29 +43,29 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
  private:
   using Step = absl::StatusOr<PurgeStep>;
   using Phase = Step (Erasure::*)();
-  static constexpr absl::Duration kPoll = absl::Milliseconds(50);
+  static constexpr absl::Duration kPollInterval = absl::Milliseconds(50);
 
   Task<> RunPhase(Phase phase) {
     do {
       CO_RETURN_IF_ERROR(co_await RunStep(phase));
-    } while (!last_.done);
+    } while (!last_step_.done);
     co_return absl::OkStatus();
   }
 
   // Runs one step of `phase` and reports its progress to the client.
   Task<> RunStep(Phase phase) {
     const auto post = [&](auto done) {
-      eraser_.loop_->PostAfter(last_.awaited.empty() ? absl::ZeroDuration() : kPoll,
+      eraser_.loop_->PostAfter(last_step_.awaited.empty() ? absl::ZeroDuration() : kPollInterval,
                                [this, phase, done = std::move(done)]() mutable {
                                  const absl::Status status = CheckState();
                                  std::move(done)(status.ok() ? (this->*phase)() : status);
                                });
     };
-    CO_ASSIGN_OR_RETURN(last_, co_await Await<Step>(post));
+    CO_ASSIGN_OR_RETURN(last_step_, co_await Await<Step>(post));
     EraseResponse progress;
     progress.set_member_id(parts_.replica.id());
-    progress.set_awaited(last_.awaited);
-    progress.set_bytes_left(last_.bytes_left);
+    progress.set_awaited(last_step_.awaited);
+    progress.set_bytes_left(last_step_.bytes_left);
     const bool taken =
         co_await Await<bool>([&](auto done) { writer_->Write(progress, std::move(done)); });
     co_return taken ? absl::OkStatus() : CanceledError();
@@ -125,8 +125,9 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
         const std::string path = fmt::format("{}/{}", folder, name);
         if (std::ranges::count(temporary, folder) > 0) copies_.push_back(path);
         if (folder == member && name.starts_with("state-")) copies_.push_back(path);
-        for (const char* kept : {"damaged", "etcd", "removed-", "restore", "superseded-"}) {
-          if (name.starts_with(kept)) result_.add_set_aside(path);
+        for (const char* set_aside_prefix :
+             {"damaged", "etcd", "removed-", "restore", "superseded-"}) {
+          if (name.starts_with(set_aside_prefix)) result_.add_set_aside(path);
         }
       }
     }
@@ -150,7 +151,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
   std::shared_ptr<const Database> database_;  // Keeps the state open for `pass_`.
   AppliedState state_;
   std::unique_ptr<PurgePass> pass_;
-  PurgeStep last_;
+  PurgeStep last_step_;
   std::vector<std::string> copies_;
   EraseResponse result_;
 };

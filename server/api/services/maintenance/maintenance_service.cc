@@ -63,7 +63,8 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
       return absl::DataLossError("this member's state is damaged; save a backup of another member");
     }
     if (step != kSortingStep || !measure) return absl::OkStatus();
-    return CheckRoomToExport(measure().value_or(DiskSpace()), parts.replica.backlog_bytes(), 0);
+    return CheckRoomToExport(measure().value_or(DiskSpace()), parts.replica.backlog_bytes(),
+                             /*more_bytes=*/0);
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
   if (parts.store.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);

@@ -44,7 +44,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) mutable {
       Loop* const loop = self->loop_;
       loop->Post([self = std::move(self), taken] {
-        ++self->taken_;
+        ++self->writes_completed_;
         if (taken) {
           self->SendNext();
         } else {
@@ -55,10 +55,10 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
   }
 
   void WatchProgress() {
-    loop_->PostAfter(kIdleTimeout, [weak = weak_from_this(), before = taken_] {
+    loop_->PostAfter(kIdleTimeout, [weak = weak_from_this(), before = writes_completed_] {
       const std::shared_ptr<Stream> self = weak.lock();
       if (self == nullptr || self->writer_ == nullptr) return;
-      if (self->taken_ != before) return self->WatchProgress();
+      if (self->writes_completed_ != before) return self->WatchProgress();
       self->End(MakeStatus(absl::StatusCode::kDeadlineExceeded,
                            "snapshot canceled: the client received no data for {} minutes",
                            absl::ToInt64Minutes(kIdleTimeout)));
@@ -77,7 +77,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
   const std::shared_ptr<Throttle> slots_;  // It must outlive `slot_`.
   Throttle::Ticket slot_;
   std::unique_ptr<SnapshotFileSource> source_;
-  uint64_t taken_ = 0;
+  uint64_t writes_completed_ = 0;
 };
 
 SnapshotStreams::SnapshotStreams(Runtime* runtime, Open open)

@@ -23,7 +23,7 @@ struct AcceptedToken {
 };
 thread_local AcceptedToken last_accepted;
 
-uint64_t ClientOf(const std::string& user) {
+uint64_t ClientIdOf(const std::string& user) {
   // Setting these bits yields an IPv6 multicast network, which can't collide with a client address.
   constexpr uint64_t kNoAddress = 0xff00'0000'0000'00ff;
   return std::hash<std::string>()(user) | kNoAddress;
@@ -35,7 +35,7 @@ void SetClientOfConnection(const Call& call, uint64_t client) {
 
 // Attributes the call and its connection to the call's user in all budgets and queues.
 void AttributeToUser(Call& call) {
-  const uint64_t user = ClientOf(call.principal.user);
+  const uint64_t user = ClientIdOf(call.principal.user);
   if (call.connection.client == user) return;
   call.connection.client = user;
   SetClientOfConnection(call, user);
@@ -51,7 +51,7 @@ absl::Status CannotVerify(std::string_view reason) {
 }  // namespace
 
 void OnLoggedIn(const Call& call, const std::string& user) {
-  SetClientOfConnection(call, ClientOf(user));
+  SetClientOfConnection(call, ClientIdOf(user));
 }
 
 Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) const {

@@ -11,8 +11,8 @@ namespace kv::api {
 namespace {
 
 // How long a call waits for this learner's promotion. The leader promotes once a second.
-constexpr absl::Duration kPromotionWait = absl::Seconds(3);
-constexpr absl::Duration kPromotionPoll = absl::Milliseconds(50);
+constexpr absl::Duration kPromotionTimeout = absl::Seconds(3);
+constexpr absl::Duration kPromotionPollInterval = absl::Milliseconds(50);
 
 // Wraps a call on a learner, intercepts kNotSupportedForLearner, and restarts the method after a
 // promotion. That is safe, because methods send this error before they read or write a message.
@@ -32,7 +32,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
       // Wait for at most a third of the timeout, so that the client has time to try other
       // endpoints.
-      const absl::Duration wait = std::min(kPromotionWait, self->call_.timeout / 3);
+      const absl::Duration wait = std::min(kPromotionTimeout, self->call_.timeout / 3);
       self->DecideOnLoop(caught_up.ok() ? wait : absl::ZeroDuration());
     });
   }
@@ -51,13 +51,13 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   // Restarts the method if this member is now a voter. Otherwise polls for up to `wait` if a
   // promotion is expected, and then rejects the call.
   void Decide(absl::Duration wait) {
-    const bool wanted = call_.client_waits() && !context_->stopping();
-    if (wanted && !context_->learner()) return method_->start(client_, std::move(message_));
+    const bool still_wanted = call_.client_waits() && !context_->stopping();
+    if (still_wanted && !context_->learner()) return method_->start(client_, std::move(message_));
     // Read learner() again, because the promotion may have been applied since the line above.
     const bool promotion_expected = context_->added_as_voter() || !context_->learner();
-    if (wanted && promotion_expected && wait >= kPromotionPoll) {
-      return context_->After(kPromotionPoll, [self = shared_from_this(), wait] {
-        self->DecideOnLoop(wait - kPromotionPoll);
+    if (still_wanted && promotion_expected && wait >= kPromotionPollInterval) {
+      return context_->After(kPromotionPollInterval, [self = shared_from_this(), wait] {
+        self->DecideOnLoop(wait - kPromotionPollInterval);
       });
     }
     // etcd's client retries a rejected request on another member, but resumes a stream only after

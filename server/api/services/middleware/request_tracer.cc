@@ -19,8 +19,9 @@ class RequestTracer::Trace final : public CallTrace {
     thread_local Operations operations;  // Reused to avoid an allocation for each call.
     operations.clear();
     if (method.list_operations != nullptr) method.list_operations(request, operations);
-    entry_ = tracer.parts_.audit->Begin(call.client(), method.method, request, operations);
-    writes_ = entry_ && !entry_->text.empty() && !method.streams;  // Admin changes are writes.
+    audit_entry_ = tracer.parts_.audit->Begin(call.client(), method.method, request, operations);
+    writes_ = audit_entry_ && !audit_entry_->text.empty() &&
+              !method.streams;  // Admin changes are writes.
     if (operations.empty()) return;
     const auto write = std::ranges::find_if(operations, &Operation::writes);
     writes_ = write != operations.end();
@@ -42,11 +43,11 @@ class RequestTracer::Trace final : public CallTrace {
     if (took >= RecentRejections::kLongWait && method_.method.name() == "Authenticate") {
       Report(RecentRejections::Kind::kDelayed, "password checks");
     }
-    if (entry_) {
-      tracer_.parts_.audit->Finish(*entry_, status,
+    if (audit_entry_) {
+      tracer_.parts_.audit->Finish(*audit_entry_, status,
                                    {method_.response_type, message, method_.streams});
     }
-    if (took > tracer_.slow_ && method_.method.timed() && !method_.streams) {
+    if (took > tracer_.slow_threshold_ && method_.method.timed() && !method_.streams) {
       LogSlow(absl::StatusCodeToString(status.code()), message.size(), Millis(took));
     }
   }
@@ -85,7 +86,7 @@ class RequestTracer::Trace final : public CallTrace {
     uint64_t suppressed = 0;
     {
       const MutexLock lock(tracer_.mutex_);
-      if (!tracer_.slow_lines_.Allow(tracer_.parts_.runtime->Uptime())) {
+      if (!tracer_.slow_log_limit_.Allow(tracer_.parts_.runtime->Uptime())) {
         ++tracer_.suppressed_;
         return;
       }
@@ -137,7 +138,7 @@ class RequestTracer::Trace final : public CallTrace {
   const TracedMethod& method_;
   const Call& call_;
   const size_t request_bytes_;
-  std::unique_ptr<AuditLog::Entry> entry_;
+  std::unique_ptr<AuditLog::Entry> audit_entry_;
   bool writes_ = false;
   bool responded_ = false;
   bool sampled_ = false;      // The request has a span that has not ended.

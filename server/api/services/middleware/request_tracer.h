@@ -42,7 +42,8 @@ class RequestTracer {
     SpanSink* spans = nullptr;  // Null if distributed tracing is off.
   };
   // A request is slow if it takes longer than `slow`, unless its method is not timed (access.h).
-  RequestTracer(Parts parts, absl::Duration slow) : parts_(std::move(parts)), slow_(slow) {}
+  RequestTracer(Parts parts, absl::Duration slow)
+      : parts_(std::move(parts)), slow_threshold_(slow) {}
 
   // Registers a method. All methods must be registered before the first call.
   const TracedMethod& Add(const TracedMethod& method) { return methods_.emplace_back(method); }
@@ -54,10 +55,10 @@ class RequestTracer {
   class Trace;
 
   const Parts parts_;
-  const absl::Duration slow_;
+  const absl::Duration slow_threshold_;
   std::deque<TracedMethod> methods_;
   Mutex mutex_;
-  LogLimit slow_lines_ ABSL_GUARDED_BY(mutex_) = {.interval = absl::Seconds(1), .burst = 10};
+  LogLimit slow_log_limit_ ABSL_GUARDED_BY(mutex_) = {.interval = absl::Seconds(1), .burst = 10};
   uint64_t suppressed_ ABSL_GUARDED_BY(mutex_) = 0;  // Slow requests skipped by the rate limit.
 };
 

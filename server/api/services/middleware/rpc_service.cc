@@ -10,7 +10,7 @@ using google::protobuf::MethodDescriptor;
 
 namespace {
 
-constexpr absl::Duration kQueueTimeMax = absl::Minutes(5);
+constexpr absl::Duration kQueueTimeout = absl::Minutes(5);
 
 RpcType TypeOf(const MethodDescriptor& method) {
   if (method.client_streaming()) {
@@ -63,7 +63,7 @@ void RpcService::Add(const Method& method, RpcType type, RpcMethod rpc) {
   // Limit the time that a call can spend in queues. Root-only maintenance calls are exempt, because
   // they can take longer.
   if (type == RpcType::kUnary && method.timed() && method.need() != Need::kRoot)
-    rpc.timeout = kQueueTimeMax;
+    rpc.timeout = kQueueTimeout;
   rpc = guard_(method, MetricsOf(method), std::move(rpc));
   const std::string path = fmt::format("/{}/{}", descriptor_->full_name(), method.name());
   KV_CHECK(methods_->emplace(path, std::move(rpc)).second, "the method was added twice");

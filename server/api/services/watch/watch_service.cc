@@ -32,14 +32,14 @@ using etcdserverpb::WatchResponse;
 constexpr size_t kFullBytes = size_t{64} << 10;
 constexpr size_t kResumeBytes = size_t{16} << 10;
 // The queue's size is charged to the memory budget in multiples of this, to make updates rare.
-constexpr size_t kCountedBytes = size_t{4} << 10;
+constexpr size_t kChargeStepBytes = size_t{4} << 10;
 // The memory used by a watcher in the hub, excluding two copies of its range.
 constexpr size_t kWatcherBytes = 512;
 // A fragment may exceed the maximum request size by this much, as in etcd.
 constexpr size_t kFragmentOverhead = size_t{512} << 10;
 constexpr size_t kSharedBytesMin = size_t{16} << 10;  // Smaller batches are cheaper to copy.
 constexpr int64_t kNoId = -1;
-constexpr double kReportJitter = 0.1;
+constexpr double kProgressJitter = 0.1;
 constexpr absl::Duration kNativeProgressInterval = absl::Seconds(5);
 constexpr absl::Duration kTokenCheckInterval = absl::Seconds(5);
 
@@ -164,7 +164,7 @@ class WatchService::Sender : public WaitingCall,
     const MutexLock lock(mutex_);
     if (ended_) return;
     if (!writing_) return Write(std::move(response));
-    SetQueuedBytes(queued_bytes_ + response.size(), own_bytes_ + response.bytes.size());
+    SetQueuedBytes(queued_bytes_ + response.size(), unshared_bytes_ + response.bytes.size());
     send_queue_.push_back(std::move(response));
     if (queued_bytes_ >= kFullBytes) full_ = true;
   }
@@ -185,10 +185,10 @@ class WatchService::Sender : public WaitingCall,
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
 
  private:
-  void SetQueuedBytes(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+  void SetQueuedBytes(size_t bytes, size_t unshared_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     queued_bytes_ = bytes;
-    own_bytes_ = own_bytes;
-    queue_memory_.Resize(own_bytes / kCountedBytes * kCountedBytes);
+    unshared_bytes_ = unshared_bytes;
+    queue_memory_.Resize(unshared_bytes / kChargeStepBytes * kChargeStepBytes);
   }
 
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -205,7 +205,7 @@ class WatchService::Sender : public WaitingCall,
       if (ended_ || send_queue_.empty()) return;
       Response next = std::move(send_queue_.front());
       send_queue_.pop_front();
-      SetQueuedBytes(queued_bytes_ - next.size(), own_bytes_ - next.bytes.size());
+      SetQueuedBytes(queued_bytes_ - next.size(), unshared_bytes_ - next.bytes.size());
       Write(std::move(next));
       if (!full_ || queued_bytes_ > kResumeBytes) return;
       full_ = false;
@@ -225,7 +225,7 @@ class WatchService::Sender : public WaitingCall,
   Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);  // Valid until Finish.
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Response> send_queue_ ABSL_GUARDED_BY(mutex_);
-  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `queued_bytes_` without the shared tails.
+  size_t unshared_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `queued_bytes_` without the shared tails.
 };
 
 // A stream of etcdserverpb.Watch, on which the client creates and cancels watchers.
@@ -261,7 +261,7 @@ class WatchService::Stream final : public Sender {
   void Compacted(int64_t id, Revision compacted) override {
     WatchResponse response = Cancellation(id);
     response.set_compact_revision(compacted);
-    Send(std::move(response), 0);
+    Send(std::move(response), /*revision=*/0);
   }
   void Failed(int64_t id, const absl::Status& status) override {
     // If the stream was opened before authentication was enabled, its client had no way to get a
@@ -270,7 +270,7 @@ class WatchService::Stream final : public Sender {
     if (principal_.anonymous() && absl::IsPermissionDenied(status)) {
       return End(absl::UnavailableError("authentication was enabled; log in, and watch again"));
     }
-    Send(Cancellation(id, TextForClients(status)), 0);
+    Send(Cancellation(id, TextForClients(status)), /*revision=*/0);
   }
   void Progress(std::optional<int64_t> id, Revision revision) override {
     WatchResponse response;
@@ -472,7 +472,7 @@ void WatchService::SendChanges(const Call& call, KeyRange range, Revision after,
 
 absl::Duration WatchService::WithJitter(absl::Duration interval) const {
   const double random_fraction = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
-  return interval + interval * kReportJitter * random_fraction;
+  return interval + interval * kProgressJitter * random_fraction;
 }
 
 }  // namespace kv::api

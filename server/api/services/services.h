@@ -77,7 +77,7 @@ struct Options {
   size_t range_bytes_max = size_t{256} << 20;
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;
-  // The same limit for a large deletion, which is also capped by the host's available memory.
+  // Like deletion_bytes_max, for root's large deletions (admission.h). Capped by available memory.
   uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
   SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
   EtcdExporter export_to_etcd = {};                       // Required for SnapshotFormat::kEtcd.

@@ -37,7 +37,7 @@ WaitingPort::~WaitingPort() { Stop(); }
 void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done) {
   constexpr std::string_view kScheme = "Basic ";
   // Ask for the root password if there is no token or a ServiceAccount token. This process can't
-  // verify those, so telling the client to get a new token wouldn't help.
+  // verify ServiceAccount tokens, so telling the client to get a new token wouldn't help.
   if (call.token.empty() ||
       auth::NamesServiceAccount(auth::PeekClaims(call.token).value_or(auth::Claims()))) {
     return std::move(done)(absl::UnauthenticatedError(

@@ -22,7 +22,7 @@ namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
 constexpr absl::Duration kTokenMaintenanceInterval = absl::Milliseconds(250);
-// RecordTokens pauses this long per stored token, because each of its commands rewrites them all.
+// RecordTokens pauses this long per stored token, because each command rewrites all tokens.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordPollInterval = absl::Milliseconds(500);
 
@@ -30,7 +30,7 @@ absl::Status ManagedByFlag(std::string_view rule) {
   return FailedPrecondition("this member runs with --auth-root-password-file: {}", rule);
 }
 
-// Returns the user and the role that a request changes or grants. Each may be empty.
+// Returns the user and the role that a request changes or grants. Either name may be empty.
 template <Kind kKind, typename Request>
 std::pair<std::string_view, std::string_view> UserAndRoleOf(const Request& request) {
   if constexpr (kKind == Kind::USER_DELETE) return {request.name(), ""};

@@ -178,7 +178,7 @@ Task<> UserReconciler::Reconcile(std::shared_ptr<const Users> state,
       CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
                           co_await HashFor(user.name(), password->second.text, stored));
     } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
-      continue;  // Don't create a user without its password. Declared users keep their old one.
+      continue;  // Don't create a user without its password. Existing users keep their password.
     }
     *wanted.add_users() = std::move(user);
   }

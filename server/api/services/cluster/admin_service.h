@@ -22,7 +22,7 @@ struct AdminHandlers {
   // Optional. Adds backup state, certificates and warnings to a member's status.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
-  // These two are required with `monitor`. See ServiceContext::CheckObserver.
+  // The next two handlers are required if `monitor` is set. See ServiceContext::CheckObserver.
   std::function<void(const Principal&, absl::AnyInvocable<void(absl::Status) &&>)> check_observer =
       {};
   std::function<bool(const Principal&)> is_root = {};

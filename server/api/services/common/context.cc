@@ -152,7 +152,7 @@ void ServiceContext::WithTicket(
     const absl::Duration waited = runtime_.Uptime() - began;
     call.timeout -= waited;
     absl::Status status;
-    // Without a leader, each batch of queued writes would wait a full timeout, so fail them all.
+    // Without a leader, each batch of queued writes would wait a full timeout, so fail early.
     if (waited >= RequestTimeout(options_) && LeaderLost()) status = ToStatus(Error::kNoLeader);
     if (call.timeout <= absl::ZeroDuration()) status = ToStatus(Error::kTimeout);
     if (ticket == nullptr) status = CanceledError();

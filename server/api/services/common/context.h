@@ -97,8 +97,8 @@ class ServiceContext {
   // Like Read, but fails fast without a quorum. Call it before denying a request, because the
   // missing permission may have just been granted.
   void CatchUp(Then then) const;
-  // Whether this member might be too stale to authenticate `user`. Call it after CatchUp has
-  // failed.
+  // After CatchUp has failed, returns whether this member might be too stale to authenticate
+  // `user`.
   bool MustCatchUp(std::string_view user) const;
   // Checks that the principal may see client activity. Catches up first, because activity is
   // fetched from other members even while the local auth state is stale. The root user is exempt,

@@ -88,6 +88,7 @@ bool AddNested(const TxnRequest& txn, Written* written) {
   if (std::ranges::any_of(then->puts, collides) || std::ranges::any_of(otherwise->puts, collides)) {
     return false;
   }
+  // For speed, merge the smaller set into the larger one.
   if (written->puts.size() < then->puts.size()) written->puts.swap(then->puts);
   written->puts.merge(then->puts);
   written->puts.merge(otherwise->puts);

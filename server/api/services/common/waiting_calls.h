@@ -34,7 +34,7 @@ class WaitingCalls {
   // If Stop was already called, Add ends the call at once.
   void Add(std::shared_ptr<WaitingCall> call);
   void Remove(const std::shared_ptr<WaitingCall>& call);
-  void EndWithoutLeader();
+  void EndWithoutLeader();  // Ends the calls that need a leader.
   void Stop();
 
  private:

@@ -158,8 +158,8 @@ class Browser {
   }
 
   // Returns the oldest kScannedLeasesMax leases as (Lease::granted, ID) pairs. They are selected by
-  // age, because a cutoff by ID would let users discover a hidden ID by granting leases of their
-  // own.
+  // age, because with a cutoff by ID, users could discover a hidden ID by granting leases and
+  // observing which of them are listed.
   std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
     std::vector<std::pair<uint64_t, int64_t>> oldest;
     for (int64_t from = INT64_MIN;;) {

@@ -238,7 +238,8 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
   std::string command = EncodeCommand(kind, std::move(request.bytes));
   command += admitted.rate_charges;
-  // The min_version of TTL puts implies that the command has limits. The last min_version counts.
+  // A command with TTL puts must also carry limits, which its min_version implies. Append the TTL
+  // part last, because a later min_version field overrides an earlier one.
   if (admitted.limits || ttl_puts) {
     command += EncodeLimits(admitted.limits.value_or(WorkLimits()), parts.store.cluster_version());
   }
@@ -471,7 +472,7 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
     done = [this, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      KvBackend& backend = parts_.backend;  // `this` might not survive Add at shutdown.
+      KvBackend& backend = parts_.backend;  // At shutdown, `this` may be gone after Add.
       const auto wait =
           std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
       parts_.waiting.Add(wait);

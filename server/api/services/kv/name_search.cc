@@ -37,6 +37,7 @@ absl::StatusOr<kvd::v1::SearchResponse> SearchNames(const View& view, std::vecto
     kvd::v1::SearchResponse::Match& match = *page.add_matches();
     match.set_key(std::string(key));
     match.set_mod_revision(revision);
+    // If the page is full, use up the work limit, so that the next key ends the page.
     if (page.matches_size() == kMatchesMax || page.ByteSizeLong() > kMatchBytesMax) work = kWorkMax;
     return true;
   };

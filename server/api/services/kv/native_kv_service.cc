@@ -31,8 +31,8 @@ using etcdserverpb::TxnResponse;
 // The smallest key. As a range end, it means "up to the last key".
 constexpr std::string_view kZeroByte("\0", 1);
 
-// Requires `key` to have this mod_revision. If it doesn't, the transaction reads the actual one.
-// That reveals nothing new, because the comparison itself needs read permission.
+// Requires `key` to have this mod_revision. Otherwise the transaction reads the key's actual
+// mod_revision. That reveals nothing new, because the comparison itself needs read permission.
 void AddCondition(TxnRequest& txn, const std::string& key, Revision mod_revision) {
   etcdserverpb::Compare& compare = *txn.add_compare();
   compare.set_target(etcdserverpb::Compare::MOD);
@@ -294,7 +294,7 @@ void NativeKvService::BatchGet(const Call& call, v1::BatchGetRequest request,
     range.set_revision(request.revision());
     range.set_serializable(request.allow_stale());
   }
-  // A transaction without operations would be served as a stale read.
+  // An empty transaction would be served as a stale read, so add a no-op to make it linearizable.
   if (request.keys().empty() && !request.allow_stale()) txn.add_success()->mutable_request_txn();
   const auto respond = [](TxnResponse reads) {
     v1::BatchGetResponse response;

@@ -28,7 +28,7 @@ class NativeKvService {
   explicit NativeKvService(const Parts& parts) : parts_(parts) {}
 
   void AddTo(RpcService& rpcs);
-  // Gives one of these methods the errors of the native API (native_errors.h).
+  // Wraps a method of this service so that it returns native API errors (native_errors.h).
   RpcMethod WithNativeErrors(const Method& rule, RpcMethod method) const;
 
  private:
@@ -51,7 +51,7 @@ class NativeKvService {
   void Authenticate(const Call& call, kvd::v1::AuthenticateRequest request,
                     Done<kvd::v1::AuthenticateResponse> done);
 
-  // Fails if this member cannot serve a write or, without `allow_stale`, a read.
+  // Fails if this member is a learner or has lost its leader. Always passes with `allow_stale`.
   absl::Status CheckServes(bool allow_stale = false) const;
   absl::Status CheckRead(int64_t revision, bool allow_stale) const;
   // Runs a transaction whose comparisons come from AddCondition, and reports a failed condition as

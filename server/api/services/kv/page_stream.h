@@ -31,7 +31,9 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
     should_continue = &current;
     if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
-    if (!read_request.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
+    // The scheduler may run the read of the first page twice, so that read always starts over.
+    // `known_bytes` is set only for later pages.
+    if (!read_request.known_bytes) pages = nullptr;
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
     if (*opened == nullptr) {
       opened = parts_.store.OpenRange(
@@ -47,7 +49,7 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
     ASSIGN_OR_RETURN(const bool last, pages->Next(page));
     held.Resize(last ? 0 : pages->sorted_bytes());
     Response response = shape(std::move(page), pages->revision(), last);
-    // Release the files of the view before the client takes the last page.
+    // Release the files of the view without waiting for the last page to be sent.
     if (last) pages = nullptr;
     return response;
   };

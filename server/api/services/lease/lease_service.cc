@@ -97,7 +97,8 @@ class KeepAliveStream final : public WaitingCall,
       if (renewing_ == 0) {
         renewing_ = std::min(authorized_ - renewed_, batch_max_);
         for (size_t i = 0; i < renewing_; ++i) batch.push_back(pending_[renewed_ + i].id);
-        if (renewing_ > 0) users_revision = pending_[renewed_].users_revision;  // The oldest.
+        if (renewing_ > 0)
+          users_revision = pending_[renewed_].users_revision;  // The oldest request.
       }
       memory_.Resize(pending_.size() * kPendingRenewalBytes);
       if (pending_.empty() && !writing_) end = final_status_;
@@ -350,6 +351,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     if (IsTtlLease(request.id())) continue;
     auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
         call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
+    // Retry if the random ID is in use, or is 0, which fails with kLeaseNotFound.
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
     if (!server_chooses_id || !taken_or_zero) co_return response;

@@ -43,7 +43,7 @@ TxnRequest IfStillLeader(const LeaderKey& leader) {
 
 // One Observe stream. It finds the leader, or waits for one, then watches the leader's key until it
 // is deleted, and starts again. These steps run one after the other; only End and OnWritten may run
-// at any time. At most one page of the hub's events waits for the client.
+// at any time. The send queue holds at most one batch of watch events.
 class ElectionService::Observer final : public WaitingCall,
                                         public KeyListener,
                                         public std::enable_shared_from_this<Observer> {

@@ -150,12 +150,13 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   // destroys the suspended coroutines.
   void Watch(WatchSpec spec, Task<>::Done done) {
     const MutexLock lock(mutex_);
-    if (done_ == nullptr) return;
+    if (done_ == nullptr) return;  // The call has ended.
     watch_id_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec),
                           std::make_shared<FirstEvent>(std::move(done)));
   }
 
-  // The transaction also reads the oldest key, for IsFirst.
+  // Returns a transaction that puts the client's key if its create_revision is `revision`, and
+  // then reads the oldest key for IsFirst.
   TxnRequest PutIfCreatedAt(Revision revision) const {
     TxnRequest txn = IfCreatedAt(entry_.key, revision);
     auto& put = *txn.add_success()->mutable_request_put();
@@ -165,6 +166,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     *txn.add_success()->mutable_request_range() = OldestUnder(prefix_);
     return txn;
   }
+  // Returns a transaction that puts the existing key again, which marks it as this attempt's key.
   TxnRequest Claim(bool keeps_value) const {
     TxnRequest txn = PutIfCreatedAt(entry_.revision);
     auto& put = *txn.mutable_success(0)->mutable_request_put();

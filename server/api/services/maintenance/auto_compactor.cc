@@ -5,8 +5,7 @@
 namespace kv::api {
 namespace {
 
-constexpr absl::Duration kPeriodMax =
-    absl::Hours(1);  // The longest time sample_interval compactions.
+constexpr absl::Duration kPeriodMax = absl::Hours(1);  // The longest time between compactions.
 constexpr int kSamplesPerPeriod = 10;
 constexpr absl::Duration kRevisionModeInterval = absl::Minutes(5);
 

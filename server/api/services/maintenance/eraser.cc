@@ -111,7 +111,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     return pass_->Step(disk ? disk->spare() : UINT64_MAX);
   }
 
-  // Lists the existing copies of the state. Any made later will come from the purged state.
+  // Lists the existing copies of the state. Later copies are made from the purged state.
   Step ListFiles() {
     const std::string& member = parts_.backend.data_dir();
     const std::vector<std::string> temporary = {member + "/outgoing", member + "/incoming"};

@@ -35,7 +35,7 @@ class Eraser {
   class Erasure;
 
   const Parts parts_;
-  std::weak_ptr<void> running_;  // Only the loop uses it.
+  std::weak_ptr<void> running_;  // The erasure in progress. Only `loop_` uses it.
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -128,7 +128,7 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
   response.set_version(std::string(kApiVersion));
   response.set_dbsize(bytes);
   response.set_leader(parts_.replica.leader());
-  response.set_raftindex(std::max(replica.commit, state.applied.index));  // `replica` may be older.
+  response.set_raftindex(std::max(replica.commit, state.applied.index));  // `replica` may be stale.
   response.set_raftterm(parts_.replica.term());
   response.set_raftappliedindex(state.applied.index);
   if (response.leader() == 0) response.add_errors(std::string(Error::kNoLeader.text));

@@ -23,8 +23,8 @@ enum class Need {
 
 enum class ServedBy {
   kVoters,   // Voters and standbys.
-  kMembers,  // Other learners too.
-  kProcess,  // Even a non-member. etcd's gRPC metadata, such as `hasleader`, is ignored.
+  kMembers,  // All members, including learners.
+  kProcess,  // Any process, even a non-member. Ignores etcd's metadata, such as `hasleader`.
 };
 
 struct AccessRule {

@@ -15,7 +15,7 @@ namespace {
 // A per-thread cache of the last accepted token, which saves verifying it again. The calls of a
 // connection arrive together, so most have the same token as the previous call.
 struct AcceptedToken {
-  std::shared_ptr<const Users> users;  // The users at the time when the token was accepted.
+  std::shared_ptr<const Users> users;  // The auth state in which the token was accepted.
   absl::Time time;          // The entry is valid until this coarse clock ticks (a few ms).
   ConnectionId connection;  // Compared first, to prevent timing attacks on `token`.
   std::string token;

@@ -53,7 +53,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   void Decide(absl::Duration wait) {
     const bool still_wanted = call_.client_waits() && !context_->stopping();
     if (still_wanted && !context_->learner()) return method_->start(client_, std::move(message_));
-    // Read learner() again, because the promotion may have been applied since the line above.
+    // Read learner() again, because the promotion may have been applied since the last check.
     const bool promotion_expected = context_->added_as_voter() || !context_->learner();
     if (still_wanted && promotion_expected && wait >= kPromotionPollInterval) {
       return context_->After(kPromotionPollInterval, [self = shared_from_this(), wait] {

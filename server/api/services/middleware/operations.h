@@ -29,7 +29,8 @@ struct Operation {
 };
 using Operations = std::vector<Operation>;
 
-// Returns the function that lists the operations of this type of request, or null if it has none.
+// Returns the function that lists the operations of this type of request, or null if such
+// requests access no keys or leases.
 using ListOperations = void (*)(const google::protobuf::Message& request, Operations& operations);
 ListOperations OperationsOf(const google::protobuf::Descriptor* type);
 

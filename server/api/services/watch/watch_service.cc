@@ -401,7 +401,7 @@ class WatchService::Stream final : public Sender {
   bool reads_on_resume_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-// A stream of kvd.v1.KV/Watch. It has one watcher, and ends with an error when that watcher does.
+// A stream of kvd.v1.KV/Watch. It has one watcher, and ends with an error when that watcher fails.
 class WatchService::NativeStream final : public Sender {
  public:
   NativeStream(const Parts& parts, const Call& call, Writer<Response>* writer)

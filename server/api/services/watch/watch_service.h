@@ -44,7 +44,7 @@ class WatchService {
   explicit WatchService(const Parts& parts) : parts_(parts) {}
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
-  // Streams the changes to `range` as kvd.v1.WatchResponse, and finishes `writer` when that fails.
+  // Streams the changes to `range` as kvd.v1.WatchResponse, and finishes `writer` on an error.
   // This member must have applied the revision `after`.
   void SendChanges(const Call& call, KeyRange range, Revision after, Writer<Response>* writer);
 

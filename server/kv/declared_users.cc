@@ -15,7 +15,7 @@ namespace {
 
 std::string OwnRole(std::string_view user) { return std::string(kDeclaredRolePrefix).append(user); }
 
-// Whether `role` is a declared role that `user` must not have.
+// Whether `role` is the declared role of a different user. Root never owns a declared role.
 bool IsRoleOfAnother(std::string_view user, std::string_view role) {
   return role.starts_with(kDeclaredRolePrefix) && (user == kRoot || role != OwnRole(user));
 }

@@ -28,7 +28,7 @@ constexpr size_t kCompactionRows = 256;
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionPause = absl::Milliseconds(30);
 
-// The hash is computed lazily on first use, which also releases the view.
+// Returns the CheckedState of `latest`. Its hash is computed on first use, which releases the view.
 KvBackend::CheckedState CheckedStateOf(const View& latest) {
   auto compute = [kept = latest]() mutable -> absl::StatusOr<uint32_t> {
     const View view = std::move(kept);
@@ -100,14 +100,14 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     Waiter waiter(std::move(done), ToStatus(api::Error::kStopped));
     {
       const MutexLock lock(mutex_);
-      if (store_ == nullptr) return;
+      if (store_ == nullptr) return;  // Closed. Destroying `waiter` answers kStopped.
       waiters_.emplace(revision, std::move(waiter));
     }
     AnswerWaiters();
   }
 
   void Close() {
-    std::multimap<Revision, Waiter> waiters;  // Both variables are destroyed after the unlock.
+    std::multimap<Revision, Waiter> waiters;  // Declared first, to be destroyed after unlock.
     std::shared_ptr<Mvcc> store;
     const MutexLock lock(mutex_);
     store_.swap(store);

@@ -77,7 +77,8 @@ class KvBackend {
   // Hashes the keys as of `revision`, or the current revision if it is 0. See kFullHashVersion.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(
       Revision revision, KvStore::ShouldContinue should_continue = {}) const;
-  // The state that has no MVCC history, and so can only be compared at the same log index.
+  // The part of the state that has no MVCC history. Members can compare it only at equal log
+  // indexes.
   struct CheckedState {
     Index index = 0;
     Revision revision = 0;
@@ -89,7 +90,8 @@ class KvBackend {
   // Returns the state at `index`, which must be the last applied entry or the last STATE_CHECK.
   absl::StatusOr<CheckedState> StateAt(Index index) const;
   // Forgets which members this state was copied from (kSourcesRow), once a state check has
-  // confirmed it. Does nothing if a snapshot has replaced the database `confirmed` in the meantime.
+  // confirmed it. `confirmed` is the checked database; if a snapshot has since replaced it, nothing
+  // happens.
   void ForgetSources(const Database* confirmed);
   // The log index at which the members were last found to differ, or 0. Reads the disk.
   Index LastMismatch() const;

@@ -129,7 +129,7 @@ void PrefetchKeys(const Batch& batch, std::span<const Committed> run) {
   batch.Prefetch(keys);
 }
 
-// Describes the batch for the listener, which may be null.
+// Returns the batch's revisions, with their events if `listener` is non-null and wants them.
 AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Batch& batch) {
   AppliedRevisions revisions{.before = before, .after = batch.revision(), .events = {}};
   // The events of a large deletion take too much memory, so the listener reads the history instead.
@@ -318,8 +318,8 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   replies.reserve(run.size());
   std::vector<AppliedEntry> recorded;
 
-  // Keep reporting the last entry as being applied until the batch is committed. If the commit is
-  // slow, that entry is the likely cause, because an expensive entry ends its batch.
+  // Clear applying() only after the commit, so that a slow commit is blamed on the batch's last
+  // entry. That entry is the likely cause, because an expensive entry ends its batch.
   const absl::Cleanup clear_applying = [this] {
     store_.applying_.store(0, std::memory_order_relaxed);
   };
@@ -481,9 +481,8 @@ Reply KvStateMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
   batch.AddCost(row.size());
   batch.SetMetadata(kTokensRow, std::move(row));
   store_.PublishTokenExpiries(ends);
-  pending_.token_expiries =
-      // Assign after publishing, so that the old map is freed outside the store's mutex.
-      std::move(ends);
+  // Assign after publishing, so that the old map is freed outside the store's mutex.
+  pending_.token_expiries = std::move(ends);
   return {};
 }
 

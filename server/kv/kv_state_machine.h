@@ -95,7 +95,7 @@ class KvStateMachine final : public StateMachine {
   std::shared_ptr<Mvcc> mvcc() const { return store_.mutable_mvcc(); }
   // Returns status.ok(). Corruption stalls the state machine; any other error exits the process.
   bool Require(const absl::Status& status);
-  // Converts an error from `used` to DataLoss if that database is corrupt or has been replaced.
+  // Returns `status`, converted to DataLoss if the database `used` is corrupt or has been replaced.
   absl::Status ClassifyError(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   // Rolls back pending_ after a failed batch. Pass the values from before that batch.
   void RollBackPending(std::shared_ptr<const Users> users,

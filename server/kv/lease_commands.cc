@@ -122,7 +122,7 @@ Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t ver
     std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;
     if (IsOpenTtlLease(*lease)) {
-      // Only its window has ended. The new `granted` makes a duplicate of this expiry a no-op.
+      // Close the lease and start its TTL. Changing `granted` makes a duplicate expiry a no-op.
       lease->granted = at.index;
       lease->remaining = lease->ttl;
       batch.SetLease(*lease);

@@ -23,7 +23,7 @@ namespace kv {
 // deleted over several revisions: the leader proposes LEASE_EXPIRE until all keys are gone, and
 // LEASE_REVOKE fails with LeaseHasMoreError and is retried.
 inline constexpr uint64_t kLeaseDeletionBytesMax = uint64_t{32} << 20;
-// From this cluster version on, the first of those commands marks the lease as Lease::ended. It can
+// From this cluster version on, a partly deleted lease is marked as Lease::ended. The lease can
 // then no longer be renewed, listed, attached to keys or granted again, and any leader will finish
 // deleting it. Earlier versions leave it a TTL of one second, so a new leader may still renew it.
 inline constexpr uint32_t kEndedLeaseVersion = 4;
@@ -54,7 +54,7 @@ LeaseOwner LeaseOwnerOf(const CommandView& command, const Users& users, uint32_t
 // All non-root users together can own this many leases. The rest of kLeasesMax is for root.
 inline constexpr int64_t kSharedLeases = 1'000'000;
 // Returns RESOURCE_EXHAUSTED if `user`, who owns `owned` of the cluster's `total` leases, may not
-// have another. A user may own half of the kSharedLeases that other users haven't taken, so a large
+// have another. A user's share is (kSharedLeases - other users' leases) / 2, so a large
 // application works without configuration and still leaves room for the next one. Changing this
 // rule requires a new cluster version.
 absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total);

@@ -32,8 +32,8 @@ constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
-// A request handles at most kLeasesOfAllRequests / (pending requests) leases, so that large
-// requests cannot delay a small one.
+// The number of leases to handle at a time, divided equally among the pending requests so that
+// large requests cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
 constexpr size_t kLeasesPerRecheck = 256;  // Bounds how long DropUnauthorized holds the loop.
 constexpr int64_t kNoSuchLease = -1;       // Marks a missing lease in LeaseCallAnswer.more_seconds.
@@ -285,8 +285,9 @@ void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
   ScheduleTick();
 }
 
-// Proposes one checkpoint command at a time. Failures aren't retried, since more will follow. Uses
-// Commit, as AnswerRenewal does, so that a renewal can't overtake the checkpoint that it clears.
+// Proposes one checkpoint command at a time. A failure isn't retried, because another checkpoint
+// will follow. Both this function and AnswerRenewal use Replica::Commit, so that a renewal can't
+// overtake the checkpoint that it clears.
 void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
@@ -330,6 +331,7 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
       std::move(client));
 }
 
+// Queues a request on the loop, truncated to its share of kLeasesOfAllRequests.
 void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout,
                          bool forwarded, Done done, std::optional<LeaseClient> client) {
   KV_CHECK(!ids.empty());
@@ -428,7 +430,7 @@ std::vector<bool> LeaseManager::PredictLiveness(const std::vector<int64_t>& ids)
 void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive) {
   LeaseResult answer;
   std::vector<Lease> checkpoints;
-  std::map<size_t, Lessor::Renewal> clearing;  // By the position in the answer.
+  std::map<size_t, Lessor::Renewal> clearing;  // Keyed by index in answer.seconds.
   for (size_t i = 0; i < alive.size(); ++i) {
     answer.seconds.emplace_back();
     if (!alive[i]) continue;

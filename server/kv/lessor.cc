@@ -161,6 +161,7 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     COVER("lease.checkpoint");
+    // Remember the lowest checkpoint that no renewal has cleared yet.
     if (entry.checkpoints == entry.cleared || lease.remaining < entry.lease.remaining) {
       entry.lease.remaining = lease.remaining;
     }

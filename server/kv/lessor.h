@@ -30,7 +30,7 @@ namespace kv {
 
 // Returns `time` plus the 0.5% margin for clock drift.
 absl::Duration WithDriftMargin(absl::Duration time);
-// The smallest TTL that is granted, in seconds: 3/2 election timeouts, as in etcd.
+// The smallest TTL that is granted, in seconds: 1.5 election timeouts, as in etcd.
 int64_t LeaseTtlMin(absl::Duration election_timeout);
 
 class Lessor {
@@ -57,7 +57,7 @@ class Lessor {
     int64_t ttl = 0;
     std::optional<Lease> clears;    // The checkpoint that restores the full TTL.
     int64_t ttl_until_cleared = 0;  // The TTL a new leader would honor without `clears`.
-    uint64_t after = 0;             // The value to pass to Cleared.
+    uint64_t after = 0;             // How many checkpoints `clears` overrides; see Cleared.
   };
   std::optional<Renewal> Renew(int64_t id, absl::Duration now);
   // Reports that Renewal::clears is in the log, after all earlier checkpoints of the lease.

@@ -118,6 +118,7 @@ std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
 
 absl::Status Permissions::CheckLease(Access access, int64_t lease) const {
   if (unlimited_ || !auth_status_.ok() || lease == 0 || !find_attached_) return auth_status_;
+  // Alternate between the next denied key and the next attached key until they meet or run out.
   for (auto gap = FirstDenied(access, kLeastKey); gap;) {
     ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *gap));
     if (!key) break;

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// Clients may not change a declared quota, because the leader would revert it within a second.
+// Clients may not change a quota from the members' settings, because the leader would revert it.
 absl::Status CheckMayChange(const Quotas::Entry& entry, const CommandView& command) {
   if (!entry.declared || !command.user) return absl::OkStatus();
   return FailedPrecondition("the members' settings declare the quota of {}; change it there",
@@ -59,7 +59,7 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index log_i
     if (!index) continue;
     Quotas::Entry& entry = quotas.MutableEntry(*index);
     if (entry.correction_index != difference.stamp()) continue;
-    // Always increase the value, even though log indexes start over after a restore.
+    // correction_index must always grow, even though log indexes start over after a restore.
     entry.correction_index = std::max(log_index, entry.correction_index + 1);
     entry.measured = correction.compacted();
     quotas.use(*index).live_bytes += difference.live_bytes();

@@ -18,7 +18,7 @@ inline constexpr uint32_t kQuotaVersion = 2;  // The cluster version that added 
 
 // Fails with INVALID_ARGUMENT if the prefix is empty or too long, or if a limit is negative.
 absl::Status CheckQuota(const Quota& quota);
-// Fails if a quota for `prefix` would be new and `quotas` has no room for it.
+// Fails if adding a quota for `prefix` would overlap another quota or exceed kQuotasMax.
 absl::Status CheckRoomForQuota(const Quotas& quotas, const std::string& prefix);
 
 kvd::v1::Quota QuotaMessage(const Quota& quota);
@@ -26,7 +26,7 @@ Quota QuotaOf(const kvd::v1::Quota& message);
 std::string SetQuotaCommand(const kvd::v1::Quota& quota);
 std::string RemoveQuotaCommand(const std::string& prefix);
 
-// Applies QUOTA_SET, QUOTA_REMOVE or QUOTA_CORRECTION. `index` is that of the command's entry.
+// Applies QUOTA_SET, QUOTA_REMOVE or QUOTA_CORRECTION. `index` is the command's log index.
 Reply DoQuotaCommand(Batch& batch, const CommandView& command, Index index);
 
 }  // namespace kv

@@ -31,9 +31,9 @@ class ReadSource {
   explicit ReadSource(const View& view) : view_(&view) {}
   ReadSource(Batch& batch, Revision at) : batch_(&batch), at_(at) {}
 
-  // Get may omit a large value that is stored outside its record. WithValue loads that value.
+  // Returns the key's record or null. A large value may be omitted; WithValue loads it.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
-  // Like Get, but never reads such a value from disk.
+  // Like Get, but never reads a large value from disk.
   absl::StatusOr<KeyRecordPtr> GetWithoutValue(std::string_view key) const;
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
@@ -43,8 +43,8 @@ class ReadSource {
   }
   // Always true for a view, which has no leases and leaves this check to the state machine.
   bool HasLease(int64_t id) const { return batch_ == nullptr || batch_->HasLease(id); }
-  // Returns `read`. An error also fails the batch, because it is local to this member and must not
-  // become the command's result.
+  // Returns its argument. A read error also fails the batch, because it is local to this member and
+  // must not become the command's result.
   absl::Status Require(absl::Status read) const {
     if (batch_ != nullptr) batch_->Require(read);
     return read;
@@ -118,7 +118,7 @@ class RangePages {
   const uint64_t page_bytes_;
   const uint64_t sort_bytes_max_;
   const KeyRange range_;
-  KeyRange rest_;
+  KeyRange rest_;  // The part of range_ that has not been returned yet.
   bool with_leases_ = false;
   int64_t sent_ = 0;
   std::unique_ptr<etcdserverpb::RangeResponse> sorted_;

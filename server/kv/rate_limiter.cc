@@ -26,7 +26,7 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
   if (!view || view->rate_charges.empty() || view->over_rate) return absl::OkStatus();
   const std::shared_ptr<const Quotas> quotas = store_->quotas();
   if (quotas == nullptr) return absl::OkStatus();
-  if (buckets_.size() > 2 * kQuotasMax) buckets_.clear();  // Most belong to removed quotas.
+  if (buckets_.size() > 2 * kQuotasMax) buckets_.clear();  // Drop buckets of removed quotas.
   ByteReader charges(view->rate_charges);
   const auto action = static_cast<OverRate>(charges.U8());
   absl::InlinedVector<std::pair<Bucket*, double>, 1> due;
@@ -37,7 +37,8 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     const Quota& quota = (*quotas)[*index];
     const auto rate = static_cast<double>(quota.writes_per_second);
     Bucket& bucket = buckets_[quota.prefix];
-    // Refill the bucket when the rate changes, or a lower rate could block writes for a long time.
+    // If the rate has changed, refill completely. Otherwise a lower rate could block writes for
+    // long.
     const double still_taken = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
     bucket = {rate, rate == bucket.rate ? std::max(still_taken, 0.0) : 0, now};
     due.emplace_back(&bucket, puts);

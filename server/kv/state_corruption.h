@@ -59,7 +59,8 @@ class StateCorruption {
     ++repairs_;
     Set(Kind::kNone, {});
   }
-  // Clears the finding `text` once its files are intact again, unless a worse one has replaced it.
+  // Clears the current finding if it has this `text` and is no worse than kFiles. Call it once the
+  // affected files are intact again.
   void Withdraw(std::string_view text) {
     const MutexLock lock(mutex_);
     if (kind_ <= Kind::kFiles && text == cause_.text) Set(Kind::kNone, {});
@@ -79,8 +80,8 @@ class StateCorruption {
   uint64_t repairs_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-// Reports `error` to `corruption` and returns true if it indicates corrupt or missing data, or if
-// the state is already known to be corrupt. ResourceExhausted never counts as corruption.
+// Reports `error` as corruption if it indicates corrupt or missing data, or if the state is already
+// corrupt, and returns whether it did. ResourceExhausted is never reported.
 inline bool ReportCorruption(StateCorruption* corruption, StateCorruption::Kind kind,
                              const absl::Status& error) {
   if (corruption == nullptr || absl::IsResourceExhausted(error)) return false;

@@ -69,7 +69,8 @@ class StateDirectory {
   struct State {
     std::string name;
     uint32_t cluster_version = 1;
-    // Set by Switch on the old state. Its errors are then ignored, and closing it deletes it.
+    // Set once Switch has replaced this state. The database's errors are then ignored, and its
+    // directory is deleted when it is closed.
     std::shared_ptr<std::atomic<bool>> replaced = std::make_shared<std::atomic<bool>>(false);
   };
 
@@ -85,7 +86,7 @@ class StateDirectory {
   const DatabaseOptions options_;
   const OpenDatabase open_;
   std::shared_ptr<State> current_;  // Null until a state is opened or switched to.
-  std::shared_ptr<State> next_;
+  std::shared_ptr<State> next_;     // Opened by OpenAt, but not yet current.
 };
 
 }  // namespace kv

@@ -14,10 +14,10 @@ namespace {
 // An ID consists of this prefix ("kttl"), the class in 11 bits, and a slot in 21 bits.
 constexpr int64_t kTtlIdPrefix = 0x6b74746c;
 constexpr int64_t kSlotsPerTtlClass = int64_t{1} << 21;
-// A class is a TTL with at most this many significant bits.
+// TTLs are grouped into classes by rounding them up to this many significant bits.
 constexpr int kTtlClassBits = 7;
 
-// Returns the number of low bits that are zero in the classes around `ttl`.
+// Returns how many low bits of `ttl` are rounded away.
 int DroppedTtlBits(int64_t ttl) {
   const int width = 64 - std::countl_zero(static_cast<uint64_t>(ttl));
   return std::max(width - kTtlClassBits, 0);
@@ -38,7 +38,7 @@ int64_t EnsureOpenTtlLease(Batch& batch, Index index, int64_t ttl,
   const std::optional<int64_t> open_id =
       batch.FindLeaseIf(first, first + kSlotsPerTtlClass, IsOpenTtlLease);
   if (open_id) return *open_id;
-  // Start at the log index, so that an ID that a client has read is rarely reused.
+  // Search for a free slot starting at the log index, so that IDs are rarely reused.
   auto slot = static_cast<int64_t>(index % uint64_t{kSlotsPerTtlClass});
   while (batch.FindLease(first + slot)) slot = (slot + 1) % kSlotsPerTtlClass;
   const Lease lease{
@@ -86,7 +86,7 @@ std::string EncodeTtlPuts() {
 }
 
 bool HasTtlPuts(const CommandView& command) {
-  // Members that run 0.3.0 ignore the field, so it counts only in commands that they reject.
+  // Members that run 0.3.0 ignore ttl_puts, so honor it only with a min_version that they reject.
   return command.ttl_puts && command.min_version >= kTtlLeaseVersion &&
          command.kind == kvd::internal::TXN;
 }

@@ -60,7 +60,7 @@ absl::Duration TtlWindow(int64_t ttl);
 // Returns a command suffix that sets Command::ttl_puts and the min_version that it needs.
 std::string EncodeTtlPuts();
 bool HasTtlPuts(const CommandView& command);
-// Turns the request of such a command into an ordinary transaction, by replacing each TTL with the
+// Turns a request with TTL puts into an ordinary transaction, by replacing each TTL with the
 // ID of an open lease. New leases are granted at log index `index` and appended to `changes`. They
 // remain even if the transaction then fails, and later puts use them.
 absl::Status ResolveTtls(Batch& batch, Index index, etcdserverpb::TxnRequest& request,

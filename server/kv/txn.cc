@@ -28,8 +28,7 @@ using etcdserverpb::TxnResponse;
 // Counts the stored keys and values that a command touches, and fails once a limit is exceeded.
 class CommandWork {
  public:
-  // Reads outside the apply loop need no limits, because they delay no command and can be
-  // cancelled.
+  // Pass nullopt for no limits, as for a cancellable read that does not block the apply loop.
   explicit CommandWork(std::optional<WorkLimits> limits) : limits_(limits) {}
 
   bool counts_bytes() const { return limits_ && limits_->deletion_bytes; }
@@ -175,8 +174,8 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
 // Reads the branches of a Path in order, during a later pass over the same transaction.
 using PathReader = Path::const_iterator;
 
-// Fails if the revision is in the future or compacted. As in etcd, a negative revision is also
-// compared with the compacted one, although it means the newest.
+// Fails if the revision is in the future or compacted. As in etcd, a negative revision can fail as
+// compacted, even though it means the newest revision.
 absl::Status CheckRead(const RangeRequest& request, const AppliedState& state) {
   if (request.revision() == 0) return absl::OkStatus();
   if (request.revision() > state.revision) return FutureRevisionError();
@@ -246,7 +245,7 @@ absl::Status Check(const ReadSource& source, const AppliedState& state, const Tx
   return absl::OkStatus();
 }
 
-// Adds the writes of the branches on `path`, or of all branches if that is null.
+// Adds the writes of the branches on `path`, or of all branches if `path` is null.
 void AddWrites(const TxnRequest& request, PathReader* path, Writes& writes) {
   bool succeeded = false;
   if (path != nullptr) {

@@ -56,13 +56,13 @@ struct WorkLimits {
   std::optional<uint64_t> deletion_bytes = {};
 };
 WorkLimits LimitsOf(const CommandView& command);
-// Returns a command suffix that sets `limits`. It is empty while a 0.3.0 leader keeps the cluster
-// at version 1, where such a command would be rejected.
+// Returns a command suffix that sets `limits`. The suffix is empty below kWorkLimitsVersion, where
+// the command would be rejected. That happens while a 0.3.0 leader keeps the cluster at version 1.
 std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version);
 
 // These functions apply a command to the batch; call Batch::Finish afterwards. They build a
 // response only if `wants_reply` is set. If the response is too large, the command still takes
-// effect and returns AppliedWithoutResponse, which calling PrecheckWrite first makes rare.
+// effect and returns AppliedWithoutResponse. PrecheckWrite catches most such commands in advance.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
                     const WorkLimits& limits, bool wants_reply);

@@ -16,7 +16,8 @@
 
 namespace kv {
 
-// Whether `after` has the same signing key and accepts every credential and request `before` does.
+// Whether the change from `before` to `after` revokes nothing: no credential, permission or
+// signing key.
 bool OnlyAddsPermissions(const Users& before, const Users& after);
 
 // Applies a command of CommandTraits::Part::kUsers. After an error, `state` must be discarded.

@@ -228,7 +228,7 @@ class FileReader {
   void Put(const Flag& flag, Setting given, int rank) {
     const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
     int& best = ranks_[flag.name];
-    if (rank >= best) std::swap(at->second, given);
+    if (rank >= best) std::swap(at->second, given);  // `given` now holds the losing setting.
     best = std::max(best, rank);
     if (!added && given.value != at->second.value) {
       warnings_->push_back(Overridden(given, at->second));
@@ -266,7 +266,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     Setting given{.value = value, .origin = variable};
     if (const Flag* flag = FindFlag(flags, name)) {
       const auto [at, added] = result.try_emplace(std::string(flag->name), given);
-      // The flag's current name takes precedence over a deprecated alias.
+      // The flag's current name overrides a deprecated alias. The loser ends up in `given`.
       if (name == flag->name) std::swap(at->second, given);
       if (!added && given.value != at->second.value) {
         warnings.push_back(Overridden(given, at->second));

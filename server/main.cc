@@ -299,14 +299,14 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
       data_dir, kv::UserName(info.st_uid), kv::ShellQuoted(data_dir + "/")));
 }
 
-// Sets an alarm that exits after kExitSeconds, and returns `exit_status`. All data is durable by
+// Sets an alarm that exits after a timeout, and returns `exit_status`. All data is durable by
 // now, but destructors join threads, and a backup thread may hang in a network file system.
 int LimitExitTime(int exit_status) {
-  constexpr unsigned kExitSeconds = 10;
+  constexpr unsigned kExitTimeoutSeconds = 10;
   static volatile sig_atomic_t status = 0;
   status = exit_status;
   signal(SIGALRM, [](int) { std::_Exit(status); });
-  alarm(kExitSeconds);
+  alarm(kExitTimeoutSeconds);
   return exit_status;
 }
 

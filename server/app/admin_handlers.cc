@@ -20,10 +20,10 @@ kvd::v1::NodeStatusResponse OwnNodeStatus(const Node& node,
                                           const cluster::NodeStatus& node_status) {
   kvd::v1::NodeStatusResponse response = cluster::ToApi(node_status);
   response.clear_recovery();
-  const MembershipStatus now = node.membership_status();
-  response.set_state(cluster::ToApi(now.state));
+  const MembershipStatus membership = node.membership_status();
+  response.set_state(cluster::ToApi(membership.state));
   for (const std::string& wait : WaitReasons(node)) response.add_waits(wait);
-  response.mutable_warnings()->Assign(now.warnings.begin(), now.warnings.end());
+  response.mutable_warnings()->Assign(membership.warnings.begin(), membership.warnings.end());
   return response;
 }
 
@@ -91,7 +91,7 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
 
 // Wraps `done`, so that it gets an error if the node drops the call during its shutdown.
 template <typename Response>
-Completion<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
+Completion<absl::StatusOr<Response>> GuaranteeAnswer(api::Done<Response> done) {
   return {std::move(done), Unavailable("the process is stopping")};
 }
 
@@ -111,7 +111,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                                      const Config& config) {
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
-    node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](
+    node->ReadNodeStatus([node, security, caller = GuaranteeAnswer(std::move(done))](
                              const cluster::NodeStatus& node_status) mutable {
       kvd::v1::NodeStatusResponse response = OwnNodeStatus(*node, node_status);
       for (const std::string& warning : security->warnings()) response.add_warnings(warning);
@@ -122,7 +122,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
   handlers.recovery_facts = [node, deployment = DeploymentOf(config)](
                                 const api::Call& call,
                                 api::Done<kvd::v1::RecoveryFactsResponse> done) {
-    auto answer = [node, deployment, caller = Answered(std::move(done))](
+    auto answer = [node, deployment, caller = GuaranteeAnswer(std::move(done))](
                       const cluster::RecoveryFacts& facts) mutable {
       kvd::v1::RecoveryFactsResponse response = cluster::ToApi(facts);
       *response.mutable_self() = OwnNodeStatus(*node, *facts.processes.front().node_status);
@@ -132,11 +132,11 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
     node->GatherFacts(std::min(BackupSurvey::kTimeout, call.timeout / 2), std::move(answer));
   };
   handlers.forget = [node](uint64_t cluster_id, api::Done<kvd::v1::ForgetClusterResponse> done) {
-    node->ForgetCluster(cluster_id,
-                        [caller = Answered(std::move(done))](const absl::Status& status) mutable {
-                          if (status.ok()) return caller.Answer(kvd::v1::ForgetClusterResponse());
-                          caller.Answer(status);
-                        });
+    node->ForgetCluster(cluster_id, [caller = GuaranteeAnswer(std::move(done))](
+                                        const absl::Status& status) mutable {
+      if (status.ok()) return caller.Answer(kvd::v1::ForgetClusterResponse());
+      caller.Answer(status);
+    });
   };
   handlers.describe = std::bind_front(DescribeProcess, node, security, SettingsOf(config));
   return handlers;

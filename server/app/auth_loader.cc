@@ -23,7 +23,7 @@ constexpr char kSavedKeysFile[] = "service-account-keys";
 constexpr absl::Duration kPasswordPollInterval = absl::Seconds(5);
 // Rate limit for FetchKeys, because anybody can trigger a fetch with a token of an unknown key.
 constexpr absl::Duration kKeysPollInterval = absl::Seconds(2);
-constexpr absl::Duration kKeysAge = absl::Minutes(5);
+constexpr absl::Duration kKeysMaxAge = absl::Minutes(5);
 
 }  // namespace
 
@@ -51,14 +51,14 @@ void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
   if (absl::IsAborted(result)) return ReadPassword();
   if (result.ok()) {
     const std::string& path = settings_->root_password_file;
-    const std::string own = tls::ReadKeyFile(path).value_or(tls::File()).content;
+    const std::string local_password = tls::ReadKeyFile(path).value_or(tls::File()).content;
     std::string& password = content->data[kPasswordEntry];
     if (password.empty()) {
-      password = own.empty() ? HexOf(auth::RandomSecret()) : own;
+      password = local_password.empty() ? HexOf(auth::RandomSecret()) : local_password;
       return platform_->root_secret->Write(*content,
                                            [this](const auto& written) { OnPassword(written); });
     }
-    if (password != own) result = tls::WriteKeyFile({path, password});
+    if (password != local_password) result = tls::WriteKeyFile({path, password});
   }
   const bool changed = password_result_ != result;
   password_result_ = result;
@@ -93,9 +93,9 @@ void AuthLoader::FetchKeys() {
     SaveKeysAndWarn();
     platform_->worker.loop().PostAfter(kKeysPollInterval, [this] { FetchKeys(); });
   };
-  const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
+  const bool fresh = keys_result_.ok() && runtime_->Uptime() - last_fetch_time_ < kKeysMaxAge;
   if (fresh && !service_accounts_->key_missed()) return save_and_poll_again();
-  keys_fetched_ = runtime_->Uptime();
+  last_fetch_time_ = runtime_->Uptime();
   service_accounts_->BeginFetch();
   platform_->client->Get(kKeySetPath, [this, save_and_poll_again](const auto& answer) {
     keys_result_ = UseKeys(answer);
@@ -127,14 +127,14 @@ absl::Status AuthLoader::SaveKeys() {
 }
 
 void AuthLoader::SaveKeysAndWarn() {
-  std::vector<std::string> found;
+  std::vector<std::string> current_warnings;
   if (const absl::Status saved = SaveKeys(); !saved.ok()) {
-    found.push_back(fmt::format(
+    current_warnings.push_back(fmt::format(
         "cannot save the ServiceAccount keys, so a restart will need the Kubernetes API server: {}",
         Message(saved)));
   }
   if (!keys_result_.ok() && !keys_path_.empty()) {  // Saved keys are loaded once there is a path.
-    found.push_back(fmt::format(
+    current_warnings.push_back(fmt::format(
         "cannot fetch the ServiceAccount keys ({}) from the Kubernetes API server: {}; until that "
         "works, {}",
         kKeySetPath, Message(keys_result_),
@@ -143,10 +143,10 @@ void AuthLoader::SaveKeysAndWarn() {
             : "requests with ServiceAccount tokens fail with UNAVAILABLE"));
   }
   const MutexLock lock(mutex_);
-  for (const std::string& warning : found) {
+  for (const std::string& warning : current_warnings) {
     if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
   }
-  warnings_ = std::move(found);
+  warnings_ = std::move(current_warnings);
 }
 
 std::vector<std::string> AuthLoader::warnings() const {

@@ -57,7 +57,7 @@ class AuthLoader {
   // Only the worker uses these fields.
   absl::Status password_result_;
   absl::Status keys_result_;
-  absl::Duration keys_fetched_ = -absl::InfiniteDuration();
+  absl::Duration last_fetch_time_ = -absl::InfiniteDuration();
   std::string keys_path_;     // Empty until the data directory is locked.
   std::string fetched_keys_;  // The last key set that this process has fetched, if any.
   std::string saved_keys_;    // The last key set that this process has found or put in the file.

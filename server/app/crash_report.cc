@@ -121,14 +121,14 @@ void OnCrash(int number, siginfo_t* info, void*) {
   // Write the summary before the backtrace, because unwinding a corrupt stack can crash again.
   std::array<char, 16> thread{};
   prctl(PR_GET_NAME, thread.data());
-  CrashLine first;
-  first.Append("kvd has crashed: signal=SIG{} version={} commit={} architecture={} thread={}; ",
-               sigabbrev_np(number), api::kKvdVersion, api::kCommit, api::kArchitecture,
-               thread.data());
+  CrashLine summary;
+  summary.Append("kvd has crashed: signal=SIG{} version={} commit={} architecture={} thread={}; ",
+                 sigabbrev_np(number), api::kKvdVersion, api::kCommit, api::kArchitecture,
+                 thread.data());
   if (info->si_code <= 0 && info->si_pid != getpid())
-    first.Append("another process has sent the signal; ");
-  first.Append("see 'A member crashes' in docs/repair.md");
-  first.Write();
+    summary.Append("another process has sent the signal; ");
+  summary.Append("see 'A member crashes' in docs/repair.md");
+  summary.Write();
 
   std::array<void*, kFramesMax> frames{};
   const auto count = static_cast<size_t>(backtrace(frames.data(), kFramesMax));

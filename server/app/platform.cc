@@ -30,11 +30,11 @@ std::string Environment(const char* variable) {
 Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
   const DiscoveryConfig& discovery = config.discovery;
   if (discovery.statefulset.empty()) return;
-  const bool asks_server =
+  const bool needs_api_server =
       discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer || discovery.marker ||
       !discovery.peer_secret_name.empty() || !discovery.auth_secret_name.empty() ||
       !discovery.ca_secret_name.empty() || !config.services.auth.kubernetes_audience.empty();
-  if (asks_server) {
+  if (needs_api_server) {
     absl::StatusOr<kube::ApiClientOptions> options = kube::InClusterOptions(Environment);
     if (!options.ok()) {
       status = MakeStatus(options.status().code(),

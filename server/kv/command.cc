@@ -58,34 +58,34 @@ const std::string& LandmarkCommand() {
 }
 
 std::string WithPrincipal(std::string_view command, const Principal& principal) {
-  kvd::internal::Command more;
-  more.set_user(principal.user);
-  more.set_auth_revision(principal.revision);
+  kvd::internal::Command suffix;
+  suffix.set_user(principal.user);
+  suffix.set_auth_revision(principal.revision);
   std::string joined;
   // Reserve the exact size, with room for the timestamp that the leader appends. Spare capacity
   // would waste memory while the log holds the string.
   constexpr size_t kTimeBytes = 7;
-  joined.reserve(command.size() + more.ByteSizeLong() + kTimeBytes);
-  KV_CHECK(more.AppendToString(&joined.append(command)));
+  joined.reserve(command.size() + suffix.ByteSizeLong() + kTimeBytes);
+  KV_CHECK(suffix.AppendToString(&joined.append(command)));
   return joined;
 }
 
 std::string EncodeCommandTime(int64_t unix_millis) {
-  kvd::internal::Command more;
-  more.set_time_ms(unix_millis);
-  return more.SerializeAsString();
+  kvd::internal::Command suffix;
+  suffix.set_time_ms(unix_millis);
+  return suffix.SerializeAsString();
 }
 
 std::string EncodeAuthorized() {
-  kvd::internal::Command more;
-  more.set_authorized(true);
-  return more.SerializeAsString();
+  kvd::internal::Command suffix;
+  suffix.set_authorized(true);
+  return suffix.SerializeAsString();
 }
 
 std::string EncodeContinuesRevoke() {
-  kvd::internal::Command more;
-  more.set_continues_revoke(true);
-  return more.SerializeAsString();
+  kvd::internal::Command suffix;
+  suffix.set_continues_revoke(true);
+  return suffix.SerializeAsString();
 }
 
 std::optional<CommandView> ReadCommand(std::string_view bytes) {

@@ -35,7 +35,7 @@ std::vector<Permission> DeclaredPermissions(const UserDeclaration::User& user) {
   return sorted;
 }
 
-bool IsInForce(const Users& state, const UserDeclaration::User& wanted) {
+bool MatchesDeclaration(const Users& state, const UserDeclaration::User& wanted) {
   const User* user = state.Find(wanted.name());
   const auto role = state.roles.find(OwnRole(wanted.name()));
   if (user == nullptr || role == state.roles.end()) return false;
@@ -71,10 +71,10 @@ bool IsDeclared(const Users& state, std::string_view user) {
 UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
   // Find declared roles that were granted to the wrong user, so that the command revokes them. Root
   // can make such a grant through a member that has no valid users file.
-  std::set<std::string_view> shared_roles;
+  std::set<std::string_view> misassigned_roles;
   for (const auto& [name, user] : state.users) {
     for (const std::string& role : user.roles) {
-      if (IsRoleOfAnother(name, role)) shared_roles.insert(role);
+      if (IsRoleOfAnother(name, role)) misassigned_roles.insert(role);
     }
   }
   UserDeclaration changes;
@@ -83,7 +83,8 @@ UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
   for (const UserDeclaration::User& user : wanted.users()) {
     const std::string role = OwnRole(user.name());
     wanted_roles.insert(role);
-    if (!IsInForce(state, user) || shared_roles.contains(role)) *changes.add_users() = user;
+    if (!MatchesDeclaration(state, user) || misassigned_roles.contains(role))
+      *changes.add_users() = user;
   }
   for (const auto& [name, role] : state.roles) {
     if (name.starts_with(kDeclaredRolePrefix) && !wanted_roles.contains(name)) {

@@ -22,7 +22,7 @@ namespace kv {
 namespace {
 
 // History rows per compaction step. A step blocks commits for a few milliseconds.
-constexpr size_t kCompactionRows = 256;
+constexpr size_t kRowsPerCompactionStep = 256;
 // While clients are writing, compaction pauses for kCompactionPause between steps to free up CPU.
 // To keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
 constexpr size_t kCompactionRowsPerChange = 4;
@@ -39,8 +39,10 @@ KvBackend::CheckedState CheckedStateOf(const View& latest) {
     return view.HashLeasesAndUsers(attached_hash);
   };
   const auto hash = std::async(std::launch::deferred, std::move(compute)).share();
-  return {latest.applied_state().applied.index, latest.revision(), latest.applied_state().compacted,
-          [hash] { return hash.get(); }};
+  return {.index = latest.applied_state().applied.index,
+          .revision = latest.revision(),
+          .compacted = latest.applied_state().compacted,
+          .hash = [hash] { return hash.get(); }};
 }
 
 }  // namespace
@@ -91,7 +93,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
       const std::shared_ptr<Compactions> self = weak.lock();
       if (self == nullptr) return;
       if (const std::shared_ptr<Mvcc> store = self->store())
-        self->Check(store, store->Reclaim(space));
+        self->ReportIfFailed(store, store->Reclaim(space));
       self->reclaiming_ = false;
     });
   }
@@ -136,8 +138,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
         return;
       }
     }
-    const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
-    Check(store, more.status());
+    const absl::StatusOr<bool> more = store->CompactStep(kRowsPerCompactionStep);
+    ReportIfFailed(store, more.status());
     interrupted_ = !more.ok();
     AnswerWaiters();
     bool pause_first = false;
@@ -147,8 +149,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
       if (!running_) return;
       const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
       earned_rows_ += kCompactionRowsPerChange * changes;
-      pause_first = changes > 0 && earned_rows_ < kCompactionRows && waiters_.empty();
-      earned_rows_ -= std::min(earned_rows_, kCompactionRows);
+      pause_first = changes > 0 && earned_rows_ < kRowsPerCompactionStep && waiters_.empty();
+      earned_rows_ -= std::min(earned_rows_, kRowsPerCompactionStep);
     }
     PostStep(pause_first);
   }
@@ -159,7 +161,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
   // Reports an error as corruption or as fatal, unless a snapshot has since replaced `used`.
-  void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
+  void ReportIfFailed(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
     if (status.ok() || used != store()) return;
     if (ReportCorruption(corruption_.get(), StateCorruption::Kind::kFiles, status)) return;
     KV_CHECK(on_fatal_error_, Describe(status));

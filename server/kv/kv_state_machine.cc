@@ -47,11 +47,12 @@ uint64_t AddEntryToDigest(uint64_t digest, const Entry& entry, const Batch& batc
 }
 
 StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
-  const auto corrupt = [corruption = options.corruption](const absl::Status& error) {
+  const auto on_corruption = [corruption = options.corruption](const absl::Status& error) {
     ReportCorruption(corruption.get(), StateCorruption::Kind::kFiles, error);
   };
-  const auto failed = [corruption = options.corruption,
-                       fatal = options.on_background_error](const absl::Status& error) {
+  const auto on_background_error = [corruption = options.corruption,
+                                    fatal =
+                                        options.on_background_error](const absl::Status& error) {
     if (!ReportCorruption(corruption.get(), StateCorruption::Kind::kStalled, error) && fatal)
       fatal(error);
   };
@@ -60,8 +61,8 @@ StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
                          .memtable_bytes = options.memtable_bytes,
                          .block_cache_bytes = options.block_cache_bytes,
                          .read_only = options.read_only,
-                         .on_background_error = failed,
-                         .on_corruption = corrupt},
+                         .on_background_error = on_background_error,
+                         .on_corruption = on_corruption},
                         options.open_database);
 }
 
@@ -195,9 +196,9 @@ absl::Status KvStateMachine::CreateFromSnapshot(const KvStateMachineOptions& opt
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckNoStateExists(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Link(snapshot));
-  ASSIGN_OR_RETURN(const auto earlier, database->View()->Get(MetadataKey(kAncestorsRow)));
+  ASSIGN_OR_RETURN(const auto earlier_ancestors, database->View()->Get(MetadataKey(kAncestorsRow)));
   const std::string ancestors =
-      origin.ancestors.empty() ? "" : earlier.value_or("") + origin.ancestors;
+      origin.ancestors.empty() ? "" : earlier_ancestors.value_or("") + origin.ancestors;
   ASSIGN_OR_RETURN(const AppliedState source, ReadAppliedState(*database->View()));
   ASSIGN_OR_RETURN(const auto source_record, database->View()->Get(MetadataKey(kRestoreRecordRow)));
   RestoreRecord record = origin.record;
@@ -438,7 +439,8 @@ Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Co
 
 absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& command) const {
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
-  const auto find = [&](int64_t lease, std::string_view from) -> std::optional<std::string> {
+  const auto find_attached = [&](int64_t lease,
+                                 std::string_view from) -> std::optional<std::string> {
     if (HasTtlPuts(command)) return std::nullopt;  // `lease` is a TTL.
     // No client can affect the other keys of a TTL lease, so they need no permission.
     if (IsTtlLease(lease) && IsTtlLease(batch.FindLease(lease).value_or(Lease()))) {
@@ -449,7 +451,7 @@ absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& co
     return std::move(keys.front());
   };
   const Permissions permissions(pending_.users, {std::string(*command.user), command.auth_revision},
-                                find);
+                                find_attached);
   RETURN_IF_ERROR(permissions.Check(command));
   if (pending_.cluster_version < kUserRequiredVersion) return absl::OkStatus();
   return permissions.CheckUser();
@@ -475,14 +477,14 @@ Reply KvStateMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
 }
 
 Reply KvStateMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
-  auto ends = std::make_shared<TokenExpiries>(*pending_.token_expiries);
-  RETURN_IF_ERROR(ExtendTokens(*ends, command));
-  std::string row = Encode(*ends);
+  auto expiries = std::make_shared<TokenExpiries>(*pending_.token_expiries);
+  RETURN_IF_ERROR(ExtendTokens(*expiries, command));
+  std::string row = Encode(*expiries);
   batch.AddCost(row.size());
   batch.SetMetadata(kTokensRow, std::move(row));
-  store_.PublishTokenExpiries(ends);
+  store_.PublishTokenExpiries(expiries);
   // Assign after publishing, so that the old map is freed outside the store's mutex.
-  pending_.token_expiries = std::move(ends);
+  pending_.token_expiries = std::move(expiries);
   return {};
 }
 

@@ -25,7 +25,7 @@ constexpr absl::Duration kRetryInterval = absl::Milliseconds(50);
 constexpr absl::Duration kConfirmTimeout = absl::Seconds(5);
 constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
 // How long a renewal waits to commit the entry that clears a checkpoint, in case the log is full.
-constexpr absl::Duration kClearTimeout = absl::Seconds(1);
+constexpr absl::Duration kClearCheckpointTimeout = absl::Seconds(1);
 // The delay before retrying an expiry that an alarm has blocked.
 constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
 // These limits keep a mass expiry from crowding out client writes.
@@ -337,18 +337,18 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
   KV_CHECK(!ids.empty());
   const size_t pending = ++*pending_requests_;
   ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / pending, 1, ids.size()));
-  Done counted = [requests = pending_requests_,
-                  done = std::move(done)](LeaseResult answer) mutable {
+  Done counted_done = [requests = pending_requests_,
+                       done = std::move(done)](LeaseResult answer) mutable {
     --*requests;
     std::move(done)(std::move(answer));
   };
-  Request request{
-      .kind = kind,
-      .ids = std::move(ids),
-      .deadline = Now() + timeout,
-      .forwarded = forwarded,
-      .completion = Completion<LeaseResult>(std::move(counted), {.error = ReplicaError::kStopped}),
-      .client = std::move(client)};
+  Request request{.kind = kind,
+                  .ids = std::move(ids),
+                  .deadline = Now() + timeout,
+                  .forwarded = forwarded,
+                  .completion = Completion<LeaseResult>(std::move(counted_done),
+                                                        {.error = ReplicaError::kStopped}),
+                  .client = std::move(client)};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
@@ -356,17 +356,17 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
 }
 
 void LeaseManager::Handle(Request request) {
-  const absl::Duration left = request.deadline - Now();
+  const absl::Duration time_left = request.deadline - Now();
   const bool is_leader = replica_.leading();
-  if (left <= absl::ZeroDuration() || (!is_leader && request.forwarded)) {
+  if (time_left <= absl::ZeroDuration() || (!is_leader && request.forwarded)) {
     return request.completion.Answer({.error = ReplicaError::kNoLeader});
   }
   if (!is_leader) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
   // worthless: the new leader may already have expired the lease.
   replica_.ConfirmLeadership(
-      left, OnLoop(handle_, [this, term = replica_.term(),
-                             request = std::move(request)](ReadResult result) mutable {
+      time_left, OnLoop(handle_, [this, term = replica_.term(),
+                                  request = std::move(request)](ReadResult result) mutable {
         loop_->AssertCurrent();
         OnConfirmed(std::move(request), result, term);
       }));
@@ -446,9 +446,10 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive
   COVER("lease.renewal_takes_checkpoint_back");
   request.completion.SetDefaultResult({.error = ReplicaError::kUnknown});
   const absl::Duration timeout =
-      std::clamp(request.deadline - Now(), absl::ZeroDuration(), kClearTimeout);
-  auto committed = [this, term = term_, answer = std::move(answer), clearing = std::move(clearing),
-                    request = std::move(request)](const ProposalResult& result) mutable {
+      std::clamp(request.deadline - Now(), absl::ZeroDuration(), kClearCheckpointTimeout);
+  auto on_committed = [this, term = term_, answer = std::move(answer),
+                       clearing = std::move(clearing),
+                       request = std::move(request)](const ProposalResult& result) mutable {
     loop_->AssertCurrent();
     // The state machine ignores checkpoints from another term.
     if (!LeadsIn(term)) return RetryLater(std::move(request));
@@ -462,7 +463,7 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive
     request.completion.Answer(std::move(answer));
   };
   replica_.Commit(CheckpointCommand(term_, checkpoints), timeout,
-                  OnLoop(handle_, std::move(committed)));
+                  OnLoop(handle_, std::move(on_committed)));
 }
 
 void LeaseManager::RetryLater(Request request) {

@@ -10,13 +10,13 @@ namespace {
 
 // Bounds for a lease's checkpoint interval, which is TTL / 2. A lease that is renewed more often
 // needs no checkpoint. The minimum keeps abandoned leases from filling the log.
-constexpr absl::Duration kCheckpointMin = absl::Seconds(5);
-constexpr absl::Duration kCheckpointMax = absl::Minutes(5);
+constexpr absl::Duration kMinCheckpointInterval = absl::Seconds(5);
+constexpr absl::Duration kMaxCheckpointInterval = absl::Minutes(5);
 // The speeds of two clocks are assumed to differ by less than 1 / kClockAccuracy.
 constexpr int64_t kClockAccuracy = 200;
 
 absl::Duration CheckpointInterval(const Lease& lease) {
-  return std::clamp(absl::Seconds(lease.ttl) / 2, kCheckpointMin, kCheckpointMax);
+  return std::clamp(absl::Seconds(lease.ttl) / 2, kMinCheckpointInterval, kMaxCheckpointInterval);
 }
 
 int64_t CeilSeconds(absl::Duration time) {
@@ -42,17 +42,17 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
     Granted(lease, now);
     if (lease.ended()) continue;
     Entry& entry = leases_.at(lease.id);
-    int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
+    int64_t left = entry.checkpoints_taken > 0 ? lease.remaining : lease.ttl;
     if (IsOpenTtlLease(lease)) left = 0;  // Its window might be almost over, so close it.
     // Add an election timeout, because the log may lag the old leader's renewals by that much.
-    Set(entry, absl::Seconds(left) + election_timeout_, now);
+    SetDeadline(entry, absl::Seconds(left) + election_timeout_, now);
   }
 }
 
 void Lessor::Clear() {
   leases_.clear();
   deadlines_.clear();
-  checkpoints_.clear();
+  checkpoint_schedule_.clear();
 }
 
 void Lessor::Granted(const Lease& lease, absl::Duration now) {
@@ -61,9 +61,9 @@ void Lessor::Granted(const Lease& lease, absl::Duration now) {
     Unschedule(at->second);
   }
   Entry& entry = leases_[lease.id] = {.lease = lease};
-  if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints = 1;
-  if (IsOpenTtlLease(lease)) return Set(entry, TtlWindow(lease.ttl), now);
-  Set(entry, absl::Seconds(lease.ended() ? 0 : lease.ttl), now);
+  if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints_taken = 1;
+  if (IsOpenTtlLease(lease)) return SetDeadline(entry, TtlWindow(lease.ttl), now);
+  SetDeadline(entry, absl::Seconds(lease.ended() ? 0 : lease.ttl), now);
 }
 
 void Lessor::Ended(int64_t id) {
@@ -77,7 +77,7 @@ void Lessor::ExpireNow(const Lease& lease, absl::Duration now) {
   const auto at = leases_.find(lease.id);
   if (at == leases_.end() || at->second.lease.granted != lease.granted) return;
   at->second.lease = lease;
-  if (!at->second.taken) Set(at->second, absl::ZeroDuration(), now);
+  if (!at->second.expiring) SetDeadline(at->second, absl::ZeroDuration(), now);
 }
 
 std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
@@ -89,29 +89,29 @@ std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
     if (!left) return std::nullopt;
     return Renewal{.ttl = *left, .clears = std::nullopt};
   }
-  if (entry.taken || entry.deadline <= now) return std::nullopt;
+  if (entry.expiring || entry.deadline <= now) return std::nullopt;
   Renewal renewal{.ttl = entry.lease.ttl, .clears = std::nullopt};
-  if (entry.checkpoints > entry.cleared) {
+  if (entry.checkpoints_taken > entry.checkpoints_cleared) {
     renewal.clears = entry.lease;
     renewal.clears->remaining = 0;
     renewal.ttl_until_cleared = entry.lease.remaining;
-    renewal.after = entry.checkpoints;
+    renewal.after = entry.checkpoints_taken;
   }
-  Set(entry, absl::Seconds(entry.lease.ttl), now);
+  SetDeadline(entry, absl::Seconds(entry.lease.ttl), now);
   return renewal;
 }
 
 void Lessor::Cleared(const Lease& lease, uint64_t after) {
   const auto at = leases_.find(lease.id);
   if (at == leases_.end() || at->second.lease.granted != lease.granted) return;
-  at->second.cleared = std::max(at->second.cleared, after);
+  at->second.checkpoints_cleared = std::max(at->second.checkpoints_cleared, after);
 }
 
 std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const {
   const auto at = leases_.find(id);
   if (at == leases_.end()) return std::nullopt;
   if (IsOpenTtlLease(at->second.lease)) return at->second.lease.ttl;
-  if (at->second.taken || at->second.deadline <= now) return std::nullopt;
+  if (at->second.expiring || at->second.deadline <= now) return std::nullopt;
   return absl::ToInt64Seconds(WithoutDriftMargin(at->second.deadline - now));
 }
 
@@ -120,7 +120,7 @@ std::vector<int64_t> Lessor::InOrder() const {
   ids.reserve(leases_.size());
   std::set<int64_t> ended;
   for (const auto& [id, entry] : leases_) {
-    if (entry.taken) ids.push_back(id);
+    if (entry.expiring) ids.push_back(id);
     if (entry.lease.ended()) ended.insert(id);
   }
   for (const auto& [deadline, id] : deadlines_) ids.push_back(id);
@@ -133,8 +133,8 @@ std::vector<Lease> Lessor::TakeExpired(absl::Duration now, size_t max) {
   while (expired.size() < max && !deadlines_.empty() && deadlines_.begin()->first <= now) {
     Entry& entry = leases_.at(deadlines_.begin()->second);
     Unschedule(entry);
-    entry.checkpoint = absl::InfiniteDuration();
-    entry.taken = true;
+    entry.next_checkpoint = absl::InfiniteDuration();
+    entry.expiring = true;
     expired.push_back(entry.lease);
   }
   return expired;
@@ -144,8 +144,8 @@ void Lessor::Retry(const std::vector<Lease>& expired, absl::Duration now) {
   for (const Lease& lease : expired) {
     const auto at = leases_.find(lease.id);
     if (at == leases_.end() || at->second.lease.granted != lease.granted) continue;
-    if (!at->second.taken) continue;
-    at->second.taken = false;
+    if (!at->second.expiring) continue;
+    at->second.expiring = false;
     at->second.deadline = now;
     deadlines_.emplace(now, lease.id);
   }
@@ -153,8 +153,9 @@ void Lessor::Retry(const std::vector<Lease>& expired, absl::Duration now) {
 
 std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   std::vector<Lease> due;
-  while (due.size() < max && !checkpoints_.empty() && checkpoints_.begin()->first <= now) {
-    Entry& entry = leases_.at(checkpoints_.begin()->second);
+  while (due.size() < max && !checkpoint_schedule_.empty() &&
+         checkpoint_schedule_.begin()->first <= now) {
+    Entry& entry = leases_.at(checkpoint_schedule_.begin()->second);
     Lease lease = entry.lease;
     // Round up, so that a new leader never expires the lease early.
     lease.remaining = CeilSeconds(WithoutDriftMargin(entry.deadline - now));
@@ -162,16 +163,17 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     COVER("lease.checkpoint");
     // Remember the lowest checkpoint that no renewal has cleared yet.
-    if (entry.checkpoints == entry.cleared || lease.remaining < entry.lease.remaining) {
+    if (entry.checkpoints_taken == entry.checkpoints_cleared ||
+        lease.remaining < entry.lease.remaining) {
       entry.lease.remaining = lease.remaining;
     }
-    ++entry.checkpoints;
+    ++entry.checkpoints_taken;
     due.push_back(lease);
   }
   return due;
 }
 
-void Lessor::Set(Entry& entry, absl::Duration left, absl::Duration now) {
+void Lessor::SetDeadline(Entry& entry, absl::Duration left, absl::Duration now) {
   deadlines_.erase({entry.deadline, entry.lease.id});
   entry.deadline = now + WithDriftMargin(left);
   deadlines_.emplace(entry.deadline, entry.lease.id);
@@ -179,19 +181,19 @@ void Lessor::Set(Entry& entry, absl::Duration left, absl::Duration now) {
 }
 
 void Lessor::ScheduleCheckpoint(Entry& entry, absl::Duration now) {
-  checkpoints_.erase({entry.checkpoint, entry.lease.id});
-  entry.checkpoint = now + CheckpointInterval(entry.lease);
+  checkpoint_schedule_.erase({entry.next_checkpoint, entry.lease.id});
+  entry.next_checkpoint = now + CheckpointInterval(entry.lease);
   // A checkpoint would close an open TTL lease, and leave it only the rest of its window.
-  if (entry.checkpoint >= entry.deadline || IsOpenTtlLease(entry.lease)) {
-    entry.checkpoint = absl::InfiniteDuration();
+  if (entry.next_checkpoint >= entry.deadline || IsOpenTtlLease(entry.lease)) {
+    entry.next_checkpoint = absl::InfiniteDuration();
   } else {
-    checkpoints_.emplace(entry.checkpoint, entry.lease.id);
+    checkpoint_schedule_.emplace(entry.next_checkpoint, entry.lease.id);
   }
 }
 
 void Lessor::Unschedule(const Entry& entry) {
   deadlines_.erase({entry.deadline, entry.lease.id});
-  checkpoints_.erase({entry.checkpoint, entry.lease.id});
+  checkpoint_schedule_.erase({entry.next_checkpoint, entry.lease.id});
 }
 
 }  // namespace kv

@@ -80,21 +80,22 @@ class Lessor {
   using Times = std::set<std::pair<absl::Duration, int64_t>>;
   struct Entry {
     Lease lease;  // `remaining` holds the lowest checkpoint that hasn't been cleared.
-    // The deadline, including the drift margin. Listed in deadlines_ unless `taken` is set.
+    // The deadline, including the drift margin. Listed in deadlines_ unless `expiring` is set.
     absl::Duration deadline = absl::ZeroDuration();
-    absl::Duration checkpoint = absl::InfiniteDuration();  // Listed in checkpoints_ if finite.
-    bool taken = false;                                    // TakeExpired has returned the lease.
-    uint64_t checkpoints = 0;  // Number of checkpoints with less than the full TTL.
-    uint64_t cleared = 0;      // How many of `checkpoints` a renewal has overwritten in the log.
+    // When the next checkpoint is due. Listed in checkpoint_schedule_ if finite.
+    absl::Duration next_checkpoint = absl::InfiniteDuration();
+    bool expiring = false;             // TakeExpired has returned the lease.
+    uint64_t checkpoints_taken = 0;    // Checkpoints with less than the full TTL.
+    uint64_t checkpoints_cleared = 0;  // How many of them renewals have overwritten in the log.
   };
-  void Set(Entry& entry, absl::Duration left, absl::Duration now);
+  void SetDeadline(Entry& entry, absl::Duration left, absl::Duration now);
   void ScheduleCheckpoint(Entry& entry, absl::Duration now);
   void Unschedule(const Entry& entry);
 
   const absl::Duration election_timeout_;
   std::map<int64_t, Entry> leases_;
   Times deadlines_;
-  Times checkpoints_;
+  Times checkpoint_schedule_;
 };
 
 }  // namespace kv

@@ -10,17 +10,18 @@
 namespace kv {
 namespace {
 
-bool HoldsPut(const etcdserverpb::TxnRequest& txn) {
-  const auto holds = [](const etcdserverpb::RequestOp& op) {
-    return op.has_request_put() || (op.has_request_txn() && HoldsPut(op.request_txn()));
+bool ContainsPut(const etcdserverpb::TxnRequest& txn) {
+  const auto contains_put = [](const etcdserverpb::RequestOp& op) {
+    return op.has_request_put() || (op.has_request_txn() && ContainsPut(op.request_txn()));
   };
-  return std::ranges::any_of(txn.success(), holds) || std::ranges::any_of(txn.failure(), holds);
+  return std::ranges::any_of(txn.success(), contains_put) ||
+         std::ranges::any_of(txn.failure(), contains_put);
 }
 
-bool MayGrow(const CommandView& command) {
+bool MayAddData(const CommandView& command) {
   if (command.kind != kvd::internal::TXN) return true;
   const absl::StatusOr<etcdserverpb::TxnRequest> txn = BodyOf<etcdserverpb::TxnRequest>(command);
-  return txn.ok() && HoldsPut(*txn);
+  return txn.ok() && ContainsPut(*txn);
 }
 
 void SetAcknowledged(const std::map<MemberId, Index>& acknowledged,
@@ -190,7 +191,7 @@ absl::Status CheckAlarms(const MaintenanceState& state, const CommandView& comma
   const Alarms refused_by = TraitsOf(command.kind).value_or(CommandTraits()).refused_by;
   if (refused_by == Alarms::kNone) return absl::OkStatus();
   if (HasAlarm(state, etcdserverpb::CORRUPT)) return ToStatus(api::Error::kCorrupt);
-  if (HasAlarm(state, etcdserverpb::NOSPACE) && refused_by == Alarms::kAll && MayGrow(command)) {
+  if (HasAlarm(state, etcdserverpb::NOSPACE) && refused_by == Alarms::kAll && MayAddData(command)) {
     return ToStatus(api::Error::kNoSpace);
   }
   return absl::OkStatus();

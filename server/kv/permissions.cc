@@ -40,7 +40,8 @@ bool Permissions::HasRole(std::string_view role) const {
 }
 
 bool Permissions::MayWriteAnyKey() const {
-  if (unlimited_ || user_ == nullptr) return unlimited_;
+  if (unlimited_) return true;
+  if (user_ == nullptr) return false;
   return std::ranges::any_of(user_->roles, [this](const std::string& name) {
     const auto role = state_->roles.find(name);
     return role != state_->roles.end() && !role->second.writable.empty();
@@ -85,9 +86,10 @@ absl::Status Permissions::CheckKeys(Access access, std::string_view key,
                                     std::string_view range_end) const {
   if (unlimited_ || !auth_status_.ok()) return auth_status_;
   const std::optional<std::string_view> denied = FirstDenied(access, key);
-  const bool allowed =
-      !denied || (*denied != key && range_end != kLeastKey && *denied >= range_end);
-  return allowed ? absl::OkStatus() : PermissionDeniedError();
+  if (!denied) return absl::OkStatus();
+  const bool is_unbounded = range_end == kLeastKey;
+  const bool denied_in_range = *denied == key || is_unbounded || *denied < range_end;
+  return denied_in_range ? PermissionDeniedError() : absl::OkStatus();
 }
 
 absl::Status Permissions::CheckRead(const KeyRange& range) const {
@@ -97,16 +99,16 @@ absl::Status Permissions::CheckRead(const KeyRange& range) const {
 std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
   if (unlimited_) return {range};
   if (user_ == nullptr) return {};
-  std::set<std::string_view> firsts = {range.first};
+  std::set<std::string_view> start_keys = {range.first};
   for (const std::string& name : user_->roles) {
     const auto role = state_->roles.find(name);
     if (role == state_->roles.end()) continue;
     for (const KeyRange& allowed : role->second.readable) {
-      if (range.Contains(allowed.first)) firsts.insert(allowed.first);
+      if (range.Contains(allowed.first)) start_keys.insert(allowed.first);
     }
   }
   std::vector<KeyRange> parts;
-  for (const std::string_view first : firsts) {
+  for (const std::string_view first : start_keys) {
     if (!parts.empty() && parts.back().Contains(first)) continue;
     const std::optional<std::string_view> denied = FirstDenied(Access::kRead, first);
     if (denied == first) continue;
@@ -119,11 +121,11 @@ std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
 absl::Status Permissions::CheckLease(Access access, int64_t lease) const {
   if (unlimited_ || !auth_status_.ok() || lease == 0 || !find_attached_) return auth_status_;
   // Alternate between the next denied key and the next attached key until they meet or run out.
-  for (auto gap = FirstDenied(access, kLeastKey); gap;) {
-    ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *gap));
+  for (auto next_denied = FirstDenied(access, kLeastKey); next_denied;) {
+    ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *next_denied));
     if (!key) break;
-    gap = FirstDenied(access, *key);
-    if (gap == key) return PermissionDeniedError();
+    next_denied = FirstDenied(access, *key);
+    if (next_denied == key) return PermissionDeniedError();
   }
   return absl::OkStatus();
 }

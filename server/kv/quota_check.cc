@@ -21,31 +21,31 @@ absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_vi
       quota.prefix);
 }
 
-absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& usage, int64_t more) {
-  const std::string share =
+absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& usage, int64_t needed) {
+  const std::string history_note =
       quota.measured ? fmt::format("{} % of the use is history",
                                    100 * usage.history_bytes / std::max<int64_t>(usage.bytes(), 1))
                      : "its older data is still being measured";
   const char* advice = "compact the history";
-  if (more > quota.bytes) {
+  if (needed > quota.bytes) {
     advice = "write less at once";
-  } else if (usage.live_bytes + more > quota.bytes) {
+  } else if (usage.live_bytes + needed > quota.bytes) {
     advice = "delete keys and compact the history";
   }
   return QuotaError(quota,
                     fmt::format("it uses {} of {} bytes, and the request needs {} more; {}",
-                                usage.bytes(), quota.bytes, more, share),
+                                usage.bytes(), quota.bytes, needed, history_note),
                     advice, "--bytes");
 }
 
 absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& usage,
                          const ReadSource& source, const Writes& writes, int64_t bytes) {
-  int64_t keys = 0;
+  int64_t added_keys = 0;
   std::set<std::string_view> seen;
   for (const PutView& put : writes.puts) {
     if (!put.key.starts_with(quota.prefix)) continue;
     ASSIGN_OR_RETURN(const KeyRecordPtr old, source.Get(put.key));
-    if (seen.insert(put.key).second && old == nullptr) ++keys;
+    if (seen.insert(put.key).second && old == nullptr) ++added_keys;
     if (old != nullptr && put.ignore_value) bytes += static_cast<int64_t>(old->value_bytes());
   }
   if (ExceedsLimit(usage.bytes() + bytes, quota.bytes)) return BytesError(quota, usage, bytes);
@@ -53,13 +53,14 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& usage,
     const std::string& key = range.first;
     if (!key.starts_with(quota.prefix) || range != KeyRange::FromRequest(key, {})) continue;
     ASSIGN_OR_RETURN(const KeyRecordPtr old, source.Get(key));
-    if (seen.insert(key).second && old != nullptr) --keys;
+    if (seen.insert(key).second && old != nullptr) --added_keys;
   }
-  if (keys <= 0 || !ExceedsLimit(usage.keys + keys, quota.keys)) return absl::OkStatus();
-  return QuotaError(
-      quota,
-      fmt::format("it has {} of {} keys, and the request adds {}", usage.keys, quota.keys, keys),
-      "delete keys", "--keys");
+  if (added_keys <= 0 || !ExceedsLimit(usage.keys + added_keys, quota.keys))
+    return absl::OkStatus();
+  return QuotaError(quota,
+                    fmt::format("it has {} of {} keys, and the request adds {}", usage.keys,
+                                quota.keys, added_keys),
+                    "delete keys", "--keys");
 }
 
 }  // namespace
@@ -88,8 +89,8 @@ bool SurelyFits(const Quotas& quotas, const QuotaDemand& demand) {
 absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const Writes& writes) {
   for (const QuotaDemand& demand : DemandsOf(quotas, writes)) {
     if (SurelyFits(quotas, demand)) continue;
-    RETURN_IF_ERROR(CheckDemand(quotas[demand.quota], quotas.use(demand.quota), source, writes,
-                                demand.bytes));
+    RETURN_IF_ERROR(
+        CheckDemand(quotas[demand.quota], quotas.use(demand.quota), source, writes, demand.bytes));
   }
   return absl::OkStatus();
 }

@@ -272,18 +272,18 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
                                        RangeSize most) {
   RangeSize size;
   if (request.count_only()) return size;
-  const bool sorted = request.sort_target() != RangeRequest::KEY;
+  const bool in_key_order = request.sort_target() == RangeRequest::KEY;
   const bool descending = request.sort_order() == RangeRequest::DESCEND;
   const int64_t limit = request.limit() > 0 ? request.limit() : INT64_MAX;
   // If the limit applies after sorting, the returned keys are unknown here, so count no bytes.
-  const bool picked_by_sort = sorted && request.limit() > 0 && !LimitsBeforeSort(request);
+  const bool limits_after_sort = !in_key_order && request.limit() > 0 && !LimitsBeforeSort(request);
   KeyIterator iterator =
       view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
-                       descending && !sorted ? Direction::kDescending : Direction::kAscending);
+                       descending && in_key_order ? Direction::kDescending : Direction::kAscending);
   for (int64_t taken = 0; taken < limit && iterator.Next();) {
     size.keys += RowMeter::RowsOf(iterator.key());
     if (size.keys > most.keys) break;
-    if (picked_by_sort || !MatchesFilters(request, iterator.record())) continue;
+    if (limits_after_sort || !MatchesFilters(request, iterator.record())) continue;
     ++taken;
     size.bytes += BytesInResponse(request, iterator.key(), iterator.record());
     if (size.bytes > most.bytes) break;
@@ -306,7 +306,7 @@ RangePages::~RangePages() = default;
 // Reads and sorts the whole result into sorted_. This differs from etcd 3.7.3, which sorts each
 // page separately and so repeats or misses keys after the first page.
 absl::Status RangePages::Sort() {
-  constexpr int kFirstPageOfEtcd = 10;
+  constexpr int kEtcdFirstPageKeys = 10;
   sorted_ = std::make_unique<RangeResponse>();
   const absl::Status status = AnswerRange(ReadSource(view_), *request_, sort_bytes_max_, *sorted_);
   if (absl::IsResourceExhausted(status)) {
@@ -318,7 +318,7 @@ absl::Status RangePages::Sort() {
   for (const mvccpb::KeyValue& kv : sorted_->kvs()) sorted_bytes_ += BytesOf(kv);
   // If the result fits etcd's first page, report etcd's count: the number of returned keys plus the
   // number of keys greater than the last returned key.
-  if (sorted_->more() && sorted_->kvs_size() <= kFirstPageOfEtcd) {
+  if (sorted_->more() && sorted_->kvs_size() <= kEtcdFirstPageKeys) {
     rest_.first = sorted_->kvs().rbegin()->key() + '\0';
     ASSIGN_OR_RETURN(const int64_t after, view_.Count(rest_));
     sorted_->set_count(sorted_->kvs_size() + after);
@@ -348,7 +348,7 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
   if (with_leases_) builder.IncludeLeases();
   ValueReader values = view_.NewValueReader(std::bind_front(&ResponseBuilder::Add, &builder));
   KeyIterator iterator = view_.NewIterator(rest_, Direction::kAscending);
-  bool last = true;
+  bool is_last_page = true;
   for (uint64_t bytes = 0; iterator.Next(); ++sent_) {
     if (limit > 0 && sent_ == limit) {
       page.set_more(true);
@@ -356,7 +356,7 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
     }
     if (bytes >= page_bytes_) {
       rest_.first = iterator.key();
-      last = false;
+      is_last_page = false;
       break;
     }
     const RecordView& record = iterator.record();
@@ -369,14 +369,14 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
   }
   RETURN_IF_ERROR(iterator.status());
   RETURN_IF_ERROR(values.Flush());
-  return last;
+  return is_last_page;
 }
 
 absl::StatusOr<bool> RangePages::Next(RangeResponse& page, std::string* encoded) {
   if (request_->sort_target() != RangeRequest::KEY) return NextSorted(page);
   if (!request_->count_only()) {
-    ASSIGN_OR_RETURN(const bool last, FillPage(page, encoded));
-    if (!last) return false;
+    ASSIGN_OR_RETURN(const bool is_last_page, FillPage(page, encoded));
+    if (!is_last_page) return false;
   }
   int64_t count = sent_;
   if (request_->count_only() || page.more()) {

@@ -10,15 +10,15 @@
 namespace kv {
 
 std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate action) {
-  kvd::internal::Command more;
+  kvd::internal::Command suffix;
   for (const QuotaDemand& demand : demands) {
     if (quotas[demand.quota].writes_per_second == 0) continue;
-    std::string& charges = *more.mutable_rate_charges();
+    std::string& charges = *suffix.mutable_rate_charges();
     if (charges.empty()) PutU8(charges, static_cast<uint8_t>(action));
     PutBytes(charges, quotas[demand.quota].prefix);
     PutU32(charges, static_cast<uint32_t>(demand.puts));
   }
-  return more.SerializeAsString();
+  return suffix.SerializeAsString();
 }
 
 absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
@@ -29,7 +29,7 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
   if (buckets_.size() > 2 * kQuotasMax) buckets_.clear();  // Drop buckets of removed quotas.
   ByteReader charges(view->rate_charges);
   const auto action = static_cast<OverRate>(charges.U8());
-  absl::InlinedVector<std::pair<Bucket*, double>, 1> due;
+  absl::InlinedVector<std::pair<Bucket*, double>, 1> pending_charges;
   for (size_t i = 0; i < kQuotasMax && charges.ok() && !charges.AtEnd(); ++i) {
     const std::optional<size_t> index = quotas->FindPrefix(charges.Bytes());
     const double puts = charges.U32();
@@ -40,8 +40,9 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     // If the rate has changed, refill completely. Otherwise a lower rate could block writes for
     // long.
     const double still_taken = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
-    bucket = {rate, rate == bucket.rate ? std::max(still_taken, 0.0) : 0, now};
-    due.emplace_back(&bucket, puts);
+    const bool rate_changed = rate != bucket.rate;
+    bucket = {.rate = rate, .taken = rate_changed ? 0 : std::max(still_taken, 0.0), .at = now};
+    pending_charges.emplace_back(&bucket, puts);
     // A full bucket admits a transaction of any size, and then takes longer to refill.
     if (bucket.taken == 0 || bucket.taken + puts <= rate) continue;
     if (action == OverRate::kRefuse) return RateError(quota);
@@ -50,7 +51,7 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     command += mark.SerializeAsString();
     return absl::OkStatus();
   }
-  for (const auto& [bucket, puts] : due) bucket->taken += puts;
+  for (const auto& [bucket, puts] : pending_charges) bucket->taken += puts;
   return absl::OkStatus();
 }
 

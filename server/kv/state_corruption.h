@@ -50,8 +50,8 @@ class StateCorruption {
 
   void Report(Kind kind, const DiskErrorReport& cause) {
     const MutexLock lock(mutex_);
-    const bool says_more = cause.IsMoreSevereThan(cause_) && kind != Kind::kRemembered;
-    if (kind > kind_ || says_more) Set(std::max(kind, kind_.load()), cause);
+    const bool is_more_conclusive = cause.IsMoreSevereThan(cause_) && kind != Kind::kRemembered;
+    if (kind > kind_ || is_more_conclusive) Set(std::max(kind, kind_.load()), cause);
   }
   void OnReplaced() {
     const MutexLock lock(mutex_);
@@ -85,8 +85,8 @@ class StateCorruption {
 inline bool ReportCorruption(StateCorruption* corruption, StateCorruption::Kind kind,
                              const absl::Status& error) {
   if (corruption == nullptr || absl::IsResourceExhausted(error)) return false;
-  const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
-  if (!is_gone && corruption->kind() == StateCorruption::Kind::kNone) return false;
+  const bool is_data_loss = absl::IsDataLoss(error) || absl::IsNotFound(error);
+  if (!is_data_loss && corruption->kind() == StateCorruption::Kind::kNone) return false;
   corruption->Report(kind, DiskErrorReport::Of(error));
   return true;
 }

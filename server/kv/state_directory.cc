@@ -116,8 +116,8 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
 absl::Status StateDirectory::CheckStateFile(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const State state, ReadStateFile(env, data_dir));
   if (state.name.empty()) return DataLoss("{}/{} is missing", data_dir, kStateFile);
-  ASSIGN_OR_RETURN(const bool there, FileExists(env, data_dir + "/" + state.name));
-  if (there) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, data_dir + "/" + state.name));
+  if (exists) return absl::OkStatus();
   return DataLoss("the state database {0}/{1}, which {0}/{2} names, is missing", data_dir,
                   state.name, kStateFile);
 }

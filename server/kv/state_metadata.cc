@@ -14,9 +14,10 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view.GetMetadata(kMembersRow));
   std::optional<raft::Members> decoded;
   if (members) decoded = raft::DecodeMembers(*members);
-  ASSIGN_OR_RETURN(const std::optional<std::string> state, view.GetMetadata(kMaintenanceRow));
+  ASSIGN_OR_RETURN(const std::optional<std::string> maintenance_row,
+                   view.GetMetadata(kMaintenanceRow));
   auto maintenance = std::make_shared<MaintenanceState>();
-  if (!decoded || !maintenance->ParseFromString(state.value_or(""))) {
+  if (!decoded || !maintenance->ParseFromString(maintenance_row.value_or(""))) {
     return CorruptStateError("has no valid list of members");
   }
   metadata.members = *std::move(decoded);

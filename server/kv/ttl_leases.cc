@@ -79,10 +79,10 @@ absl::Duration TtlWindow(int64_t ttl) {
 }
 
 std::string EncodeTtlPuts() {
-  kvd::internal::Command more;
-  more.set_min_version(kTtlLeaseVersion);
-  more.set_ttl_puts(true);
-  return more.SerializeAsString();
+  kvd::internal::Command suffix;
+  suffix.set_min_version(kTtlLeaseVersion);
+  suffix.set_ttl_puts(true);
+  return suffix.SerializeAsString();
 }
 
 bool HasTtlPuts(const CommandView& command) {

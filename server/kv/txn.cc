@@ -138,9 +138,9 @@ absl::StatusOr<bool> EvaluateCompare(const ReadSource& source, const Compare& co
   KeyIterator iterator = source.NewIterator(
       KeyRange::FromRequest(compare.key(), compare.range_end()), Direction::kAscending);
   RETURN_IF_ERROR(work.AddKeys(kRangeKeys));
-  bool any = false;
+  bool found_key = false;
   while (iterator.Next()) {
-    any = true;
+    found_key = true;
     RETURN_IF_ERROR(work.AddKeys(1));
     if (work.counts_bytes()) RETURN_IF_ERROR(work.CompareBytes(iterator.key().size()));
     if (NeedsValue(compare, iterator.record())) {
@@ -150,7 +150,7 @@ absl::StatusOr<bool> EvaluateCompare(const ReadSource& source, const Compare& co
     if (!EvaluateCompare(compare, iterator.record())) return false;
   }
   RETURN_IF_ERROR(source.Require(iterator.status()));
-  return any || EvaluateForMissingKey(compare);
+  return found_key || EvaluateForMissingKey(compare);
 }
 
 // The branch that each nested or outer transaction takes, in pre-order. True means `success`.
@@ -281,8 +281,8 @@ absl::Status AnswerBranch(const View& view, const TxnRequest& request, PathReade
       etcdserverpb::RangeResponse& range = *answer.mutable_response_range();
       range.mutable_header()->set_revision(view.revision());
       const Revision at = op.request_range().revision();
-      const View then = at > 0 ? view.AtRevision(at) : view;
-      RETURN_IF_ERROR(AnswerRange(ReadSource(then), op.request_range(), bytes_left, range));
+      const View read_view = at > 0 ? view.AtRevision(at) : view;
+      RETURN_IF_ERROR(AnswerRange(ReadSource(read_view), op.request_range(), bytes_left, range));
       bytes_left -= std::min<uint64_t>(bytes_left, range.ByteSizeLong());
     } else if (op.has_request_txn()) {
       RETURN_IF_ERROR(
@@ -452,8 +452,8 @@ class ReplyEstimate {
       return absl::OkStatus();
     // Skip a range that overlaps an earlier delete of this command: view_ still has those keys.
     const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
-    const auto overlaps = [&range](const KeyRange& gone) {
-      return gone.Contains(range.first) || range.Contains(gone.first);
+    const auto overlaps = [&range](const KeyRange& deleted) {
+      return deleted.Contains(range.first) || range.Contains(deleted.first);
     };
     if (at <= 0 && std::ranges::any_of(deleted_, overlaps)) return absl::OkStatus();
     ASSIGN_OR_RETURN(const RangeSize size,
@@ -496,11 +496,11 @@ WorkLimits LimitsOf(const CommandView& command) {
 
 std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version) {
   if (cluster_version < kWorkLimitsVersion) return "";
-  kvd::internal::Command more;
-  more.set_min_version(kWorkLimitsVersion);
-  more.set_keys_max(static_cast<uint64_t>(limits.keys));
-  more.set_deletion_bytes_max(limits.deletion_bytes.value_or(UINT64_MAX));
-  return more.SerializeAsString();
+  kvd::internal::Command suffix;
+  suffix.set_min_version(kWorkLimitsVersion);
+  suffix.set_keys_max(static_cast<uint64_t>(limits.keys));
+  suffix.set_deletion_bytes_max(limits.deletion_bytes.value_or(UINT64_MAX));
+  return suffix.SerializeAsString();
 }
 
 Writes WritesOf(const etcdserverpb::PutRequest& request) { return {.puts = {ViewOf(request)}}; }
@@ -615,15 +615,15 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
 
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
-  const ReadSource now(view);
+  const ReadSource source(view);
   // Apply the limits of a write to a nested transaction, which can have thousands of comparisons.
   const bool nested = std::ranges::any_of(request.success(), &RequestOp::has_request_txn) ||
                       std::ranges::any_of(request.failure(), &RequestOp::has_request_txn);
   CommandWork work(nested ? std::optional(WorkLimits()) : std::nullopt);
   Path path;
-  RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
+  RETURN_IF_ERROR(EvaluateCompares(source, request, work, path));
   PathReader checked = path.begin();
-  RETURN_IF_ERROR(Check(now, view.applied_state(), request, checked, work));
+  RETURN_IF_ERROR(Check(source, view.applied_state(), request, checked, work));
   response.mutable_header()->set_revision(view.revision());
   PathReader taken = path.begin();
   return AnswerBranch(view, request, taken, bytes_max, response);

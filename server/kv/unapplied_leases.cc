@@ -15,7 +15,10 @@ std::vector<UnappliedLeases::Change> UnappliedLeases::ChangesOf(const Entry& ent
   const CommandView command = ReadCommand(entry.data).value_or(CommandView());
   std::vector<Change> changes;
   const auto add = [&](Change::Kind kind, Lease lease) {
-    changes.push_back({kind, command.authorized, entry.index, std::move(lease)});
+    changes.push_back({.kind = kind,
+                       .authorized = command.authorized,
+                       .index = entry.index,
+                       .lease = std::move(lease)});
   };
   if (command.kind == kvd::internal::ALARM) {
     add(kAlarm, {});
@@ -61,36 +64,38 @@ void UnappliedLeases::DropThrough(Index applied) {
 UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
                                                      std::optional<Lease> applied) const {
   using enum Change::Kind;
-  Prediction next{.lease = std::move(applied)};
-  next.ended = next.lease && next.lease->ended();
+  Prediction predicted{.lease = std::move(applied)};
+  predicted.ended = predicted.lease && predicted.lease->ended();
   for (auto [at, end] = by_lease_.equal_range(id); at != end; ++at) {
     const Change& change = at->second;
-    const bool exists = next.lease && !next.ended;
-    const bool is_same = next.lease && next.lease->granted == change.lease.granted;
+    const bool exists = predicted.lease && !predicted.ended;
+    const bool is_same_grant = predicted.lease && predicted.lease->granted == change.lease.granted;
     switch (change.kind) {
       case kGrant:
         if (exists) break;  // The grant will be rejected, or has just been applied.
-        next.granted = true;
-        if (next.lease) next.known = false;  // The lessor can hold only one lease with this id.
-        if (!next.lease) next.lease = change.lease;
+        predicted.granted = true;
+        if (predicted.lease)
+          predicted.known = false;  // The lessor can hold only one lease with this id.
+        if (!predicted.lease) predicted.lease = change.lease;
         break;
       case kRevoke:
-        if (exists && IsTtlLease(*next.lease)) break;  // The revoke will be rejected.
-        if (exists && !change.authorized) next.known = false;
-        next.ended = next.lease.has_value();
+        if (exists && IsTtlLease(*predicted.lease)) break;  // The revoke will be rejected.
+        if (exists && !change.authorized) predicted.known = false;
+        predicted.ended = predicted.lease.has_value();
         break;
       case kExpire:
-        if (is_same && !IsOpenTtlLease(*next.lease)) next.ended = true;
+        if (is_same_grant && !IsOpenTtlLease(*predicted.lease)) predicted.ended = true;
         break;
       case kCheckpoint:
-        if (is_same && !next.lease->ended()) next.lease->remaining = change.lease.remaining;
+        if (is_same_grant && !predicted.lease->ended())
+          predicted.lease->remaining = change.lease.remaining;
         break;
       case kAlarm:
         break;
     }
   }
-  if (alarms_ > 0 && (next.granted || next.ended)) next.known = false;
-  return next;
+  if (alarms_ > 0 && (predicted.granted || predicted.ended)) predicted.known = false;
+  return predicted;
 }
 
 }  // namespace kv

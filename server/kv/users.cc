@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-absl::Status Changed(Users& state) {
+absl::Status BumpRevision(Users& state) {
   ++state.revision;
   return absl::OkStatus();
 }
@@ -20,7 +20,7 @@ absl::Status Changed(Users& state) {
 absl::Status SetPassword(Users& state, User& user, const std::string& hash) {
   if (!user.no_password) user.password_hash = hash;
   user.password_revision = state.revision + 1;
-  return Changed(state);
+  return BumpRevision(state);
 }
 
 absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
@@ -52,7 +52,7 @@ absl::Status AddUser(Users& state, const kvd::internal::Password& request) {
 absl::Status DeleteUser(Users& state, const etcdserverpb::AuthUserDeleteRequest& request) {
   if (state.enabled && request.name() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
   if (state.users.erase(request.name()) == 0) return ToStatus(api::Error::kUserNotFound);
-  return Changed(state);
+  return BumpRevision(state);
 }
 
 absl::Status ChangePassword(Users& state, const kvd::internal::Password& request) {
@@ -67,7 +67,7 @@ absl::Status GrantRole(Users& state, const etcdserverpb::AuthUserGrantRoleReques
   if (request.role() != kRoot && !state.roles.contains(request.role())) {
     return ToStatus(api::Error::kRoleNotFound);
   }
-  return user->second.roles.insert(request.role()).second ? Changed(state) : absl::OkStatus();
+  return user->second.roles.insert(request.role()).second ? BumpRevision(state) : absl::OkStatus();
 }
 
 absl::Status RevokeRole(Users& state, const etcdserverpb::AuthUserRevokeRoleRequest& request) {
@@ -76,13 +76,13 @@ absl::Status RevokeRole(Users& state, const etcdserverpb::AuthUserRevokeRoleRequ
   }
   const auto user = state.users.find(request.name());
   if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
-  if (user->second.roles.erase(request.role()) != 0) return Changed(state);
+  if (user->second.roles.erase(request.role()) != 0) return BumpRevision(state);
   return ToStatus(api::Error::kRoleNotGranted);
 }
 
 absl::Status AddRole(Users& state, const etcdserverpb::AuthRoleAddRequest& request) {
   if (request.name().empty()) return ToStatus(api::Error::kRoleEmpty);
-  if (state.roles.try_emplace(request.name()).second) return Changed(state);
+  if (state.roles.try_emplace(request.name()).second) return BumpRevision(state);
   return ToStatus(api::Error::kRoleAlreadyExists);
 }
 
@@ -90,7 +90,7 @@ absl::Status DeleteRole(Users& state, const etcdserverpb::AuthRoleDeleteRequest&
   if (state.enabled && request.role() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
   if (state.roles.erase(request.role()) == 0) return ToStatus(api::Error::kRoleNotFound);
   for (auto& [name, user] : state.users) user.roles.erase(request.role());
-  return Changed(state);
+  return BumpRevision(state);
 }
 
 absl::Status GrantPermission(Users& state,
@@ -102,16 +102,16 @@ absl::Status GrantPermission(Users& state,
   }
   const auto role = state.roles.find(request.name());
   if (role == state.roles.end()) return ToStatus(api::Error::kRoleNotFound);
-  std::vector<Permission>& all = role->second.permissions;
-  const auto same_key = std::ranges::equal_range(all, granted.key, {}, &Permission::key);
+  std::vector<Permission>& permissions = role->second.permissions;
+  const auto same_key = std::ranges::equal_range(permissions, granted.key, {}, &Permission::key);
   const auto same = std::ranges::find(same_key, granted.range_end, &Permission::range_end);
   if (same != same_key.end()) {
     same->type = granted.type;
   } else {
-    all.insert(same, std::move(granted));
+    permissions.insert(same, std::move(granted));
   }
   UpdateRanges(role->second);
-  return Changed(state);
+  return BumpRevision(state);
 }
 
 absl::Status RevokePermission(Users& state,
@@ -123,7 +123,7 @@ absl::Status RevokePermission(Users& state,
   });
   if (revoked == 0) return ToStatus(api::Error::kPermissionNotGranted);
   UpdateRanges(role->second);
-  return Changed(state);
+  return BumpRevision(state);
 }
 
 absl::Status SetSigningKey(Users& state, const kvd::internal::SigningKey& request) {
@@ -147,8 +147,8 @@ absl::Status SetRootPassword(Users& state, const kvd::internal::Password& reques
 }
 
 template <typename Request>
-absl::Status With(Users& state, const CommandView& command,
-                  absl::Status (*change)(Users&, const Request&)) {
+absl::Status ParseAndApply(Users& state, const CommandView& command,
+                           absl::Status (*change)(Users&, const Request&)) {
   ASSIGN_OR_RETURN(const Request request, BodyOf<Request>(command));
   return change(state, request);
 }
@@ -157,12 +157,12 @@ absl::Status With(Users& state, const CommandView& command,
 
 bool OnlyAddsPermissions(const Users& before, const Users& after) {
   if (!after.enabled) return true;
-  const auto user_stays = [&after](const auto& old) {
+  const auto user_keeps_access = [&after](const auto& old) {
     const User* user = after.Find(old.first);
     return user != nullptr && user->password_revision == old.second.password_revision &&
            std::ranges::includes(user->roles, old.second.roles);
   };
-  const auto role_stays = [&after](const auto& old) {
+  const auto role_keeps_access = [&after](const auto& old) {
     const auto role = after.roles.find(old.first);
     if (role == after.roles.end()) return false;
     const std::vector<Permission>& now = role->second.permissions;
@@ -174,12 +174,12 @@ bool OnlyAddsPermissions(const Users& before, const Users& after) {
   };
   return before.enabled && before.disabled_revision == after.disabled_revision &&
          before.signing_key.secret == after.signing_key.secret &&
-         std::ranges::all_of(before.users, user_stays) &&
-         std::ranges::all_of(before.roles, role_stays);
+         std::ranges::all_of(before.users, user_keeps_access) &&
+         std::ranges::all_of(before.roles, role_keeps_access);
 }
 
 absl::Status ChangeUsers(Users& state, const CommandView& command) {
-  const auto with = [&](auto change) { return With(state, command, change); };
+  const auto with = [&](auto change) { return ParseAndApply(state, command, change); };
   switch (command.kind) {
     case kvd::internal::AUTH_ENABLE:
       return with(Enable);
@@ -214,9 +214,9 @@ absl::Status ChangeUsers(Users& state, const CommandView& command) {
   }
 }
 
-std::string Encode(const TokenExpiries& ends) {
+std::string Encode(const TokenExpiries& expiries) {
   std::string out;
-  for (const auto& [id, end] : ends) {
+  for (const auto& [id, end] : expiries) {
     PutU64(out, id.first);
     PutU64(out, id.second);
     PutU64(out, static_cast<uint64_t>(end));
@@ -225,13 +225,13 @@ std::string Encode(const TokenExpiries& ends) {
 }
 
 std::optional<TokenExpiries> DecodeTokenExpiries(std::string_view bytes) {
-  TokenExpiries ends;
+  TokenExpiries expiries;
   for (ByteReader in(bytes); !in.AtEnd();) {
     const TokenId id{in.U64(), in.U64()};
-    ends[id] = static_cast<int64_t>(in.U64());
+    expiries[id] = static_cast<int64_t>(in.U64());
     if (!in.ok()) return std::nullopt;
   }
-  return ends;
+  return expiries;
 }
 
 std::string ExtendTokensCommand(const TokenExpiries& later, int64_t now) {
@@ -241,13 +241,14 @@ std::string ExtendTokensCommand(const TokenExpiries& later, int64_t now) {
   return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString());
 }
 
-absl::Status ExtendTokens(TokenExpiries& ends, const CommandView& command) {
+absl::Status ExtendTokens(TokenExpiries& expiries, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::TokenExtension>(command));
   const std::optional<TokenExpiries> later = DecodeTokenExpiries(request.ends());
   if (!later) return MalformedCommandError(request.GetTypeName());
-  std::erase_if(ends, [&request](const auto& token) { return token.second < request.now(); });
+  std::erase_if(expiries, [&request](const auto& token) { return token.second < request.now(); });
   for (const auto& [id, end] : *later) {
-    if (ends.size() < kRecordedTokensMax || ends.contains(id)) ends[id] = std::max(ends[id], end);
+    if (expiries.size() < kRecordedTokensMax || expiries.contains(id))
+      expiries[id] = std::max(expiries[id], end);
   }
   return absl::OkStatus();
 }

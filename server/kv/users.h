@@ -29,10 +29,10 @@ using TokenId = std::pair<uint64_t, uint64_t>;
 using TokenExpiries = std::map<TokenId, int64_t>;
 inline constexpr size_t kRecordedTokensMax = 100'000;  // Further tokens are not recorded.
 
-std::string Encode(const TokenExpiries& ends);
+std::string Encode(const TokenExpiries& expiries);
 std::optional<TokenExpiries> DecodeTokenExpiries(std::string_view bytes);
 // Makes a command that records the expiry times in `later`, and drops tokens expired before `now`.
 std::string ExtendTokensCommand(const TokenExpiries& later, int64_t now);
-absl::Status ExtendTokens(TokenExpiries& ends, const CommandView& command);
+absl::Status ExtendTokens(TokenExpiries& expiries, const CommandView& command);
 
 }  // namespace kv

@@ -70,8 +70,8 @@ Flags BackupFlags(Config& config) {
 absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
   const BackupConfig& backup = config.backup;
   const backup::Target& target = backup.restore_target;
-  const bool restores = IsObjectStoreUrl(config.node.restore.from);
-  if (restores) {
+  const bool restores_from_url = IsObjectStoreUrl(config.node.restore.from);
+  if (restores_from_url) {
     RETURN_IF_ERROR(CheckStoreUrl("--restore-from", config.node.restore.from, sources));
   } else if (target.time || target.revision || backup.restore_cluster_id != 0) {
     return InvalidArgument(
@@ -91,7 +91,7 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
   if (backup.url.empty()) {
     if (config.node.restore.on_total_loss == OnTotalLoss::kRestore)
       return InvalidArgument("--bootstrap-on-total-loss=restore needs --backup-url; add it");
-    if (backup.key_file.empty() || restores) return absl::OkStatus();
+    if (backup.key_file.empty() || restores_from_url) return absl::OkStatus();
     return InvalidArgument(
         "--backup-key-file is set, but there is no backup without --backup-url; add it");
   }

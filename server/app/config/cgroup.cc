@@ -16,7 +16,7 @@ using ReadText = std::function<absl::StatusOr<std::string>(const std::string& pa
 
 constexpr std::string_view kMount = "/sys/fs/cgroup";
 // cgroup v1 reports "no limit" as a number above this value.
-constexpr uint64_t kMemoryMax = uint64_t{1} << 60;
+constexpr uint64_t kUnlimitedMemoryThreshold = uint64_t{1} << 60;
 
 // Reads the word at `index` of a file as a number. Returns nothing for "max" and -1 (no limit).
 std::optional<uint64_t> NumberIn(const ReadText& read_file, const std::string& path, size_t index) {
@@ -24,7 +24,7 @@ std::optional<uint64_t> NumberIn(const ReadText& read_file, const std::string& p
   return index < words.size() ? ParseNumber<uint64_t>(words[index]) : std::nullopt;
 }
 
-void Lower(std::optional<uint64_t>& limit, std::optional<uint64_t> value) {
+void LowerLimit(std::optional<uint64_t>& limit, std::optional<uint64_t> value) {
   if (value) limit = std::min(limit.value_or(*value), *value);
 }
 
@@ -39,13 +39,13 @@ void ReadGroup(const ReadText& read_file, std::string_view controller, std::stri
   };
   if (version2 || controller == "memory") {
     const auto bytes = number(version2 ? "memory.max" : "memory.limit_in_bytes");
-    if (bytes && *bytes < kMemoryMax) Lower(limits.memory_bytes, bytes);
+    if (bytes && *bytes < kUnlimitedMemoryThreshold) LowerLimit(limits.memory_bytes, bytes);
   }
   if (version2 || controller == "cpu") {
     const auto quota = number(version2 ? "cpu.max" : "cpu.cfs_quota_us");
     const auto period = version2 ? number("cpu.max", 1) : number("cpu.cfs_period_us");
     if (!quota || !period || *period == 0) return;
-    Lower(limits.millicpus, *quota * 1000 / *period);
+    LowerLimit(limits.millicpus, *quota * 1000 / *period);
     for (const std::string& line : Split(read_file(folder + "cpu.stat").value_or(""), '\n')) {
       const uint64_t value = ParseNumber<uint64_t>(line.substr(line.find(' ') + 1)).value_or(0);
       if (line.starts_with("nr_throttled ")) limits.throttled_periods_us += value * *period;

@@ -30,14 +30,14 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kLeastMemoryBytes = uint64_t{48} << 20;
+constexpr uint64_t kMinMemoryBytes = uint64_t{48} << 20;
 // Without a cgroup limit, --memory-bytes defaults to RAM / 8, clamped to these bounds.
-constexpr uint64_t kLeastDefaultBytes = uint64_t{180} << 20;
-constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
+constexpr uint64_t kMinDefaultMemoryBytes = uint64_t{180} << 20;
+constexpr uint64_t kMaxDefaultMemoryBytes = uint64_t{2} << 30;
 // The maximum size of the write buffers. Larger ones would save few disk writes.
-constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
+constexpr uint64_t kMaxWriteBufferBytes = uint64_t{384} << 20;
 // The log's maximum share of the write buffers. A longer log would only take longer to replay.
-constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
+constexpr uint64_t kMaxLogShareBytes = uint64_t{64} << 20;
 // The Raft log gets at most 20% of the memory and must hold 4 requests of --max-request-bytes, so
 // the memory must be 20 times that size.
 constexpr uint64_t kRequestsInMemory = 20;
@@ -58,9 +58,11 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   // Errors must not quote secrets. That includes the tracing address, which often contains a token.
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password" ||
                       flag.name == "distributed-tracing-address";
-  const bool is_long = flag.name == "quotas";  // Its errors name the invalid quota instead.
-  const std::string setting =
-      secret || is_long ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
+  const bool is_too_long_to_quote =
+      flag.name == "quotas";  // Its errors name the invalid quota instead.
+  const std::string setting = secret || is_too_long_to_quote
+                                  ? given.origin
+                                  : fmt::format("{}=\"{}\"", given.origin, given.value);
   if (flag.type == cli::Type::kBool && !ParseBool(given.value)) {
     return InvalidArgument(setting + ": must be true or false");
   }
@@ -150,8 +152,8 @@ void ShareMemory(Config& config) {
   const uint64_t memory = config.memory_bytes;
   // Make the memtable of the Raft log larger than the log itself. Most entries are then truncated
   // before a flush, and are never written to an SST file.
-  const uint64_t writes = std::min(memory / 2, kMostWriteBytes);
-  const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
+  const uint64_t writes = std::min(memory / 2, kMaxWriteBufferBytes);
+  const uint64_t log_share = std::min(writes / 4, kMaxLogShareBytes);
   // Enlarge the log to hold 4 requests of the maximum size, up to memory / 5.
   const uint64_t log =
       std::max(log_share, std::min(4 * config.services.request_bytes_max, memory / 5));
@@ -179,9 +181,10 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   // By default, do not busy-poll under a CPU limit, because the kernel would throttle the process.
   config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.services.processors > 1);
   if (config.memory_bytes != 0) return;
-  config.memory_bytes = limits.memory_bytes ? std::max(*limits.memory_bytes / 2, kLeastMemoryBytes)
-                                            : std::clamp(sources.memory_bytes / 8,
-                                                         kLeastDefaultBytes, kMostDefaultBytes);
+  config.memory_bytes =
+      limits.memory_bytes
+          ? std::max(*limits.memory_bytes / 2, kMinMemoryBytes)
+          : std::clamp(sources.memory_bytes / 8, kMinDefaultMemoryBytes, kMaxDefaultMemoryBytes);
   // Raise the memory to fit --max-request-bytes, up to RAM / 2, because etcd accepts any value.
   if (!limits.memory_bytes) {
     config.memory_bytes = std::max(
@@ -189,13 +192,13 @@ void FillLimits(const ConfigSources& sources, Config& config) {
         std::min(kRequestsInMemory * config.services.request_bytes_max, sources.memory_bytes / 2));
   }
   ShareMemory(config);
-  const uint64_t fitting = config.node.replica.raft.max_log_bytes / 4;
-  if (fitting >= config.services.request_bytes_max) return;
+  const uint64_t largest_request = config.node.replica.raft.max_log_bytes / 4;
+  if (largest_request >= config.services.request_bytes_max) return;
   config.warnings.push_back(fmt::format(
       "--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
       config.services.request_bytes_max, kRequestsInMemory * config.services.request_bytes_max,
-      config.memory_bytes, fitting));
-  config.services.request_bytes_max = fitting;
+      config.memory_bytes, largest_request));
+  config.services.request_bytes_max = largest_request;
 }
 
 absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
@@ -411,17 +414,18 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
 }
 
 // Removes etcd's flags from `settings`, because etcd ignores flags and variables when it has a
-// --config-file. `valid` holds the settings that stay in effect. Fails if an ignored flag points to
-// a member's data, because starting in another, empty directory could bootstrap a second cluster.
+// --config-file. `effective` holds the settings that stay in effect. Fails if an ignored flag
+// points to a member's data, because starting in another, empty directory could bootstrap a second
+// cluster.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
-                              const Settings& valid, Settings& settings, Config& config) {
-  const bool by_name = !settings.contains("data-dir") && !valid.contains("data-dir");
+                              const Settings& effective, Settings& settings, Config& config) {
+  const bool by_name = !settings.contains("data-dir") && !effective.contains("data-dir");
   if (const auto ignored = settings.find(by_name ? "name" : "data-dir");
       ignored != settings.end()) {
     const std::string dir = ignored->second.value + (by_name ? ".etcd" : "");
-    const std::string name = valid.contains("name") ? valid.at("name").value : "default";
+    const std::string name = effective.contains("name") ? effective.at("name").value : "default";
     const std::string used =
-        valid.contains("data-dir") ? valid.at("data-dir").value : name + ".etcd";
+        effective.contains("data-dir") ? effective.at("data-dir").value : name + ".etcd";
     std::error_code error;
     const std::string files = ResolveDataDirectory(dir, /*as_etcd=*/true, sources.exists);
     if (dir != used && sources.exists(files + "/member") &&
@@ -443,49 +447,49 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
 // Applies each flag from the first source that has it.
 absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Settings arguments,
                           Config& config) {
-  ASSIGN_OR_RETURN(Settings own,
+  ASSIGN_OR_RETURN(Settings kvd_env,
                    ReadEnvironment(flags, sources.environment, "KVD", config.warnings));
-  ASSIGN_OR_RETURN(Settings etcd,
+  ASSIGN_OR_RETURN(Settings etcd_env,
                    ReadEnvironment(flags, sources.environment, "ETCD", config.warnings));
-  const auto note_etcd = [&config](const Setting& used, const Setting& of_etcd) {
-    if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
-    if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));
+  const auto report_etcd_variable = [&config](const Setting& used, const Setting& etcd_setting) {
+    if (used.origin == etcd_setting.origin) config.etcd_variables.push_back(used.origin);
+    if (used.value != etcd_setting.value) config.warnings.push_back(Overridden(etcd_setting, used));
   };
   // Removes `flag` from the three sources, and returns the value with the highest precedence.
-  const auto choose = [&](const std::string& flag) {
+  const auto take_setting = [&](const std::string& flag) {
     std::optional<Setting> named;
-    for (Settings* settings : {&arguments, &own, &etcd}) {
+    for (Settings* settings : {&arguments, &kvd_env, &etcd_env}) {
       const auto given = settings->extract(flag);
       if (!given || given.mapped().value.empty()) continue;
       if (!named) named = given.mapped();
-      if (settings == &etcd) note_etcd(*named, given.mapped());
+      if (settings == &etcd_env) report_etcd_variable(*named, given.mapped());
     }
     return named;
   };
-  const std::optional<Setting> config_file = choose("config-file");
-  const std::optional<Setting> runtime_file = choose("runtime-config-file");
+  const std::optional<Setting> config_file = take_setting("config-file");
+  const std::optional<Setting> runtime_file = take_setting("runtime-config-file");
   ASSIGN_OR_RETURN(Settings file, ReadSettingsFile(flags, sources, config_file, config.warnings));
   ASSIGN_OR_RETURN(Settings runtime,
                    ReadSettingsFile(flags, sources, runtime_file, config.warnings));
   RETURN_IF_ERROR(CheckReloads(flags, runtime));
   if (runtime_file) config.runtime_config_file = runtime_file->value;
   if (config_file && config.as_etcd) {
-    Settings valid = own;
-    valid.insert(file.begin(), file.end());
-    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, valid, arguments, config));
-    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, valid, etcd, config));
+    Settings effective = kvd_env;
+    effective.insert(file.begin(), file.end());
+    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, effective, arguments, config));
+    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, effective, etcd_env, config));
   }
 
   for (const Flag& flag : flags) {
-    for (const Settings* settings : {&arguments, &own, &runtime, &file, &etcd}) {
+    for (const Settings* settings : {&arguments, &kvd_env, &runtime, &file, &etcd_env}) {
       const auto at = settings->find(flag.name);
       if (at == settings->end()) continue;
       RETURN_IF_ERROR(Apply(flag, at->second, config));
       Variables& shown = flag.reloadable ? config.shown_reloadable : config.shown_fixed;
       shown.emplace(flag.name, ShownValue(flag, at->second.value));
-      const auto of_etcd = etcd.find(flag.name);
-      if (of_etcd != etcd.end() && flag.support != FlagSupport::kIgnored) {
-        note_etcd(at->second, of_etcd->second);
+      const auto etcd_setting = etcd_env.find(flag.name);
+      if (etcd_setting != etcd_env.end() && flag.support != FlagSupport::kIgnored) {
+        report_etcd_variable(at->second, etcd_setting->second);
       }
       break;
     }
@@ -664,15 +668,15 @@ absl::StatusOr<Config> ReloadConfig(ConfigSources sources) {
 absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
                             Config& config) {
   const absl::StatusOr<std::string>& pending = stored.pending;
-  const bool overrides = pending.ok() && !pending->empty() && !config.discovery.on();
-  RETURN_IF_ERROR(overrides ? UsePendingMembers(Trim(*pending), config)
-                            : FillRestoredList(stored, config));
+  const bool has_pending_members = pending.ok() && !pending->empty() && !config.discovery.on();
+  RETURN_IF_ERROR(has_pending_members ? UsePendingMembers(Trim(*pending), config)
+                                      : FillRestoredList(stored, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   RETURN_IF_ERROR(RefuseBitnamiPassword(sources.environment, config));
-  const bool has_data = overrides || !pending.ok() || stored.has_member;
+  const bool has_data = has_pending_members || !pending.ok() || stored.has_member;
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, has_data, config));
   DeriveOptions(config);
   DeriveLeaderPriority(config);

@@ -30,9 +30,9 @@ constexpr std::string_view kRecovery = "Recovery";
 // Reads host, host:port or a URL.
 absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
   if (text.find("://") != std::string_view::npos) return ParseUrl(text);
-  const bool port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
+  const bool has_port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
   ASSIGN_OR_RETURN(Url url,
-                   ParseUrl(port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
+                   ParseUrl(has_port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
   url.scheme = scheme;
   return url;
 }
@@ -99,11 +99,11 @@ absl::Status ReadDesiredFrom(std::string_view text, DiscoveryConfig::DesiredFrom
 
 // Reads a DNS label (RFC 1123), because the name becomes a part of host names and API paths.
 absl::Status ReadKubernetesName(std::string_view text, std::string& target) {
-  const bool good = !text.empty() && text.size() <= 63 && text.front() != '-' &&
-                    text.back() != '-' && std::ranges::all_of(text, [](char c) {
-                      return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-';
-                    });
-  if (!good)
+  const bool is_dns_label = !text.empty() && text.size() <= 63 && text.front() != '-' &&
+                            text.back() != '-' && std::ranges::all_of(text, [](char c) {
+                              return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-';
+                            });
+  if (!is_dns_label)
     return InvalidArgument("must be a Kubernetes name: 1 to 63 characters of a-z, 0-9 and -");
   target = text;
   return absl::OkStatus();
@@ -179,12 +179,14 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
   const ListedMember* found = nullptr;
   for (const ListedMember& listed : config.discovery.join) {
     const Url& url = listed.peer_urls.front();
-    const bool own = sources.is_own_address(url.host);
+    const bool is_own_address = sources.is_own_address(url.host);
     const auto accepts = [&](const Url& listens) {
-      return listens.port == url.port && (IsWildcard(listens) ? own : listens.host == url.host);
+      return listens.port == url.port &&
+             (IsWildcard(listens) ? is_own_address : listens.host == url.host);
     };
     const std::vector<Url>& listen = config.listen_peer_urls;
-    if (listen.empty() ? !own : std::ranges::none_of(listen, accepts)) continue;
+    const bool matches = listen.empty() ? is_own_address : std::ranges::any_of(listen, accepts);
+    if (!matches) continue;
     if (found != nullptr) {
       if (url.IsLocal()) return nullptr;  // An additional member of a loopback cluster.
       return InvalidArgument("--join lists this machine as {} and as {}; choose one with --name",
@@ -200,8 +202,9 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
 // member with a certificate, which may be valid only for the host name.
 std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
   const std::string ip = sources.source_address(config.discovery.join[0].peer_urls[0].host);
-  const bool certified = !config.client_tls.cert_file.empty() || !config.peer_tls.cert_file.empty();
-  return ip.empty() || certified ? sources.host_name : ip;
+  const bool has_certificate =
+      !config.client_tls.cert_file.empty() || !config.peer_tls.cert_file.empty();
+  return ip.empty() || has_certificate ? sources.host_name : ip;
 }
 
 // Sets the defaults of --listen-client-urls and --listen-peer-urls.
@@ -228,9 +231,9 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
   if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
     ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
     // A start without --join names the data directory after the host, so keep using that one.
-    const std::string earlier = sources.host_name + ".kvd";
-    if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(earlier))
-      config.data_dir = earlier;
+    const std::string host_data_dir = sources.host_name + ".kvd";
+    if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(host_data_dir))
+      config.data_dir = host_data_dir;
   }
   if (slot != nullptr) {
     const Url url = slot->peer_urls.front();

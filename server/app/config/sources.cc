@@ -214,8 +214,8 @@ class FileReader {
                                key.Scalar());
       }
       // Reject a comma in an allowlist item, because the item would later be split into two names.
-      const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
-      if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
+      const bool is_allowlist = flag.name.find("-allowed-") != std::string_view::npos;
+      if (is_allowlist && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
         return InvalidArgument("{}: a name in the list \"{}\" must not be empty or have a comma",
                                Where(item), key.Scalar());
       }

@@ -34,16 +34,17 @@ std::optional<int64_t> ParseDecimal(std::string_view text) {
 std::optional<int64_t> ParseInteger(std::string_view text) {
   std::string number(text);
   std::erase(number, '_');
-  const size_t first = number.starts_with('-') || number.starts_with('+') ? 1 : 0;
-  if (number.size() == first || std::isdigit(static_cast<unsigned char>(number[first])) == 0) {
+  const size_t sign_length = number.starts_with('-') || number.starts_with('+') ? 1 : 0;
+  if (number.size() == sign_length ||
+      std::isdigit(static_cast<unsigned char>(number[sign_length])) == 0) {
     return std::nullopt;
   }
   // Handle the prefixes 0b and 0o here, because strtoll detects only 0 and 0x.
-  const std::string prefix = number.substr(first, 2);
+  const std::string prefix = number.substr(sign_length, 2);
   int base = 0;
   if (prefix == "0b" || prefix == "0B") base = 2;
   if (prefix == "0o" || prefix == "0O") base = 8;
-  if (base != 0) number.erase(first + 1, 1);
+  if (base != 0) number.erase(sign_length + 1, 1);
   char* end = nullptr;
   const int64_t whole = std::strtoll(number.c_str(), &end, base);
   if (end == number.c_str() + number.size()) return whole;

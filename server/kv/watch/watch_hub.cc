@@ -172,15 +172,15 @@ void WatchHub::FindLagging(size_t most,
     };
     add(unsynced_);
     for (const auto& [id, stream] : streams_) add(stream->blocked);
-    std::vector<LaggingWatcher> worst(std::min(most, all.size()));
-    std::ranges::partial_sort(all, all.begin() + std::ssize(worst), {}, &Watcher::next);
-    for (size_t i = 0; i < worst.size(); ++i) {
-      worst[i] = {.key = all[i]->range.first,
-                  .behind = revision_ - all[i]->next + 1,
-                  .blocked = all[i]->state == Watcher::State::kBlocked};
-      all[i]->stream->sink->NameClient(worst[i]);
+    std::vector<LaggingWatcher> slowest(std::min(most, all.size()));
+    std::ranges::partial_sort(all, all.begin() + std::ssize(slowest), {}, &Watcher::next);
+    for (size_t i = 0; i < slowest.size(); ++i) {
+      slowest[i] = {.key = all[i]->range.first,
+                    .behind = revision_ - all[i]->next + 1,
+                    .blocked = all[i]->state == Watcher::State::kBlocked};
+      all[i]->stream->sink->NameClient(slowest[i]);
     }
-    std::move(done)(std::move(worst));
+    std::move(done)(std::move(slowest));
   });
 }
 
@@ -351,23 +351,23 @@ bool WatchHub::IsCurrent(const Watcher& watcher) const {
 void WatchHub::RequestProgress(StreamId stream) {
   PostFor(stream, [this](WatchStream& found) {
     loop_->AssertCurrent();
-    bool current =
+    bool all_current =
         !found.watchers.empty() && !found.sink->full() && revision_ >= found.header_revision;
-    for (auto at = found.watchers.begin(); current && at != found.watchers.end(); ++at) {
-      current = IsCurrent(*at->second);
+    for (auto at = found.watchers.begin(); all_current && at != found.watchers.end(); ++at) {
+      all_current = IsCurrent(*at->second);
     }
-    if (current) found.sink->Progress(std::nullopt, found.HeaderRevision(revision_));
+    if (all_current) found.sink->Progress(std::nullopt, found.HeaderRevision(revision_));
     found.sink->Handled();
   });
 }
 
-void WatchHub::ScheduleProgress(StreamId id, absl::Duration every) {
-  loop_->PostAfter(every, [this, id, every] {
+void WatchHub::ScheduleProgress(StreamId id, absl::Duration interval) {
+  loop_->PostAfter(interval, [this, id, interval] {
     loop_->AssertCurrent();
     WatchStream* stream = Find(id);
     if (stream == nullptr) return;
     NotifyProgress(*stream);
-    ScheduleProgress(id, every);
+    ScheduleProgress(id, interval);
   });
 }
 
@@ -525,10 +525,10 @@ void WatchHub::SkipBelow(Revision next) {
 
 void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {
   CancelUnauthorized();
-  const Revision sent = revision_;
+  const Revision previous_revision = revision_;
   gathered_count_ = 0;
   for (RevisionEvents& revision : revisions) {
-    if (revision.revision <= sent) continue;
+    if (revision.revision <= previous_revision) continue;
     for (KeyEvent& event : revision.events) {
       recent_.emplace_back(revision.revision, std::move(event));
       recent_bytes_ += recent_.back().memory();
@@ -544,7 +544,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
     const bool dropped_by_gather = gathered.events.empty();
     if (full || dropped_by_gather) {
       COVER("watch.stalls_in_step");
-      watcher.next = std::max(watcher.next, sent + 1);
+      watcher.next = std::max(watcher.next, previous_revision + 1);
       watcher.begun = true;
       Move(watcher, full ? Watcher::State::kBlocked : Watcher::State::kUnsynced);
       if (!full) ScheduleSync();
@@ -632,10 +632,10 @@ void WatchHub::SyncWatchers() {
   const Watcher* const chosen =
       oldest_first_ ? std::ranges::min(behind, {}, &Watcher::next) : behind.front();
   const Revision first = chosen->next;
-  const auto reach = static_cast<Revision>(options_.page_events * View::kSkippedPerEvent);
+  const auto max_distance = static_cast<Revision>(options_.page_events * View::kSkippedPerEvent);
   std::erase_if(behind, [=](const Watcher* watcher) {
     if (chosen->alone || watcher->alone) return watcher != chosen;
-    return watcher->next < first || watcher->next - first >= reach;
+    return watcher->next < first || watcher->next - first >= max_distance;
   });
   if (first > recent_after_) {
     SendRecent(WatchedKeys(behind), first);
@@ -658,8 +658,8 @@ void WatchHub::SendRecent(WatchedKeys keys, Revision first) {
   size_t bytes = 0;
   for (auto at = std::ranges::lower_bound(recent_, first, {}, &SharedEvent::revision);
        at != recent_.end(); ++at) {
-    const bool enough = bytes >= options_.page_bytes || events.size() >= options_.page_events;
-    if (enough && at->revision() != events.back()->revision()) {
+    const bool page_is_full = bytes >= options_.page_bytes || events.size() >= options_.page_events;
+    if (page_is_full && at->revision() != events.back()->revision()) {
       page.through = at->revision() - 1;
       break;
     }
@@ -743,9 +743,9 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
   }
 }
 
-void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) {
+void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage on_page) {
   work_->Post([store = store_, options = options_, inbox = inbox_, keys = std::move(keys), first,
-               last, then = std::move(then)]() mutable {
+               last, on_page = std::move(on_page)]() mutable {
     Page page{.keys = std::move(keys), .first = first, .through = last};
     View view = store->Latest();
     if (first < view.applied_state().compacted) {
@@ -761,7 +761,7 @@ void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPag
         page.through = page.revisions.back().revision;
       }
     }
-    inbox->handle.Post(std::bind_front(std::move(then), std::move(page)));
+    inbox->handle.Post(std::bind_front(std::move(on_page), std::move(page)));
   });
 }
 

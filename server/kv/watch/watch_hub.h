@@ -180,7 +180,7 @@ class WatchHub {
   std::optional<WatchRejection> CheckSpec(const WatchStream& stream,
                                           const WatchSpec& spec) const KV_HUB_LOOP;
   void CancelUnauthorized() KV_HUB_LOOP;
-  void ScheduleProgress(StreamId id, absl::Duration every) KV_HUB_LOOP;
+  void ScheduleProgress(StreamId id, absl::Duration interval) KV_HUB_LOOP;
   void NotifyProgress(WatchStream& stream) KV_HUB_LOOP;
   bool IsCurrent(const Watcher& watcher) const KV_HUB_LOOP;
 
@@ -208,7 +208,7 @@ class WatchHub {
   void SendPage(const Page& page, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
   void Send(Watcher& watcher, std::span<const SharedEvent* const> events,
             Revision through) KV_HUB_LOOP;
-  void ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
+  void ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage on_page) KV_HUB_LOOP;
 #undef KV_HUB_LOOP
 
   KvStore* const store_;

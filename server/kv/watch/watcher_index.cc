@@ -14,14 +14,14 @@ void WatcherIndex::Add(Watcher& watcher) {
   }
   Node* node = Find(watcher.range);
   if (node == nullptr) {
-    auto made = std::make_unique<Node>();
-    node = made.get();
+    auto new_node = std::make_unique<Node>();
+    node = new_node.get();
     node->range = watcher.range;
     ++priority_counter_;
     node->priority =
         hash_({reinterpret_cast<const char*>(&priority_counter_), sizeof(priority_counter_)});
     Refresh(*node);
-    Insert(root_, std::move(made));
+    Insert(root_, std::move(new_node));
   }
   node->watchers.PushBack(watcher);
 }
@@ -53,9 +53,9 @@ bool WatcherIndex::Less(const KeyRange& a, const KeyRange& b) {
 
 void WatcherIndex::Refresh(Node& node) {
   node.max_end = &node.range.end;
-  for (const Node* below : {node.left.get(), node.right.get()}) {
-    if (below == nullptr || node.max_end->empty()) continue;
-    if (EndsAfter(*below->max_end, *node.max_end)) node.max_end = below->max_end;
+  for (const Node* child : {node.left.get(), node.right.get()}) {
+    if (child == nullptr || node.max_end->empty()) continue;
+    if (EndsAfter(*child->max_end, *node.max_end)) node.max_end = child->max_end;
   }
 }
 

@@ -35,19 +35,19 @@ absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& 
   const std::string id = Text(object, "/data/clusterId");
   const std::string phase = Text(object, "/data/phase");
   const std::string superseded = Text(object, "/data/superseded");
-  const bool named = !id.empty() || !phase.empty();
+  const bool names_cluster = !id.empty() || !phase.empty();
   marker.cluster_id = ReadId(id);
   for (const std::string& each : SplitAtCommas(superseded))
     marker.superseded.push_back(ReadId(each));
   const bool valid =
-      !named || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
+      !names_cluster || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
   if (!valid || std::ranges::count(marker.superseded, 0U) > 0) {
     return DataLoss(
         "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" superseded=\"{}\"; "
         "somebody edited it, so restore the old values",
         name, id, phase, superseded);
   }
-  if (!named) return marker;
+  if (!names_cluster) return marker;
   marker.phase =
       phase == "formed" ? BootstrapMarker::Phase::kFormed : BootstrapMarker::Phase::kForming;
   return marker;

@@ -16,9 +16,8 @@
 namespace kv::kube {
 namespace {
 
-constexpr int kTryMilliseconds = 1000;
-constexpr absl::Duration kShutdownPollInterval =
-    absl::Milliseconds(100);  // How often to check for a shutdown.
+constexpr int kDnsQueryTimeoutMs = 1000;
+constexpr absl::Duration kShutdownPollInterval = absl::Milliseconds(100);
 
 struct Answer {
   int status = ARES_SUCCESS;
@@ -41,15 +40,15 @@ Answer ReadRecords(int status, const unsigned char* bytes, int size) {
 void ProcessEvents(ares_channel channel, absl::Duration step) {
   std::array<ares_socket_t, ARES_GETSOCK_MAXNUM> sockets{};
   const int bits = ares_getsock(channel, sockets.data(), static_cast<int>(sockets.size()));
-  std::vector<pollfd> waited;
+  std::vector<pollfd> poll_fds;
   for (size_t i = 0; i < sockets.size(); ++i) {
     const bool reads = ARES_GETSOCK_READABLE(bits, i) != 0;
     const bool writes = ARES_GETSOCK_WRITABLE(bits, i) != 0;
     const int events = (reads ? POLLIN : 0) | (writes ? POLLOUT : 0);
-    if (events != 0) waited.push_back({sockets[i], static_cast<short>(events), 0});
+    if (events != 0) poll_fds.push_back({sockets[i], static_cast<short>(events), 0});
   }
-  poll(waited.data(), waited.size(), static_cast<int>(absl::ToInt64Milliseconds(step)));
-  for (const pollfd& each : waited) {
+  poll(poll_fds.data(), poll_fds.size(), static_cast<int>(absl::ToInt64Milliseconds(step)));
+  for (const pollfd& each : poll_fds) {
     const bool failed = (each.revents & (POLLERR | POLLHUP)) != 0;
     ares_process_fd(channel, (each.revents & POLLIN) != 0 || failed ? each.fd : ARES_SOCKET_BAD,
                     (each.revents & POLLOUT) != 0 ? each.fd : ARES_SOCKET_BAD);
@@ -70,11 +69,11 @@ absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
   };
   std::optional<Answer> answer;  // Set once, at the latest when `channel` is destroyed.
   ares_options settings{};
-  settings.timeout = kTryMilliseconds;
+  settings.timeout = kDnsQueryTimeoutMs;
   ares_channel channel = nullptr;
-  if (const int made = ares_init_options(&channel, &settings, ARES_OPT_TIMEOUTMS);
-      made != ARES_SUCCESS) {
-    return failed(ares_strerror(made));
+  if (const int init_status = ares_init_options(&channel, &settings, ARES_OPT_TIMEOUTMS);
+      init_status != ARES_SUCCESS) {
+    return failed(ares_strerror(init_status));
   }
   const std::unique_ptr<std::remove_pointer_t<ares_channel>, decltype(&ares_destroy)> owned(
       channel, ares_destroy);
@@ -88,8 +87,8 @@ absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
         static_cast<std::optional<Answer>*>(to)->emplace(ReadRecords(status, bytes, size));
       },
       &answer);
-  const absl::Duration until = runtime_->Uptime() + options_.timeout;
-  while (!answer && !worker_->stopping() && runtime_->Uptime() < until) {
+  const absl::Duration deadline = runtime_->Uptime() + options_.timeout;
+  while (!answer && !worker_->stopping() && runtime_->Uptime() < deadline) {
     ProcessEvents(channel, kShutdownPollInterval);
   }
   if (!answer) return failed("timeout");

@@ -90,11 +90,12 @@ void AddSpans(const api::SampledRequest& request, std::mt19937_64& ids, otlp::Sc
     span.set_end_time_unix_nano(static_cast<uint64_t>(absl::ToUnixNanos(end)));
     return span;
   };
-  otlp::Span& whole = add(request.method, request.end - request.took, request.end);
-  whole.set_kind(otlp::Span::KIND_SERVER);
-  if (parent.valid()) whole.set_parent_span_id(IdBytes(parent.span));
-  Describe(request, whole);
-  ForEachPhase(request, [&](auto... phase) { add(phase...).set_parent_span_id(whole.span_id()); });
+  otlp::Span& request_span = add(request.method, request.end - request.took, request.end);
+  request_span.set_kind(otlp::Span::KIND_SERVER);
+  if (parent.valid()) request_span.set_parent_span_id(IdBytes(parent.span));
+  Describe(request, request_span);
+  ForEachPhase(request,
+               [&](auto... phase) { add(phase...).set_parent_span_id(request_span.span_id()); });
 }
 
 }  // namespace

@@ -16,8 +16,8 @@ namespace {
 constexpr std::string_view kExport = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 // The spans of a request take less than 2 KiB, so a batch fits gRPC's usual limit of 4 MiB.
 constexpr size_t kQueueMax = 2048;
-constexpr size_t kEarlyBatch = 512;  // A batch of this size is exported before the next tick.
-constexpr absl::Duration kInterval = absl::Seconds(1);
+constexpr size_t kEarlyExportSize = 512;  // A batch of this size is exported before the next tick.
+constexpr absl::Duration kExportTickInterval = absl::Seconds(1);
 constexpr absl::Duration kTimeout = absl::Seconds(5);
 
 }  // namespace
@@ -48,9 +48,9 @@ void SpanExporter::Add(api::SampledRequest request) {
   const MutexLock lock(mutex_);
   if (queue_.size() == kQueueMax) return parts_.metrics->CountSpans(0, CountSpans({&request, 1}));
   queue_.push_back(std::move(request));
-  if (queue_.size() != kEarlyBatch) return;
+  if (queue_.size() != kEarlyExportSize) return;
   loop_->Post([this] {
-    if (!failing_) Export(kEarlyBatch);
+    if (!failing_) Export(kEarlyExportSize);
   });
 }
 
@@ -67,7 +67,7 @@ void SpanExporter::Drain() {
 void SpanExporter::Tick() {
   if (connection_ != nullptr && parts_.runtime->Uptime() >= deadline_) connection_->Abort();
   Export(/*requests_min=*/1);
-  loop_->PostAfter(kInterval, [this] { Tick(); });
+  loop_->PostAfter(kExportTickInterval, [this] { Tick(); });
 }
 
 void SpanExporter::Export(size_t requests_min) {
@@ -98,18 +98,18 @@ void SpanExporter::OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe) {
 }
 
 void SpanExporter::OnEnd(const absl::Status& why) {
-  const int64_t all = CountSpans(batch_);
+  const int64_t span_count = CountSpans(batch_);
   kvd::otlp::ExportTraceServiceResponse response;
   if (why.ok() && response_ && response.ParseFromString(*response_)) {
     const auto& part = response.partial_success();
-    Finish(std::clamp<int64_t>(part.rejected_spans(), 0, all), part.error_message());
+    Finish(std::clamp<int64_t>(part.rejected_spans(), 0, span_count), part.error_message());
   } else if (parts_.runtime->Uptime() >= deadline_) {
-    Finish(all, "no response within " + absl::FormatDuration(kTimeout));
+    Finish(span_count, "no response within " + absl::FormatDuration(kTimeout));
   } else if (why.ok() || kNotHttp2Tag.IsOn(why)) {
     // Don't pass on GrpcStream's error text, which assumes that the other end is a peer port.
-    Finish(all, "the response is not OTLP over gRPC");
+    Finish(span_count, "the response is not OTLP over gRPC");
   } else {
-    Finish(all, why.ToString());
+    Finish(span_count, why.ToString());
   }
 }
 
@@ -125,7 +125,7 @@ void SpanExporter::Finish(int64_t dropped, std::string_view reason) {
   batch_.clear();
   connection_.reset();
   response_.reset();
-  if (!failing_ || drained_) Export(kEarlyBatch);
+  if (!failing_ || drained_) Export(kEarlyExportSize);
 }
 
 }  // namespace kv::tracing

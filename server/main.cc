@@ -201,8 +201,8 @@ int OpenSignals() {
   return signalfd(-1, &set, SFD_CLOEXEC);
 }
 
-// Reads a pending signal. Disables restarts before consuming a stop signal, because a restart would
-// lose that signal.
+// Reads a pending signal. Before consuming a stop signal, it disables self-restarts (which
+// re-execute the process), because a restart would lose that signal.
 uint32_t TakeSignal(int signals, int exit_status) {
   sigset_t pending;
   sigpending(&pending);

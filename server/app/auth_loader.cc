@@ -21,7 +21,7 @@ constexpr char kPasswordEntry[] = "password";
 constexpr char kKeySetPath[] = "/openid/v1/jwks";
 constexpr char kSavedKeysFile[] = "service-account-keys";
 constexpr absl::Duration kPasswordPollInterval = absl::Seconds(5);
-// Rate limit for FetchKeys, because anybody can trigger a fetch with a token of an unknown key.
+// Rate limit for FetchKeys, because anybody can trigger a fetch with an unknown signing key.
 constexpr absl::Duration kKeysPollInterval = absl::Seconds(2);
 constexpr absl::Duration kKeysMaxAge = absl::Minutes(5);
 
@@ -46,9 +46,10 @@ void AuthLoader::ReadPassword() {
   platform_->root_secret->Read([this](const auto& read) { OnPassword(read); });
 }
 
+// Copies the Secret's password to the local file. If the Secret is empty, fills it first.
 void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
   absl::Status result = content.status();
-  if (absl::IsAborted(result)) return ReadPassword();
+  if (absl::IsAborted(result)) return ReadPassword();  // Another member wrote the Secret first.
   if (result.ok()) {
     const std::string& path = settings_->root_password_file;
     const std::string local_password = tls::ReadKeyFile(path).value_or(tls::File()).content;
@@ -133,7 +134,7 @@ void AuthLoader::SaveKeysAndWarn() {
         "cannot save the ServiceAccount keys, so a restart will need the Kubernetes API server: {}",
         Message(saved)));
   }
-  if (!keys_result_.ok() && !keys_path_.empty()) {  // Saved keys are loaded once there is a path.
+  if (!keys_result_.ok() && !keys_path_.empty()) {  // Wait until the saved keys are loaded.
     current_warnings.push_back(fmt::format(
         "cannot fetch the ServiceAccount keys ({}) from the Kubernetes API server: {}; until that "
         "works, {}",

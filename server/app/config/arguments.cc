@@ -41,7 +41,7 @@ struct NormalizedLine {
   std::map<std::string_view, std::string> spellings;
 };
 
-// Gives each known flag two dashes and its current name, and everything else the value prefix.
+// Rewrites each known flag as --current-name, and puts kValuePrefix before everything else.
 NormalizedLine Normalize(const Flags& flags, const std::vector<std::string>& arguments) {
   NormalizedLine line;
   for (const std::string& argument : arguments) {

@@ -132,7 +132,7 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_de
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self != config.initial_cluster.end()) {
     if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
-    // Use this member's URLs from --initial-cluster, because etcd accepts these cases too.
+    // etcd starts in these cases despite the mismatch, so use the URLs from --initial-cluster.
     if (config.node.bootstrap.cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
         IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
       return self->peer_urls;
@@ -224,8 +224,8 @@ absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   return absl::OkStatus();
 }
 
-// As in etcd, the members of a converted or restored directory override the flags. For example,
-// kubeadm's first machine lists only itself, and would create a cluster of its own.
+// As in etcd, the member list in a converted or restored directory overrides the flags. Otherwise
+// kubeadm's first machine, whose flags list only itself, would create a cluster of its own.
 absl::Status UsePendingMembers(std::string_view text, Config& config) {
   const std::string found = fmt::format("{} has the members {}", config.etcd_dir, text);
   std::vector<ListedMember> members;
@@ -658,7 +658,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
 absl::StatusOr<Config> ReloadConfig(ConfigSources sources) {
   Config config;
   config.as_etcd = sources.program == "etcd";
-  sources.exists = ConfigSources().exists;  // Only a start chooses a data directory.
+  sources.exists = ConfigSources().exists;  // A reload must not look at data directories.
   const Flags flags = MakeFlags(config);
   ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));

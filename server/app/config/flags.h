@@ -22,7 +22,7 @@ enum class FlagSupport {
   kUsed,
   kIgnored,      // kvd accepts the flag with a warning. `help` is the reason.
   kUnsupported,  // Accepted only if empty or set to an etcd default. `help` is the alternative.
-  kRemoved,      // Existed in an earlier kvd release (removed_flags.h). `help` is the advice.
+  kRemoved,      // Existed in an earlier kvd release (removed_flags.h). `help` says what to do.
 };
 
 // Binds a flag to a Config field. `read` parses a value and stores it in that field.

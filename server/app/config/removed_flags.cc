@@ -24,9 +24,9 @@ Flag Removed(std::string_view name, std::function<bool(std::string_view value)> 
 
 bool AlwaysHarmless(std::string_view /*value*/) { return true; }
 
-// A membership timer that is now `multiple` times --membership-timeout. Giving up on a member
-// earlier than the user asked is unsafe, and the 0.3.0 chart has no way to set the new flag. So a
-// longer value raises the timeout instead of stopping the member.
+// Defines a removed timer flag whose duration is now `multiple` times --membership-timeout. If the
+// flag asks for longer, kvd raises that timeout: giving up on a member early would be unsafe, and
+// refusing to start would break the 0.3.0 chart, which cannot set the new flag.
 Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) {
   Flag flag(name, FlagSupport::kRemoved, cli::Type::kString, "");
   flag.apply = [multiple, &timeout](std::string_view value) {

@@ -58,7 +58,7 @@ absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) 
       setting, meant);
 }
 
-// Whether a KVD_… or ETCD_… variable is not meant as a setting. Kubernetes sets some for each
+// Whether a KVD_… or ETCD_… variable is meant for another program. Kubernetes sets some for each
 // Service, such as KVD_SERVICE_HOST. Those in kOthers belong to etcd's images and to our tests.
 bool IsForOthers(std::string_view variable) {
   static constexpr std::array kOthers = std::to_array<std::string_view>(

@@ -11,7 +11,7 @@
 namespace kv {
 namespace {
 
-// Limits the unsynced watchers that share one page to about 15,000, measured by their memory. This
+// The total memory of the unsynced watchers that share one page (about 15,000 watchers). This
 // bounds the size of the copy of their keys and the running time of SendPage.
 constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
@@ -120,8 +120,7 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
   }
 
   std::atomic<bool> wanted = false;
-  std::atomic<size_t> pending_events =
-      0;  // The number of events that the hub has not processed yet.
+  std::atomic<size_t> pending_events = 0;  // Events that the hub has not processed yet.
   LoopHandle handle;
 
  private:
@@ -523,6 +522,7 @@ void WatchHub::SkipBelow(Revision next) {
   SkipTo(next - 1);
 }
 
+// Sends newly applied revisions to the synced watchers, and moves revision_ to `through`.
 void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {
   CancelUnauthorized();
   const Revision previous_revision = revision_;
@@ -557,6 +557,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
   TrimRecent();
 }
 
+// Appends `event` to the gathered_ list of each synced watcher that wants it.
 void WatchHub::Gather(const SharedEvent& event) {
   synced_.ForEach(event.key(), [this, &event](Watcher& watcher) {
     loop_->AssertCurrent();
@@ -566,7 +567,7 @@ void WatchHub::Gather(const SharedEvent& event) {
       gathered_[gathered_count_].watcher = &watcher;
       watcher.gathered = static_cast<uint32_t>(++gathered_count_);
     } else if (gathered_[watcher.gathered - 1].events.empty()) {
-      return;
+      return;  // The list grew too long and was dropped (see below).
     }
     std::vector<const SharedEvent*>& events = gathered_[watcher.gathered - 1].events;
     events.push_back(&event);
@@ -626,13 +627,14 @@ void WatchHub::SyncWatchers() {
     }
   }
   if (behind.empty()) return ScheduleSync();
-  // Alternate between the watcher that is furthest behind, so that it catches up with the others
-  // and can share their pages, and round-robin order, so that it can't starve them.
+  // Every other page goes to the watcher that is furthest behind, so that it catches up and can
+  // share pages with the others. The remaining pages go round-robin, so that nobody starves.
   oldest_first_ = !oldest_first_;
   const Watcher* const chosen =
       oldest_first_ ? std::ranges::min(behind, {}, &Watcher::next) : behind.front();
   const Revision first = chosen->next;
   const auto max_distance = static_cast<Revision>(options_.page_events * View::kSkippedPerEvent);
+  // Keep only the watchers that can share a page with `chosen`.
   std::erase_if(behind, [=](const Watcher* watcher) {
     if (chosen->alone || watcher->alone) return watcher != chosen;
     return watcher->next < first || watcher->next - first >= max_distance;

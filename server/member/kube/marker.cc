@@ -163,8 +163,8 @@ void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage,
     data["clusterId"] = fmt::format("{:x}", marker.cluster_id);
     data["phase"] = marker.phase == BootstrapMarker::Phase::kFormed ? "formed" : "forming";
   }
-  // Store the cluster ID instead of a flag, because 0.3.0 leaves this key unchanged when it writes
-  // another cluster into the marker.
+  // persistentCluster holds the cluster ID rather than a boolean, because 0.3.0 leaves the key
+  // unchanged when it writes another cluster into the marker.
   if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
   if (!marker.superseded.empty()) {
     data["superseded"] = fmt::format("{:x}", fmt::join(marker.superseded, ","));

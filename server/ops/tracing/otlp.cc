@@ -18,7 +18,7 @@ namespace otlp = kvd::otlp;
 constexpr size_t kErrorBytesMax = 200;
 
 // Calls visit(name, start, end) for each phase that took time. Only the durations are known, so the
-// phases follow each other, and all time in queues comes first.
+// phases are laid out backwards from the request's end, and the remaining time counts as queueing.
 void ForEachPhase(const api::SampledRequest& request, const auto& visit) {
   const absl::Time start = request.end - request.took;
   absl::Time end = request.end;

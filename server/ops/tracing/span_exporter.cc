@@ -46,6 +46,7 @@ bool SpanExporter::Sample(const api::TraceParent& parent) {
 void SpanExporter::Add(api::SampledRequest request) {
   request.end = parts_.now();
   const MutexLock lock(mutex_);
+  // If the queue is full, drop the request and count its spans as dropped.
   if (queue_.size() == kQueueMax) return parts_.metrics->CountSpans(0, CountSpans({&request, 1}));
   queue_.push_back(std::move(request));
   if (queue_.size() != kEarlyExportSize) return;

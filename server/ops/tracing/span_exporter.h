@@ -58,7 +58,7 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
   std::optional<std::string> response_;
   bool failing_ = false;  // The last export has failed, so the next one waits for Tick.
   LogLimit warnings_ = {.interval = absl::Minutes(1)};
-  std::optional<std::promise<void>> drained_;
+  std::optional<std::promise<void>> drained_;  // Set while Drain waits.
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_ = parts_.runtime->NewLoop("traces");

@@ -50,9 +50,8 @@ StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
   const auto on_corruption = [corruption = options.corruption](const absl::Status& error) {
     ReportCorruption(corruption.get(), StateCorruption::Kind::kFiles, error);
   };
-  const auto on_background_error = [corruption = options.corruption,
-                                    fatal =
-                                        options.on_background_error](const absl::Status& error) {
+  const auto on_error = [corruption = options.corruption,
+                         fatal = options.on_background_error](const absl::Status& error) {
     if (!ReportCorruption(corruption.get(), StateCorruption::Kind::kStalled, error) && fatal)
       fatal(error);
   };
@@ -61,7 +60,7 @@ StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
                          .memtable_bytes = options.memtable_bytes,
                          .block_cache_bytes = options.block_cache_bytes,
                          .read_only = options.read_only,
-                         .on_background_error = on_background_error,
+                         .on_background_error = on_error,
                          .on_corruption = on_corruption},
                         options.open_database);
 }

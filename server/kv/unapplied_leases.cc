@@ -74,8 +74,8 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
       case kGrant:
         if (exists) break;  // The grant will be rejected, or has just been applied.
         predicted.granted = true;
-        if (predicted.lease)
-          predicted.known = false;  // The lessor can hold only one lease with this id.
+        // The lessor can hold only one lease with this id.
+        if (predicted.lease) predicted.known = false;
         if (!predicted.lease) predicted.lease = change.lease;
         break;
       case kRevoke:

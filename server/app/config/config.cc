@@ -58,11 +58,9 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   // Errors must not quote secrets. That includes the tracing address, which often contains a token.
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password" ||
                       flag.name == "distributed-tracing-address";
-  const bool is_too_long_to_quote =
-      flag.name == "quotas";  // Its errors name the invalid quota instead.
-  const std::string setting = secret || is_too_long_to_quote
-                                  ? given.origin
-                                  : fmt::format("{}=\"{}\"", given.origin, given.value);
+  const bool too_long = flag.name == "quotas";  // Its errors name the invalid quota instead.
+  const std::string setting =
+      secret || too_long ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
   if (flag.type == cli::Type::kBool && !ParseBool(given.value)) {
     return InvalidArgument(setting + ": must be true or false");
   }

@@ -64,8 +64,8 @@ struct Lease::State {
     return absl::IsNotFound(status) ? absl::OkStatus() : status;
   }
 
-  // Like AwaitLoss, but also returns once `done` (guarded by `mutex`) is true. It checks the clock
-  // itself, because the keeper's thread may be blocked in a renewal when the lease expires.
+  // Like AwaitLoss, but also returns false once `done` (guarded by `mutex`) is true. It checks the
+  // clock itself, because the keeper's thread may be blocked in a renewal when the lease expires.
   bool Await(absl::Duration timeout, const std::stop_token& stop, const bool& done) {
     const absl::Duration deadline = SteadyTime() + timeout;
     std::unique_lock lock(mutex);
@@ -93,8 +93,8 @@ struct Lease::State {
 absl::StatusOr<Lease> Lease::Grant(const Client& client, absl::Duration ttl) {
   pb::LeaseGrantRequest request;
   request.set_ttl(absl::ToInt64Seconds(absl::Ceil(ttl, absl::Seconds(1))));
-  // The lease may have been granted as soon as the request was sent. If a failover has used up half
-  // of the TTL since then, get a new lease.
+  // Count the TTL from when the request was sent. If half of it has passed by the time the response
+  // arrives, as it can in a failover, get a new lease.
   for (int attempt = 0; attempt < 3; ++attempt) {
     const absl::Duration sent = SteadyTime();
     ASSIGN_OR_RETURN(const auto granted,

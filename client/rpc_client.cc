@@ -148,12 +148,12 @@ std::string Reason(const grpc::Status& status) {
 }
 
 struct Target {
-  std::string address;  // The address in the syntax of gRPC.
+  std::string address;  // In gRPC's target syntax.
   Url url;
   bool tls = false;
 };
 
-// Rewrites the forms that etcd's client accepts too: ":2379", "[127.0.0.1]:2379", and a URL's path.
+// Normalizes other forms that etcd's client accepts: ":2379", "[127.0.0.1]:2379", and a URL's path.
 std::string StandardForm(std::string text) {
   const bool is_url = text.starts_with("http://") || text.starts_with("https://");
   const size_t host = is_url ? text.find("//") + 2 : 0;
@@ -244,8 +244,8 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
                                    Credentials(options, target), arguments);
 }
 
-// Rereads a file. Returns `old` if the file is empty or unreadable, or if it is a pipe, which can
-// be read only once.
+// Rereads a file. Returns `old` if the file is empty, unreadable or a pipe (which can be read only
+// once).
 std::string Reread(const std::string& path, const std::string& old) {
   const std::string content = tls::ReadKeyFile(path).value_or(tls::File()).content;
   return content.empty() ? old : content;
@@ -408,6 +408,7 @@ struct RpcClient::State {
   size_t calls = 0;                 // The number of calls in flight.
   std::condition_variable drained;
 
+  // Moves on to the next endpoint, unless another call already has.
   void Failed(size_t endpoint) {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
   }
@@ -469,7 +470,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     ++state_->calls;
   }
 
-  // Destroys `sent_`, which references the channel, before it wakes ~RpcClient. Otherwise this gRPC
+  // Destroys `sent_`, which references the channel, before waking ~RpcClient. Otherwise this gRPC
   // thread could release the last reference to the channel, which deadlocks.
   ~Attempts() {
     sent_.reset();
@@ -918,7 +919,7 @@ absl::Status RpcClient::Stream::Finish() {
   call_->stream->Finish(&call_->status, Call::TagOf(Call::kFinished));
   Await(Call::kFinished);
   call_->queue.Shutdown();
-  Await(-1);
+  Await(-1);  // No operation has this tag, so this drains the queue.
   if (!call_->status.ok() && !call_->canceled) state_->Failed(endpoint_);
   if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken(call_->token);
   return state_->StatusFrom(call_->status);

@@ -44,8 +44,8 @@ class Watcher {
   // `report` gets the last error. The watcher keeps retrying.
   void OnOutage(std::function<void(const absl::Status&)> report) { on_outage_ = std::move(report); }
 
-  // Requests a progress notification. There may be none if the connection fails or the watch lags
-  // behind.
+  // Requests a progress notification. It may never arrive if the connection fails or the watch
+  // lags.
   void RequestProgress();
   // Makes Next return nullopt soon.
   void Cancel();

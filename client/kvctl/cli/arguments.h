@@ -128,8 +128,8 @@ class Arguments : public Globals {
   bool Given(Field field) const { return Find(field).source != Source::kDefault; }
   bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }
   std::string TextOf(Field field) const { return Find(field).text; }  // The unparsed value.
-  // Whether `field` was set by `source` or by a source of higher precedence. A flag that supersedes
-  // `field` counts too, as --endpoints does for --discovery-srv.
+  // Whether `field` was set by `source` or by a source of higher precedence. Also true if such a
+  // source set a flag that supersedes `field`, as --endpoints supersedes --discovery-srv.
   bool Overrides(Field field, Source source) const;
 
   // Parses `text` into `field`, and records the source. `text` must be empty or valid.

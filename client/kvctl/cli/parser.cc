@@ -184,7 +184,7 @@ class Parser {
     try {
       app_.parse(std::move(line));
     } catch (const CLI::ArgumentMismatch&) {
-      // The flag without a value. It may be combined, as in `-yw`.
+      // The last word is a flag that lacks its value. In `-yw`, that flag is `-w`.
       const std::string& last = words.back();
       awaited_ = FindFlag(AcceptedFlags(global, arguments_),
                           last.starts_with("--") ? last : std::string{'-', last.back()});
@@ -277,7 +277,7 @@ class Parser {
     });
   }
 
-  // A repeated flag replaces its earlier value, except that a list grows.
+  // Repeating a flag replaces its value, or appends to the value if the flag is a list.
   void SetFlag(const Flag& flag, const std::string& value) {
     error_.Update(flag.Check(value, fmt::format("\"--{}\"", flag.name), "argument"));
     const bool appends = flag.type == cli::Type::kList && arguments_.Given(flag.field);

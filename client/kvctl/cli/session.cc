@@ -420,8 +420,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessEnvironment(), arguments));
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
-  // Reject both settings if another user can edit the contexts file, because that user could make
-  // kvctl run any command or send any file as a password.
+  // Reject a context's password command or password file if another user can edit the contexts
+  // file. That user could make kvctl run any command or send any file as a password.
   for (const Flag& flag : {GlobalFlag("password-command"), GlobalFlag("password-file")}) {
     if (!context.foreign || given.Given(flag.field) || !arguments.Given(flag.field)) continue;
     return InvalidArgument(

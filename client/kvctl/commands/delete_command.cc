@@ -168,7 +168,7 @@ Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
   return kOk;
 }
 
-// Adds the condition, and rejects two slips that would make etcdctl delete far too much.
+// Extends etcdctl's del with conditional deletes, and rejects two typos that delete far too much.
 Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
   if (arguments.if_mod_revision)

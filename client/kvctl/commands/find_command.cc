@@ -138,7 +138,7 @@ Outcome FindKeys(const FindArguments& arguments) {
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = PrefixRequest(filter.prefix);
   request.set_revision(arguments.rev);
-  // A keys_only response omits values and leases, so ask for one only if neither is needed.
+  // keys_only omits values and leases, so set it only if both are unneeded.
   request.set_keys_only(!json && !arguments.long_format && !arguments.lease &&
                         !arguments.min_size && !arguments.max_size);
   Pages pages(session.rpc(), request, session.call_options());

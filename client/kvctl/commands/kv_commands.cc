@@ -79,7 +79,7 @@ struct GetCommandArguments : GetArguments {
                      "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
 };
 
-// Formats the result of a get under the name kvctl.
+// Formats the result of a get when the program runs as kvctl rather than as etcdctl.
 std::string GetOutput(const GetCommandArguments& arguments, const pb::RangeResponse& response,
                       Style style, bool single_key) {
   if (style.format != Format::kSimple && style.format != Format::kTable)

@@ -98,7 +98,7 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options, con
   std::_Exit(Fail(kError, expired));
 }
 
-// Returns the owner of the key's lease, or "" if it has none or the server does not tell.
+// Returns the owner of the key's lease, or "" if there is no lease or its owner is unknown.
 std::string OwnerOfLease(const Session& session, const mvccpb::KeyValue& key) {
   constexpr client::Method<kvd::v1::ValueRequest, kvd::v1::ValueResponse> kBrowseValue{
       "/kvd.v1.Browse/Value", client::Kind::kRead};

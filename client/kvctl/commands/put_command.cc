@@ -115,7 +115,7 @@ int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras&
 }
 
 absl::StatusOr<std::string> ValueFromStdin() {
-  // Don't wait for a value that the user has simply forgotten.
+  // Don't block on standard input if the user has simply forgotten the value.
   std::string value;
   if (CalledAsEtcd() || isatty(STDIN_FILENO) == 0)
     value.assign(std::istreambuf_iterator<char>(std::cin), std::istreambuf_iterator<char>());

@@ -87,9 +87,8 @@ EndpointFindings AskForFindings(const Session& session, const std::string& endpo
   return {.endpoint = endpoint, .status = answer.status, .facts = answer.response};
 }
 
-// Chooses the endpoint that the plan's commands refer to. `response` selects the field to
-// compare, and endpoints that filled it in come first. Among those, one that can read the backup is
-// preferred, because the restore needs it.
+// Chooses the endpoint that the plan's commands refer to. It prefers endpoints that filled in the
+// field `response` and, among them, an endpoint that can read the backup, as a restore must.
 template <typename Response>
 const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
                                      Response EndpointFindings::* response) {
@@ -286,7 +285,7 @@ std::vector<Command> RecoveryCommands() {
           "Example:\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl recover forget 1f2e3d4c5b6a7988",
       .run = WithUsageCheck(ForgetCluster)};
-  // Members that run 0.3.0 print the old name in their advice, so it has to keep working.
+  // Keep the command's old name working, because 0.3.0 members still suggest it.
   Command old_forget = forget;
   old_forget.hidden = true;
   return {{.name = "recover",

@@ -1,4 +1,4 @@
-// The commands that kvctl has under the names etcdctl and etcdutl.
+// The commands that kvctl offers when it is invoked as etcdctl or etcdutl.
 #include <rocksdb/env.h>
 #include <unistd.h>
 

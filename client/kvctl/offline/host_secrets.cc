@@ -60,7 +60,7 @@ class HostSettings {
   // values.
   const std::multimap<std::string, std::string>& all() const { return values_; }
 
-  // Returns the value of a setting, or an empty string unless it has exactly one.
+  // Returns the value of a setting, or "" if the setting is missing or has several values.
   std::string Value(const std::string& setting) const {
     return values_.count(setting) == 1 ? values_.find(setting)->second : "";
   }

@@ -113,8 +113,8 @@ std::string SettingLine(std::string_view name, const std::string& value) {
 std::string SettingsFor(const std::string& host, std::string_view settings) {
   std::string text;
   for (const std::string& line : Split(Trim(settings), '\n')) {
-    // Drop the settings that identify another host, or the new member would replace that host's
-    // member.
+    // Drop the settings that identify the original host. Otherwise the new member would replace the
+    // member on that host.
     if (line.starts_with("name:") || line.starts_with("advertise-client-urls:")) continue;
     text += line.starts_with(kOwnAddress) ? SettingLine(kOwnAddress, Url{host, 2380}.Text())
                                           : line + "\n";

@@ -49,7 +49,8 @@ struct ReplayJob {
 // such as "Restoring". Without --cluster-id, it uses the backup of `usual_cluster` if there is one.
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
                      const ReplayArguments& arguments, uint64_t usual_cluster = 0);
-// Creates a directory in `parent` for `job.options.directory`, calls `use`, and removes it.
+// Creates a directory in `parent` as `job.options.directory`, calls `use`, then removes the
+// directory.
 Outcome WithScratchDirectory(ReplayJob& job, std::string parent,
                              const std::function<Outcome()>& use);
 // Restores the job's target in a scratch directory, and passes that state to `use`.

@@ -125,7 +125,7 @@ std::optional<std::string> ShowList(const ListText& list, const Style& style) {
   std::string out;
   switch (style.format) {
     case Format::kSimple:
-      if (style.width > 0)  // Only people get headers, because scripts split these lines at commas.
+      if (style.width > 0)  // Print headers only on a terminal, because scripts parse the lines.
         return Columns(list.head, list.rows, list.head.size(), {style.width, list.dispensable});
       for (const Row& row : list.rows) out += fmt::format("{}\n", fmt::join(row, ", "));
       return out;

@@ -83,7 +83,7 @@ void Tree::Add(std::string_view key, uint64_t bytes) {
     if (child == at->children.end()) {
       if (lines_ >= max_) {
         cut_ = true;
-        // This may free `at`. In that case depth >= depth_, and the function returns.
+        // This may free `at`, but then depth >= depth_, so `at` is not used again.
         if (DepthOf(root_) > 1) DropDeepestLevel();
         if (lines_ >= max_ || depth >= depth_) return;
       }

@@ -69,7 +69,7 @@ bool AnswersFor(const kvd::v1::NodeStatusResponse& status, const Process& silent
          (recorded != names.end() && recorded->second == silent.name());
 }
 
-// Whether `other` describes the same process as `one`, and says at least as much about it.
+// Whether `other` describes the same process as `one`, in at least as much detail.
 bool IsCoveredBy(const Process& one, const Process& other) {
   if (one.has_node_status()) {
     return other.has_node_status() &&

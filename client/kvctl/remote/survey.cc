@@ -150,8 +150,8 @@ MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) 
   line.standby = member.standby();
   const bool reported = member.role() != kvd::v1::MemberStatus::ROLE_UNSPECIFIED;
   if (reported && member.role() != kvd::v1::MemberStatus::DOWN && !line.node_status) {
-    // Replace the status that the endpoint itself sent earlier, because its older indexes would
-    // look like replication lag.
+    // Prefer this report to the endpoint's own, earlier status, whose older indexes would look like
+    // replication lag.
     pb::StatusResponse status = AsStatusResponse(member);
     if (line.status) *status.mutable_errors() = line.status->errors();
     line.status = std::move(status);

@@ -70,7 +70,12 @@ pb::TxnRequest ToProto(const kvd::Txn& txn) {
 }
 
 kvd::KeyValue FromProto(const mvccpb::KeyValue& kv) {
-  return {kv.key(), kv.value(), kv.create_revision(), kv.mod_revision(), kv.version(), kv.lease()};
+  return {.key = kv.key(),
+          .value = kv.value(),
+          .create_revision = kv.create_revision(),
+          .mod_revision = kv.mod_revision(),
+          .version = kv.version(),
+          .lease = kv.lease()};
 }
 
 kvd::Client Backend::ToClient() && {
@@ -83,12 +88,14 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
                               const std::string& endpoint) {
   // Treat "no space" as an unknown outcome, because etcd may apply the write that fills its
   // database and still report this error.
-  const bool unknown =
+  const bool outcome_unknown =
       outcome != WriteOutcome::kNotDone || Message(error) == api::Error::kNoSpace.text;
-  if (!unknown && (endpoint.empty() || !absl::IsDeadlineExceeded(error))) return error;
-  absl::Status annotated = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
-                                      unknown ? "; the write may have been carried out" : "");
-  return unknown ? kOutcomeUnknownTag.AddTo(annotated) : annotated;
+  const bool endpoint_timed_out = !endpoint.empty() && absl::IsDeadlineExceeded(error);
+  if (!outcome_unknown && !endpoint_timed_out) return error;
+  absl::Status annotated =
+      MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
+                 outcome_unknown ? "; the write may have been carried out" : "");
+  return outcome_unknown ? kOutcomeUnknownTag.AddTo(annotated) : annotated;
 }
 
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
@@ -223,11 +230,11 @@ absl::StatusOr<bool> Client::CompareAndSwap(const std::string& key, Revision exp
 }
 
 absl::StatusOr<TxnResult> Client::Commit(const Txn& txn) const {
-  const auto reads = [](const std::vector<Op>& ops) {
+  const auto only_reads = [](const std::vector<Op>& ops) {
     return std::ranges::all_of(ops, [](const Op& op) { return op.kind == Op::kGet; });
   };
-  const bool repeatable = reads(txn.then) && reads(txn.otherwise);
-  const auto& method = repeatable ? kv::client::kReadOnlyTxn : kv::client::kTxn;
+  const bool read_only = only_reads(txn.then) && only_reads(txn.otherwise);
+  const auto& method = read_only ? kv::client::kReadOnlyTxn : kv::client::kTxn;
   ASSIGN_OR_RETURN(const auto response, backend_->Call(method, ToProto(txn)));
   TxnResult result{.succeeded = response.succeeded(), .revision = response.header().revision()};
   for (const pb::ResponseOp& op : response.responses()) {

@@ -18,9 +18,10 @@ absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token
   std::optional<mvccpb::KeyValue> leader;  // The last report. An empty key means no leader.
   bool keep_watching = true;
   const auto report = [&](const pb::ResponseHeader& header, const mvccpb::KeyValue& current) {
-    if (leader && leader->key() == current.key() &&
-        leader->mod_revision() == current.mod_revision() && leader->value() == current.value())
-      return;
+    const bool unchanged = leader && leader->key() == current.key() &&
+                           leader->mod_revision() == current.mod_revision() &&
+                           leader->value() == current.value();
+    if (unchanged) return;
     leader = current;
     pb::RangeResponse response;
     *response.mutable_header() = header;

@@ -27,18 +27,19 @@ LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)
     : client_(client),
       id_(id),
       options_(std::move(options)),
-      until_(Clock::now() + absl::ToChronoNanoseconds(options_.left)),
+      earliest_expiry_(Clock::now() + absl::ToChronoNanoseconds(options_.left)),
       ttl_(options_.left),
       thread_([this](const std::stop_token& stop) { Run(stop); }) {}
 
 void LeaseKeeper::Run(const std::stop_token& stop) {
-  const absl::Status end = Keep(stop);
+  const absl::Status end = RenewUntilEnd(stop);
   const bool canceled = stop.stop_requested();
-  ended_.set_value(canceled ? absl::CancelledError("the renewal of the lease was canceled") : end);
+  result_promise_.set_value(canceled ? absl::CancelledError("the renewal of the lease was canceled")
+                                     : end);
   if (!canceled && options_.ended) options_.ended(end);
 }
 
-absl::Status LeaseKeeper::Keep(const std::stop_token& stop) {
+absl::Status LeaseKeeper::RenewUntilEnd(const std::stop_token& stop) {
   std::mutex mutex;
   std::unique_lock lock(mutex);
   std::condition_variable_any timer;
@@ -51,11 +52,11 @@ absl::Status LeaseKeeper::Keep(const std::stop_token& stop) {
         return api::ToStatus(api::Error::kLeaseNotFound);
       }
       ttl_ = absl::Seconds(answer.response.ttl());
-      until_ = sent + absl::ToChronoNanoseconds(ttl_);
+      earliest_expiry_ = sent + absl::ToChronoNanoseconds(ttl_);
       if (options_.renewed) options_.renewed(answer.response);
     } else if (ttl_ == absl::ZeroDuration()) {
       return answer.status;
-    } else if (Clock::now() >= until_.load()) {
+    } else if (Clock::now() >= earliest_expiry_.load()) {
       return absl::DeadlineExceededError("the lease could not be renewed in time: " +
                                          std::string(answer.status.message()));
     }

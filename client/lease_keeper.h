@@ -42,17 +42,17 @@ class LeaseKeeper {
 
   // Blocks until the keeper stops. Returns NotFound if the lease does not exist, DeadlineExceeded
   // if a renewal was too late, Cancelled after Cancel(), or the error of the first renewal.
-  absl::Status Wait() const { return end_.get(); }
+  absl::Status Wait() const { return result_.get(); }
   // Stops the renewals. The destructor waits for a renewal in flight.
   void Cancel() { thread_.request_stop(); }
   // The time until the lease can expire. It is negative if that is unknown or has passed.
-  absl::Duration left() const { return absl::FromChrono(until_.load() - Clock::now()); }
+  absl::Duration left() const { return absl::FromChrono(earliest_expiry_.load() - Clock::now()); }
 
  private:
   using Clock = std::chrono::steady_clock;
 
   void Run(const std::stop_token& stop);
-  absl::Status Keep(const std::stop_token& stop);
+  absl::Status RenewUntilEnd(const std::stop_token& stop);
   CallOptions RenewalOptions() const;
 
   // These fields are constant after construction.
@@ -61,11 +61,12 @@ class LeaseKeeper {
   const Options options_;
 
   // Only the keeper's thread changes these fields.
-  std::atomic<Clock::time_point> until_;  // The earliest expiry of the lease, if ttl_ is not 0.
+  std::atomic<Clock::time_point>
+      earliest_expiry_;  // The earliest expiry of the lease, if ttl_ is not 0.
   absl::Duration ttl_ = absl::ZeroDuration();
 
-  std::promise<absl::Status> ended_;
-  const std::shared_future<absl::Status> end_ = ended_.get_future().share();
+  std::promise<absl::Status> result_promise_;
+  const std::shared_future<absl::Status> result_ = result_promise_.get_future().share();
 
   std::jthread thread_;  // Declared last, because the thread uses all the fields above.
 };

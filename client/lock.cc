@@ -124,8 +124,11 @@ struct Lock::State {
 
   absl::Status Enqueue(const std::string& value) {
     const Op get = Op::Get({key});
-    const Txn txn{{Compare::ModRevision(key, 0)}, {Op::Put(key, value, lease.id()), get}, {get}};
-    const auto done = shared.backend.Call(Idempotent(kv::client::kTxn), kv::client::ToProto(txn));
+    const Txn txn{.when = {Compare::ModRevision(key, 0)},
+                  .then = {Op::Put(key, value, lease.id()), get},
+                  .otherwise = {get}};
+    const auto done =
+        lease_state.backend.Call(Idempotent(kv::client::kTxn), kv::client::ToProto(txn));
     if (!done.ok()) return absl::IsNotFound(done.status()) ? Lost() : done.status();
     for (const pb::ResponseOp& op : done->responses()) {
       for (const auto& own : op.response_range().kvs()) token = own.create_revision();
@@ -141,17 +144,17 @@ struct Lock::State {
     older = kv::client::LockHolderRequest(name);
     older.set_sort_order(pb::RangeRequest::DESCEND);
     older.set_max_create_revision(token - 1);
-    ASSIGN_OR_RETURN(const auto found, shared.backend.Call(kv::client::kReadOnlyTxn, request));
+    ASSIGN_OR_RETURN(const auto found, lease_state.backend.Call(kv::client::kReadOnlyTxn, request));
     if (found.responses().empty()) return Lost();
     const auto& ahead = found.responses(0).response_range().kvs();
     pb::WatchCreateRequest watch;
     watch.set_key(ahead.empty() ? key : ahead[0].key());
     watch.set_start_revision(found.header().revision() + 1);
     watch.add_filters(pb::WatchCreateRequest::NOPUT);
-    const std::lock_guard lock(shared.mutex);
+    const std::lock_guard lock(lease_state.mutex);
     if (held && !ahead.empty()) return Lost();  // A restore has brought back an earlier holder.
     held = ahead.empty();
-    shared.changed.notify_all();
+    lease_state.changed.notify_all();
     return watch;
   }
 
@@ -159,13 +162,13 @@ struct Lock::State {
   void FollowQueue(absl::StatusOr<pb::WatchCreateRequest> watch, const std::stop_token& stop) {
     while (!absl::IsAborted(watch.status()) && !absl::IsPermissionDenied(watch.status())) {
       const bool deleted =
-          watch.ok() && shared.backend.Watch(*watch, stop, [](auto&) { return false; }).ok();
+          watch.ok() && lease_state.backend.Watch(*watch, stop, [](auto&) { return false; }).ok();
       if (deleted && watch->key() == key) break;
       const absl::Duration pause = absl::Milliseconds(deleted ? 0 : 500);
       if (lease.AwaitLoss(pause, stop) || stop.stop_requested()) return;
       watch = ReadQueue();
     }
-    shared.Lose();
+    lease_state.Lose();
   }
 
   absl::Status Lost() const {
@@ -173,11 +176,11 @@ struct Lock::State {
   }
 
   const Lease lease;
-  Lease::State& shared = *lease.state_;
+  Lease::State& lease_state = *lease.state_;
   const std::string name;
   const std::string key;
   Revision token = 0;   // Constant after Enqueue.
-  bool held = false;    // Guarded by `shared.mutex`.
+  bool held = false;    // Guarded by `lease_state.mutex`.
   std::jthread thread;  // Declared last, because it uses the fields above.
 };
 
@@ -191,9 +194,9 @@ absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name
   ASSIGN_OR_RETURN(const auto watch, state.ReadQueue());
   state.thread = std::jthread(
       [&state, watch](const std::stop_token& stop) { state.FollowQueue(watch, stop); });
-  if (state.shared.Await(options.wait, options.stop, state.held)) return state.Lost();
+  if (state.lease_state.Await(options.wait, options.stop, state.held)) return state.Lost();
   if (options.stop.stop_requested()) return absl::CancelledError("the wait for a lock was stopped");
-  const std::lock_guard guard(state.shared.mutex);
+  const std::lock_guard guard(state.lease_state.mutex);
   if (!state.held) return absl::AlreadyExistsError("another client holds the lock " + name);
   return lock;
 }

@@ -17,7 +17,7 @@ class RangeReader {
   // The next pair, valid until the next call; nullptr at the end.
   absl::StatusOr<const mvccpb::KeyValue*> Next();
 
-  bool ends_page() const { return at_ == page_.kvs_size(); }  // If true, Next may block.
+  bool ends_page() const { return next_index_ == page_.kvs_size(); }  // If true, Next may block.
   bool on_last_page() const { return !more_; }
 
   // These three are valid after the first call to Next.
@@ -34,11 +34,11 @@ class RangeReader {
   const CallOptions call_;
   ClusterIdGuard cluster_;
   pb::RangeResponse page_;
-  int at_ = 0;    // Index of the next pair in page_.
-  int64_t left_;  // How many more pairs the limit allows.
-  int64_t page_keys_ = 100;
+  int next_index_ = 0;  // Index of the next pair in page_.
+  int64_t pairs_left_;  // How many more pairs the limit allows.
+  int64_t keys_per_page_ = 100;
   int64_t total_ = 0;
-  bool first_ = true;
+  bool on_first_page_ = true;
   bool more_ = true;
 };
 

@@ -40,10 +40,10 @@ constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 // StreamAndWait retries for at most this long before the first response.
 constexpr auto kStreamStartTimeout = std::chrono::seconds(10);
 // How long Endpoint::WhyRefused caches its result.
-constexpr auto kRejectionCacheTime = std::chrono::seconds(10);
+constexpr auto kRejectionCacheMaxAge = std::chrono::seconds(10);
 // The minimum intervals for rereading the TLS files and the token file.
-constexpr auto kRereadTls = std::chrono::milliseconds(100);
-constexpr auto kRereadToken = std::chrono::seconds(1);
+constexpr auto kTlsRereadInterval = std::chrono::milliseconds(100);
+constexpr auto kTokenRereadInterval = std::chrono::seconds(1);
 
 std::chrono::nanoseconds Clamp(absl::Duration duration) {
   return absl::ToChronoNanoseconds(
@@ -160,7 +160,8 @@ std::string StandardForm(std::string text) {
   if (is_url) text.resize(std::min(text.size(), text.find('/', host)));
   if (text.rfind(':') == host) text.insert(host, "127.0.0.1");
   const size_t end = text.find("]:");
-  if (text[host] == '[' && end < text.find(':', host)) text.erase(end, 1).erase(host, 1);
+  const bool needless_brackets = text[host] == '[' && end < text.find(':', host);  // Not IPv6.
+  if (needless_brackets) text.erase(end, 1).erase(host, 1);
   return text;
 }
 
@@ -336,10 +337,10 @@ class RpcClient::Endpoint {
   // Recreates a disconnected channel if the TLS files or the host's /etc/hosts entry have changed.
   void Refresh() {
     std::lock_guard lock(channel_mutex_);
-    if (Clock::now() < reread_at_ ||
+    if (Clock::now() < next_reread_ ||
         channel_->GetState(/*try_to_connect=*/false) == GRPC_CHANNEL_READY)
       return;
-    reread_at_ = Clock::now() + kRereadTls;
+    next_reread_ = Clock::now() + kTlsRereadInterval;
     Options now = options_;
     now.ca_pem = Reread(now.ca_file, now.ca_pem);
     now.cert_pem = Reread(now.cert_file, now.cert_pem);
@@ -347,8 +348,8 @@ class RpcClient::Endpoint {
     const bool renewed = (now.ca_pem != options_.ca_pem || now.cert_pem != options_.cert_pem) &&
                          CheckTlsOptions(now).ok();
     if (renewed) options_ = std::move(now);
-    const std::string before = std::exchange(hosts_target_, TargetInHostsFile(target_.url));
-    if (!renewed && hosts_target_ == before) return;
+    const std::string old_target = std::exchange(hosts_target_, TargetInHostsFile(target_.url));
+    if (!renewed && hosts_target_ == old_target) return;
     old_channels_.push_back(std::exchange(channel_, OpenChannel(options_, target_, hosts_target_)));
   }
   void CloseOldChannels() {
@@ -364,7 +365,7 @@ class RpcClient::Endpoint {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= rejection_expiry_) {
       refusal_ = ProbeTlsRejection(options(), target_.url, timeout);
-      rejection_expiry_ = Clock::now() + kRejectionCacheTime;
+      rejection_expiry_ = Clock::now() + kRejectionCacheMaxAge;
     }
     return refusal_;
   }
@@ -387,7 +388,7 @@ class RpcClient::Endpoint {
   std::string hosts_target_;  // The addresses of the host in /etc/hosts.
   std::shared_ptr<grpc::Channel> channel_;
   std::vector<std::shared_ptr<grpc::Channel>> old_channels_;  // Calls may still use them.
-  Clock::time_point reread_at_;
+  Clock::time_point next_reread_;
 
   std::mutex mutex_;  // Guards the fields below.
   Clock::time_point rejection_expiry_;
@@ -409,7 +410,7 @@ struct RpcClient::State {
   std::condition_variable drained;
 
   // Moves on to the next endpoint, unless another call already has.
-  void Failed(size_t endpoint) {
+  void FailOverFrom(size_t endpoint) {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
   }
 
@@ -437,7 +438,7 @@ struct RpcClient::State {
   std::string AddToken(grpc::ClientContext* context) {
     std::lock_guard lock(mutex);
     if (!options.token_file.empty() && Clock::now() >= reread_token_at) {
-      reread_token_at = Clock::now() + kRereadToken;
+      reread_token_at = Clock::now() + kTokenRereadInterval;
       if (std::string now = RereadLine(options.token_file, token); CheckToken(now).ok())
         token = std::move(now);
     }
@@ -462,9 +463,9 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         request_(ToBuffer(request)),
         attempt_timeout_(Clamp(options.attempt_timeout)),
         deadline_(Clock::now() + Clamp(options.timeout)),
-        connect_until_(Clock::now() + Clamp(state->options.dial_timeout)),
+        dial_deadline_(Clock::now() + Clamp(state->options.dial_timeout)),
         reasons_(state->endpoints.size()),
-        maybe_refused_(state->endpoints.size()),
+        maybe_tls_rejected_(state->endpoints.size()),
         done_(std::move(done)) {
     std::lock_guard lock(state_->mutex);
     ++state_->calls;
@@ -517,7 +518,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         std::min(deadline_, Clock::now() + Clamp(state_->options.dial_timeout)),
         [this](const grpc::Status& status) {
           if (endpoint().Connected()) {
-            connect_until_ = Clock::now() + Clamp(state_->options.dial_timeout);
+            dial_deadline_ = Clock::now() + Clamp(state_->options.dial_timeout);
             if (NeedsToken()) return Authenticate();
             return Send();
           }
@@ -587,7 +588,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         NoteFailure(status);
         return Next();
       }
-      if (decision.outcome == WriteOutcome::kUnknown) state_->Failed(endpoint_index_);
+      if (decision.outcome == WriteOutcome::kUnknown) state_->FailOverFrom(endpoint_index_);
       Finish(ToStatus(status), decision.outcome);
     });
   }
@@ -603,7 +604,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     };
     const bool closed = says("Socket closed") || says("Connection reset by peer") ||
                         says("Broken pipe") || says("Endpoint read failed");
-    maybe_refused_[endpoint_index_] =
+    maybe_tls_rejected_[endpoint_index_] =
         endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
     if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED && !endpoint().Connected()) {
       // Connect to all endpoints now, so that their DNS lookups do not run one after the other.
@@ -625,12 +626,12 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   }
 
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
-  void FindRefusals() {
+  void FindTlsRejections() {
     // Give a busy server 5 s. Wait only 1 s if an earlier call has succeeded, because the client
     // may then have a lease to renew.
     const std::chrono::seconds timeout(state_->has_succeeded ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
-      if (!maybe_refused_[i]) continue;
+      if (!maybe_tls_rejected_[i]) continue;
       reasons_[i] = state_->endpoints[i]->WhyRefused(timeout).value_or(reasons_[i]);
     }
   }
@@ -643,8 +644,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     // Give up early only if connections are refused. A slow server gets the whole timeout.
     bool refused = status.error_code() == grpc::StatusCode::UNAVAILABLE;
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
-    if (refused && all_tried && Clock::now() >= connect_until_ && !state_->options.wait_for_ready) {
-      state_->Failed(endpoint_index_);
+    if (refused && all_tried && Clock::now() >= dial_deadline_ && !state_->options.wait_for_ready) {
+      state_->FailOverFrom(endpoint_index_);
       return Finish(Unreachable(), WriteOutcome::kNotDone);
     }
     Next();
@@ -652,7 +653,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Tries the next endpoint. Pauses after each round over all endpoints.
   void Next() {
-    state_->Failed(endpoint_index_);
+    state_->FailOverFrom(endpoint_index_);
     endpoint_index_ = (endpoint_index_ + 1) % state_->endpoints.size();
     ++tried_;
     if (tried_ < state_->endpoints.size()) return Try();
@@ -667,7 +668,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   }
 
   absl::Status Unreachable() {
-    FindRefusals();
+    FindTlsRejections();
     std::string text = "no endpoint can be reached: ";
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (i > 0) text += "; ";
@@ -679,7 +680,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Fails the call with DeadlineExceeded. The outcome is kNotDone, as no attempt is in flight.
   void GiveUp() {
-    FindRefusals();
+    FindTlsRejections();
     std::string last = reasons_[endpoint_index_];
     for (const std::string& reason : reasons_) {
       if (last.empty()) last = reason;
@@ -740,15 +741,15 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   const Clock::time_point deadline_;
 
   // Only one callback at a time uses these fields.
-  Clock::time_point connect_until_;
+  Clock::time_point dial_deadline_;
   size_t endpoint_index_ = 0;  // The endpoint in use.
   size_t tried_ = 0;           // Endpoints tried in this round.
   Clock::duration backoff_ = kBackoffMin;
   bool timed_out_once_ = false;  // If set, later attempts get all the remaining time.
   bool renewed_token_ = false;
-  bool send_password_ = false;        // Whether the next request carries the password.
-  std::vector<std::string> reasons_;  // The last error of each endpoint.
-  std::vector<bool> maybe_refused_;   // Per endpoint: the error may be a refused TLS handshake.
+  bool send_password_ = false;            // Whether the next request carries the password.
+  std::vector<std::string> reasons_;      // The last error of each endpoint.
+  std::vector<bool> maybe_tls_rejected_;  // Per endpoint: the error may be a refused TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
   Done<std::string> done_;
 
@@ -834,7 +835,7 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
   }
   CallResult<std::string> answer = future.get();
   for (const auto& call : calls) call->Cancel();
-  if (!answer.ok()) state_->Failed(first);
+  if (!answer.ok()) state_->FailOverFrom(first);
   CloseOldChannels();
   return answer;
 }
@@ -846,10 +847,10 @@ struct RpcClient::Stream::Call {
 
   // Sends the next request if none is in flight.
   void WriteNext() {
-    if (writing || over || waiting.empty()) return;
+    if (writing || writes_closed || queued_requests.empty()) return;
     writing = true;
-    grpc::ByteBuffer buffer = ToBuffer(waiting.front());
-    waiting.pop_front();
+    grpc::ByteBuffer buffer = ToBuffer(queued_requests.front());
+    queued_requests.pop_front();
     stream->Write(buffer, TagOf(kWritten));
   }
 
@@ -863,9 +864,9 @@ struct RpcClient::Stream::Call {
   std::atomic<bool> canceled = false;  // If set, an error is not the endpoint's fault.
 
   std::mutex mutex;  // Guards the fields below, and calls of Write.
-  std::deque<std::string> waiting;
+  std::deque<std::string> queued_requests;
   bool writing = false;
-  bool over = false;
+  bool writes_closed = false;
 };
 
 // Starts the call at the current endpoint.
@@ -899,7 +900,7 @@ bool RpcClient::Stream::Await(int wanted) {
 
 void RpcClient::Stream::Write(std::string request) {
   std::lock_guard lock(call_->mutex);
-  call_->waiting.push_back(std::move(request));
+  call_->queued_requests.push_back(std::move(request));
   call_->WriteNext();
 }
 
@@ -912,15 +913,15 @@ std::optional<std::string> RpcClient::Stream::Read() {
 absl::Status RpcClient::Stream::Finish() {
   {
     std::lock_guard lock(call_->mutex);
-    call_->over = true;
-    call_->waiting.clear();
+    call_->writes_closed = true;
+    call_->queued_requests.clear();
   }
   call_->finished = true;
   call_->stream->Finish(&call_->status, Call::TagOf(Call::kFinished));
   Await(Call::kFinished);
   call_->queue.Shutdown();
   Await(-1);  // No operation has this tag, so this drains the queue.
-  if (!call_->status.ok() && !call_->canceled) state_->Failed(endpoint_);
+  if (!call_->status.ok() && !call_->canceled) state_->FailOverFrom(endpoint_);
   if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken(call_->token);
   return state_->StatusFrom(call_->status);
 }
@@ -973,15 +974,15 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
     stream.call_->stream->WriteLast(ToBuffer(request), {},
                                     Stream::Call::TagOf(Stream::Call::kWritten));
     stream.Await(Stream::Call::kWritten);
-    bool arrived = false;
+    bool got_response = false;
     while (const std::optional<std::string> message = stream.Read()) {
-      arrived = true;
+      got_response = true;
       if (absl::Status refused = each(*message); !refused.ok()) return answer(refused, endpoint);
     }
     const absl::Status status = stream.Finish();
-    const bool again = !arrived && Clock::now() < start_deadline &&
-                       ClassifyError(Kind::kRead, status.code(), Message(status)).retry;
-    if (!again) return answer(status, endpoint);
+    const bool should_retry = !got_response && Clock::now() < start_deadline &&
+                              ClassifyError(Kind::kRead, status.code(), Message(status)).retry;
+    if (!should_retry) return answer(status, endpoint);
     last_error = Message(status);
     std::this_thread::sleep_until(std::min(start_deadline, Clock::now() + backoff));
   }

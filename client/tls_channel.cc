@@ -68,10 +68,10 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
           "{} is not valid for {} (hostname mismatch); add it to the subject alternative names",
           kServerCertificate, requirements.host);
     }
-    const bool unknown = fault.code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
-                         fault.code == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE;
+    const bool unknown_issuer = fault.code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
+                                fault.code == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE;
     return fault.Describe(kServerCertificate) +
-           (unknown ? "; set --cacert to the certificate of its CA" : "");
+           (unknown_issuer ? "; set --cacert to the certificate of its CA" : "");
   }
 
   const std::vector<std::string> hosts_;
@@ -149,20 +149,24 @@ std::optional<int> AwaitAlert(SSL_CTX& context, const Url& server, std::chrono::
 
 std::string DescribeAlert(const Options& options, int alert) {
   // TLS 1.2 has no alert for a missing certificate, so any of these may indicate that case.
-  const bool missing = alert == SSL_AD_CERTIFICATE_REQUIRED || alert == SSL_AD_BAD_CERTIFICATE ||
-                       alert == SSL_AD_HANDSHAKE_FAILURE;
-  const auto own = tls::ParseCertificates({.content = options.cert_pem});
-  if (!own.ok() && alert == SSL_AD_CERTIFICATE_REQUIRED) {
+  const bool may_lack_certificate = alert == SSL_AD_CERTIFICATE_REQUIRED ||
+                                    alert == SSL_AD_BAD_CERTIFICATE ||
+                                    alert == SSL_AD_HANDSHAKE_FAILURE;
+  const auto client_certificates = tls::ParseCertificates({.content = options.cert_pem});
+  if (!client_certificates.ok() && alert == SSL_AD_CERTIFICATE_REQUIRED) {
     return "the server requires a client certificate; set --cert and --key";
   }
   std::string text =
       fmt::format("the server refused the TLS handshake ({})", SSL_alert_desc_string_long(alert));
-  if (!own.ok()) {
-    return text + (missing ? "; if it requires a client certificate, set --cert and --key" : "");
+  if (!client_certificates.ok()) {
+    return text + (may_lack_certificate
+                       ? "; if it requires a client certificate, set --cert and --key"
+                       : "");
   }
   // Check our own certificate locally, because that gives a more precise reason than the alert.
-  const tls::CertificateError fault = tls::VerifyAlone(
-      *own->front(), {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
+  const tls::CertificateError fault =
+      tls::VerifyAlone(*client_certificates->front(),
+                       {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
   if (fault) return text + ": " + fault.Describe(kClientCertificate);
   if (alert == SSL_AD_CERTIFICATE_REVOKED)
     return fmt::format("{}: {} was revoked", text, kClientCertificate);
@@ -197,16 +201,17 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
   // Use deprecated functions, because Debian's gRPC does not have their replacements.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
-  std::vector<grpc_tls::IdentityKeyCertPair> own;
+  std::vector<grpc_tls::IdentityKeyCertPair> client_certificates;
   if (!options.cert_pem.empty()) {
-    own.push_back({.private_key = options.key_pem, .certificate_chain = options.cert_pem});
+    client_certificates.push_back(
+        {.private_key = options.key_pem, .certificate_chain = options.cert_pem});
     settings.watch_identity_key_cert_pairs();
   }
   // gRPC does not verify with these CAs. Pass them anyway, or it would load the system's CAs.
   if (!options.ca_pem.empty()) settings.watch_root_certs();
-  if (!options.ca_pem.empty() || !own.empty()) {
-    settings.set_certificate_provider(
-        std::make_shared<grpc_tls::StaticDataCertificateProvider>(options.ca_pem, own));
+  if (!options.ca_pem.empty() || !client_certificates.empty()) {
+    settings.set_certificate_provider(std::make_shared<grpc_tls::StaticDataCertificateProvider>(
+        options.ca_pem, client_certificates));
   }
 #pragma GCC diagnostic pop
   return grpc_tls::TlsCredentials(settings);

@@ -143,7 +143,8 @@ std::optional<pb::WatchResponse> Watcher::HandleResponse(pb::WatchResponse respo
     if (request_.start_revision() == 0) request_.set_start_revision(revision + 1);
     return std::nullopt;
   }
-  if (response.events().empty() && fragments_.events().empty()) {
+  const bool is_progress_notification = response.events().empty() && fragments_.events().empty();
+  if (is_progress_notification) {
     request_.set_start_revision(std::max(request_.start_revision(), revision + 1));
     return response;
   }

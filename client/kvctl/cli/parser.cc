@@ -108,16 +108,16 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
     return InvalidArgument("expected a command for \"{}\" before `--`", FullName(arguments));
   }
   std::vector<std::string_view> all;
-  std::vector<std::string_view> meant;
+  std::vector<std::string_view> suggestions;
   for (const Command& command : arguments.command->children) {
     if (command.hidden) continue;
     all.push_back(command.name);
-    if (std::ranges::count(command.suggested_for, word) > 0) meant = {command.name};
+    if (std::ranges::count(command.suggested_for, word) > 0) suggestions = {command.name};
   }
-  if (meant.empty()) meant = SimilarNames(all, word);
+  if (suggestions.empty()) suggestions = SimilarNames(all, word);
   std::string help;
-  if (!meant.empty()) {
-    help = fmt::format("did you mean {}?", fmt::join(meant, " or "));
+  if (!suggestions.empty()) {
+    help = fmt::format("did you mean {}?", fmt::join(suggestions, " or "));
   } else if (arguments.path.empty() || all.empty()) {
     help = fmt::format("see `{} --help`", ProgramName());
   } else {
@@ -151,13 +151,13 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
   }
   std::vector<std::string_view> all;
   for (const Flag& accepted : AcceptedFlags(global, arguments)) all.push_back(accepted.name);
-  std::vector<std::string_view> meant = SimilarNames(all, flag.substr(2));
+  std::vector<std::string_view> suggestions = SimilarNames(all, flag.substr(2));
   for (const auto& [guess, name] : kGuessedFlags) {
-    if (guess == flag && std::ranges::count(all, name) > 0 && !CalledAsEtcd()) meant = {name};
+    if (guess == flag && std::ranges::count(all, name) > 0 && !CalledAsEtcd()) suggestions = {name};
   }
-  if (!meant.empty()) {
+  if (!suggestions.empty()) {
     return InvalidArgument("unknown flag: {}; did you mean --{}?", flag,
-                           fmt::join(meant, " or --"));
+                           fmt::join(suggestions, " or --"));
   }
   return InvalidArgument("unknown flag: {}; see `{} --help` and `kvctl options`", flag,
                          FullName(arguments));
@@ -327,17 +327,17 @@ void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
   Arguments found;
   found.command = &root;
   auto front = words.begin();
-  bool is_value = false;
+  bool next_is_value = false;
   for (auto word = front; word != words.end() && *word != "--"; ++word) {
-    if (is_value) {
-      is_value = false;
+    if (next_is_value) {
+      next_is_value = false;
       continue;
     }
     if (word->starts_with('-')) {
       const std::optional<Flag> flag = FindFlag(AcceptedFlags(global, found), *word);
       const bool lacks_inline_value =
           word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2;
-      is_value = lacks_inline_value && (!flag || flag->type != cli::Type::kBool);
+      next_is_value = lacks_inline_value && (!flag || flag->type != cli::Type::kBool);
       continue;
     }
     const Command* child = FindChild(*found.command, *word);

@@ -29,20 +29,20 @@ class EchoOff {
     action.sa_handler = OnSignal;
     action.sa_flags = SA_NODEFER | SA_RESTART;
     for (const int number : {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP}) {
-      sigaction(number, nullptr, &actions_[number]);
-      if (actions_[number].sa_handler != SIG_IGN) sigaction(number, &action, nullptr);
+      sigaction(number, nullptr, &saved_actions_[number]);
+      if (saved_actions_[number].sa_handler != SIG_IGN) sigaction(number, &action, nullptr);
     }
-    Silence();
+    DisableEcho();
   }
   ~EchoOff() {
     tcsetattr(terminal, TCSAFLUSH, &normal);
-    for (const auto& [number, action] : actions_) sigaction(number, &action, nullptr);
+    for (const auto& [number, action] : saved_actions_) sigaction(number, &action, nullptr);
   }
   EchoOff(const EchoOff&) = delete;
   EchoOff& operator=(const EchoOff&) = delete;
 
  private:
-  static void Silence() {
+  static void DisableEcho() {
     termios silent = normal;
     silent.c_lflag &= ~static_cast<tcflag_t>(ECHO);
     tcsetattr(terminal, TCSAFLUSH, &silent);
@@ -50,18 +50,18 @@ class EchoOff {
 
   static void OnSignal(int number) {
     tcsetattr(terminal, TCSAFLUSH, &normal);
-    struct sigaction standard{};
-    struct sigaction own{};
-    standard.sa_handler = SIG_DFL;
-    sigaction(number, &standard, &own);
+    struct sigaction default_action{};
+    struct sigaction own_action{};
+    default_action.sa_handler = SIG_DFL;
+    sigaction(number, &default_action, &own_action);
     raise(number);  // Returns only after SIGTSTP and SIGCONT.
-    sigaction(number, &own, nullptr);
-    Silence();
+    sigaction(number, &own_action, nullptr);
+    DisableEcho();
   }
 
   static inline int terminal = -1;
   static inline termios normal{};
-  std::map<int, struct sigaction> actions_;
+  std::map<int, struct sigaction> saved_actions_;
 };
 
 }  // namespace

@@ -14,7 +14,7 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr int kSignalCode = 255;  // etcdctl uses the same exit code.
+constexpr int kKilledBySignalExitCode = 255;  // etcdctl uses the same exit code.
 
 std::vector<char*> Pointers(std::vector<std::string>& strings) {
   std::vector<char*> pointers;
@@ -62,7 +62,8 @@ ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::stri
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
   }
-  if (WIFSIGNALED(status)) return {kSignalCode, UnknownError("signal {}", WTERMSIG(status))};
+  if (WIFSIGNALED(status))
+    return {kKilledBySignalExitCode, UnknownError("signal {}", WTERMSIG(status))};
   const int code = WEXITSTATUS(status);
   if (code == 0) return {};
   return {code, UnknownError("exit status {}", code)};

@@ -28,7 +28,7 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr std::string_view kNoSecrets =
+constexpr std::string_view kCredentialsWithheldText =
     "kvctl sends no password or token to a URL without TLS that is not in --endpoints; add the URL "
     "there, or set --insecure-credentials";
 
@@ -61,8 +61,9 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
   const size_t colon = user.find(':');
   options.user = user.substr(0, colon);
   options.password = arguments.password;
-  if (!options.password.empty() &&
-      arguments.OnCommandLine(&Globals::user) == arguments.OnCommandLine(&Globals::password)) {
+  const bool from_same_source =
+      arguments.OnCommandLine(&Globals::user) == arguments.OnCommandLine(&Globals::password);
+  if (!options.password.empty() && from_same_source) {
     options.user = user;  // As in etcdctl, this allows a name with a colon.
     return absl::OkStatus();
   }
@@ -125,20 +126,21 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   return absl::OkStatus();
 }
 
-// Returns --endpoints, or the result of --discovery-srv. If `protect` is set, it drops discovered
-// http:// endpoints, because they would receive a password or token in clear text.
-absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
+// Returns --endpoints, or the result of --discovery-srv. If `protect_secrets` is set, it drops
+// discovered http:// endpoints, because they would receive a password or token in clear text.
+absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments,
+                                                       bool protect_secrets) {
   const std::string& domain = arguments.discovery_srv;
   if (domain.empty()) return arguments.endpoints;
   absl::StatusOr<std::vector<std::string>> found =
       DiscoverEndpoints(domain, arguments.discovery_srv_name);
-  const bool plain_ok = arguments.insecure_discovery;
-  if (!found.ok() || (plain_ok && !protect)) return found;
+  const bool allows_plaintext = arguments.insecure_discovery;
+  if (!found.ok() || (allows_plaintext && !protect_secrets)) return found;
   std::vector<std::string> secure;
   for (const std::string& endpoint : *found) {
     if (endpoint.starts_with("http://")) {
       Warn(fmt::format("ignoring discovered insecure endpoint {}{}", GoQuoted(endpoint),
-                       plain_ok ? fmt::format(": {}", kNoSecrets) : ""));
+                       allows_plaintext ? fmt::format(": {}", kCredentialsWithheldText) : ""));
     } else {
       secure.push_back(endpoint);
     }
@@ -279,8 +281,8 @@ const std::vector<Flag>& DestinationFlags() {
 
 void Print(std::string_view text, Colour colour) {
   if (!Interactive()) return WriteOutput(text);
-  const bool painted = colour != Colour::kNone && SupportsColour(STDOUT_FILENO);
-  WriteOutput(painted ? Coloured(EscapeForTerminal(text), colour) : EscapeForTerminal(text));
+  const bool use_colour = colour != Colour::kNone && SupportsColour(STDOUT_FILENO);
+  WriteOutput(use_colour ? Coloured(EscapeForTerminal(text), colour) : EscapeForTerminal(text));
 }
 
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
@@ -331,14 +333,14 @@ int Fail(const absl::Status& status) {
 void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }
 
 void OnInterrupt(std::function<void()> then) {
-  sigset_t ends;
-  sigemptyset(&ends);
-  sigaddset(&ends, SIGINT);
-  sigaddset(&ends, SIGTERM);
-  pthread_sigmask(SIG_BLOCK, &ends, nullptr);
-  std::thread([ends, then = std::move(then)] {
+  sigset_t stop_signals;
+  sigemptyset(&stop_signals);
+  sigaddset(&stop_signals, SIGINT);
+  sigaddset(&stop_signals, SIGTERM);
+  pthread_sigmask(SIG_BLOCK, &stop_signals, nullptr);
+  std::thread([stop_signals, then = std::move(then)] {
     int signal = 0;
-    while (sigwait(&ends, &signal) != 0) {
+    while (sigwait(&stop_signals, &signal) != 0) {
     }
     then();
   }).detach();
@@ -444,10 +446,11 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   const bool has_credentials = HasCredentials(arguments);
   // Scripts written for etcdctl combine --cluster with a password, which sends the password to
   // unlisted plaintext URLs. Allow that if the script does not use TLS anyway.
-  const bool plain_script = CalledAsEtcd() && !options.tls &&
-                            !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
-  session.protects_secrets_ =
-      (has_credentials || sends_password) && !arguments.insecure_credentials && !plain_script;
+  const bool is_plaintext_etcdctl =
+      CalledAsEtcd() && !options.tls &&
+      !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
+  session.protects_secrets_ = (has_credentials || sends_password) &&
+                              !arguments.insecure_credentials && !is_plaintext_etcdctl;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
   // Verify certificates against the --discovery-srv domain, because SRV targets can be forged.
   if (!arguments.insecure_discovery) {
@@ -495,7 +498,7 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::Connect(
   if (!MaySendCredentialsTo(endpoint)) {
     options.user = options.password = options.token = options.token_file = "";
     options.missing_credentials_message =
-        fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
+        fmt::format("{} requires a login, but {}", endpoint, kCredentialsWithheldText);
   }
   return std::make_unique<client::RpcClient>(std::move(options));
 }

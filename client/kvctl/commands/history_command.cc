@@ -26,7 +26,7 @@ constexpr size_t kHistoryMargin = 10;
 constexpr size_t kHistoryDiffLinesMax = 30;
 // The interval between watch progress requests. It is longer than the 100 ms period at which etcd
 // catches up lagging watchers.
-constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
+constexpr absl::Duration kProgressRequestInterval = absl::Milliseconds(250);
 // The watch response timeout is long because the server may have to scan many unrelated events.
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
@@ -41,22 +41,22 @@ class HistoryPrinter {
       : json_(WantsJson(arguments)), limit_(static_cast<size_t>(arguments.limit)) {}
 
   void Add(const mvccpb::KeyValue& version) {
-    waiting_.push_back(version);
-    if (waiting_.size() <= limit_) return;
+    newest_versions_.push_back(version);
+    if (newest_versions_.size() <= limit_) return;
     if (limit_ == 0) return Flush();
-    previous_ = std::move(waiting_.front());
-    waiting_.pop_front();
+    previous_ = std::move(newest_versions_.front());
+    newest_versions_.pop_front();
   }
 
   void Flush() {
-    while (!waiting_.empty()) {
+    while (!newest_versions_.empty()) {
       if (json_) {
-        PrintJson(waiting_.front());
+        PrintJson(newest_versions_.front());
       } else {
-        PrintText(waiting_.front());
+        PrintText(newest_versions_.front());
       }
-      previous_ = std::move(waiting_.front());
-      waiting_.pop_front();
+      previous_ = std::move(newest_versions_.front());
+      newest_versions_.pop_front();
       printed_ = true;
     }
   }
@@ -102,7 +102,7 @@ class HistoryPrinter {
 
   const bool json_;
   const size_t limit_;
-  std::deque<mvccpb::KeyValue> waiting_;  // The newest `limit_` versions.
+  std::deque<mvccpb::KeyValue> newest_versions_;  // The newest `limit_` versions.
   std::optional<mvccpb::KeyValue> previous_;
   bool printed_ = false;
 };
@@ -146,10 +146,10 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
   // The timeout counts only time spent in watcher.Next(), because a pager may block the output.
   std::atomic<bool> waiting = false;
   std::atomic<int64_t> silent_periods = 0;
-  const std::jthread asking = RunEvery(kAskProgressEvery, [&] {
+  const std::jthread asking = RunEvery(kProgressRequestInterval, [&] {
     if (!waiting) return;
     if (!exists) watcher.RequestProgress();
-    if (++silent_periods * kAskProgressEvery > timeout) watcher.Cancel();
+    if (++silent_periods * kProgressRequestInterval > timeout) watcher.Cancel();
   });
   for (;;) {
     waiting = true;
@@ -169,7 +169,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
     if (seen >= last || std::ferror(stdout) != 0) return absl::OkStatus();
     silent_periods = 0;
   }
-  if (silent_periods.load() * kAskProgressEvery > timeout) {
+  if (silent_periods.load() * kProgressRequestInterval > timeout) {
     return UnknownError(
         "the history is incomplete: nothing arrived for {}; a longer --command-timeout may help",
         GoDuration(timeout));

@@ -33,8 +33,9 @@ using Clock = std::chrono::steady_clock;
 constexpr size_t kInflightPutsMax = 512;
 constexpr size_t kInflightBytesMax = 32 << 20;
 constexpr auto kRetryPause = std::chrono::milliseconds(100);
-constexpr auto kTick = std::chrono::milliseconds(200);  // The period of redraws and signal checks.
-constexpr auto kSavePause = std::chrono::seconds(1);
+constexpr auto kTickInterval =
+    std::chrono::milliseconds(200);  // The period of redraws and signal checks.
+constexpr auto kSaveInterval = std::chrono::seconds(1);
 
 double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
 
@@ -66,7 +67,7 @@ class Import {
   int Run() {
     if (int code = SkipImported(); code != kOk) return code;
     std::unique_lock lock(mutex_);
-    while (!Stopped() && (!at_end_ || !puts_.empty())) {
+    while (!Stopped() && (!at_end_ || !unacknowledged_keys_.empty())) {
       SendDue(lock);
       if (at_end_ || !HasRoom()) {
         Wait(lock);
@@ -76,7 +77,7 @@ class Import {
       DoPeriodicWork(lock);
     }
     // Wait for the puts in flight, so that a resumed import need not repeat them.
-    changed_.wait_for(lock, std::chrono::seconds(5), [this] { return calls_ == 0; });
+    changed_.wait_for(lock, std::chrono::seconds(5), [this] { return calls_in_flight_ == 0; });
     return Conclude(lock);
   }
 
@@ -110,12 +111,12 @@ class Import {
   bool Stopped() const { return code_ != kOk || Interrupted(); }
 
   bool HasRoom() const {
-    return retries_.empty() && puts_.size() < kInflightPutsMax &&
-           (puts_.empty() || bytes_ < kInflightBytesMax);
+    return retries_.empty() && unacknowledged_keys_.size() < kInflightPutsMax &&
+           (unacknowledged_keys_.empty() || bytes_ < kInflightBytesMax);
   }
 
   void Wait(std::unique_lock<std::mutex>& lock) {
-    auto until = Clock::now() + kTick;
+    auto until = Clock::now() + kTickInterval;
     if (!retries_.empty()) until = std::min(until, retries_.front().due);
     changed_.wait_until(lock, until);
   }
@@ -145,21 +146,21 @@ class Import {
     if (pair->has_lease) ++leases_;
     auto put =
         std::make_shared<Put>(Put{reader_.lines(), std::move(pair->key), std::move(pair->value)});
-    while (puts_.contains(put->key) && !Stopped()) {
+    while (unacknowledged_keys_.contains(put->key) && !Stopped()) {
       SendDue(lock);
       Wait(lock);
       DoPeriodicWork(lock);
     }
     if (Stopped()) return;
-    if (const auto earlier = unanswered_.extract(std::hash<std::string>()(put->key))) {
+    if (const auto earlier = unknown_outcome_lines_.extract(std::hash<std::string>()(put->key))) {
       Warn(
           fmt::format("line {} has the key {} of line {}, whose first put got no answer and may "
                       "still arrive; check that key when all members answer again",
                       put->line, GoQuoted(put->key), earlier.mapped()));
     }
-    if (puts_.empty())
+    if (unacknowledged_keys_.empty())
       last_progress_ = Clock::now();  // The timeout starts with the first put in flight.
-    puts_.insert(put->key);
+    unacknowledged_keys_.insert(put->key);
     bytes_ += put->key.size() + put->value.size();
     Send(lock, std::move(put));
   }
@@ -174,7 +175,7 @@ class Import {
   }
 
   void Send(std::unique_lock<std::mutex>& lock, std::shared_ptr<Put> put) {
-    ++calls_;
+    ++calls_in_flight_;
     lock.unlock();
     pb::PutRequest request;
     request.set_key(put->key);
@@ -189,17 +190,17 @@ class Import {
   // Records the result of a put, and schedules a retry if needed. Runs on a gRPC thread.
   void Answered(std::shared_ptr<Put> put, const client::CallResult<pb::PutResponse>& answer) {
     std::lock_guard lock(mutex_);
-    --calls_;
+    --calls_in_flight_;
     changed_.notify_all();
     if (answer.ok()) {
-      puts_.erase(put->key);
+      unacknowledged_keys_.erase(put->key);
       bytes_ -= put->key.size() + put->value.size();
       ++imported_;
       return Acknowledge(put->line);
     }
     std::string text = Text(answer.status);
     if (answer.outcome == client::WriteOutcome::kUnknown) {
-      unanswered_[std::hash<std::string>()(put->key)] = put->line;
+      unknown_outcome_lines_[std::hash<std::string>()(put->key)] = put->line;
     }
     // A put with an unknown outcome is safe to retry, because the retry writes the same value.
     bool again = answer.outcome == client::WriteOutcome::kUnknown ||
@@ -236,12 +237,13 @@ class Import {
 
   void DoPeriodicWork(std::unique_lock<std::mutex>& lock) {
     auto now = Clock::now();
-    if (!Stopped() && !puts_.empty() && now - last_progress_ >= options_.timeout) GiveUp(lock);
-    if (now - saved_ >= kSavePause) {
+    if (!Stopped() && !unacknowledged_keys_.empty() && now - last_progress_ >= options_.timeout)
+      GiveUp(lock);
+    if (now - saved_ >= kSaveInterval) {
       saved_ = now;
       Save(lock);
     }
-    if (now - drawn_ >= kTick) {
+    if (now - drawn_ >= kTickInterval) {
       drawn_ = now;
       Draw();
     }
@@ -284,7 +286,7 @@ class Import {
     const uint64_t line = lines_.progress().line;
     if (line > 0) {
       text += fmt::format(". Lines 1 to {} of {} are imported", line, options_.file);
-    } else if (imported_ + repeated_ + calls_ + retries_.size() == 0) {
+    } else if (imported_ + repeated_ + calls_in_flight_ + retries_.size() == 0) {
       text += "; nothing was imported";
     } else {
       text += "; the first line is not known to be imported, but later ones may be";
@@ -324,17 +326,17 @@ class Import {
   std::mutex mutex_;  // Guards the fields below.
   std::condition_variable changed_;
   ImportedLines lines_;
-  std::set<std::string> puts_;  // Keys that are read but not yet acknowledged.
-  size_t bytes_ = 0;            // The size of the unacknowledged puts.
-  std::deque<Retry> retries_;   // The retries are sorted by `due`.
-  size_t calls_ = 0;            // The number of calls in flight.
+  std::set<std::string> unacknowledged_keys_;  // Keys that are read but not yet acknowledged.
+  size_t bytes_ = 0;                           // The size of the unacknowledged puts.
+  std::deque<Retry> retries_;                  // The retries are sorted by `due`.
+  size_t calls_in_flight_ = 0;                 // The number of calls in flight.
   bool at_end_ = false;
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;
   uint64_t leases_ = 0;
   bool save_warned_ = false;  // Whether the warning about a failed SaveProgress was printed.
   // The lines whose put had an unknown outcome, by the hash of their key.
-  std::map<size_t, uint64_t> unanswered_;
+  std::map<size_t, uint64_t> unknown_outcome_lines_;
   std::string last_error_;
   std::string failure_;
   Exit code_ = kOk;

@@ -34,7 +34,7 @@ Row ClusterRow(const ClusterSurvey& cluster, const MemberSurvey& line) {
 const Row kClusterHead = {"endpoint", "name", "id",      "role",   "term",    "index",
                           "applied",  "lag",  "db size", "memory", "version", "errors"};
 
-constexpr size_t kClusterLeft = 4;  // The first columns are text, the others numbers.
+constexpr size_t kLeftAlignedClusterColumns = 4;  // The first columns are text, the others numbers.
 constexpr int kEventsInStatus = 5;
 
 void PrintMembers(const std::vector<Row>& rows, const Style& style) {
@@ -42,7 +42,7 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
                 {"endpoint", "version", "db size", "id", "memory", "applied", "term", "index"}};
   if (style.format == Format::kTable) return Print(Table(kClusterHead, rows, fit));
   const std::vector<std::string> lines =
-      Split(Columns(kClusterHead, rows, kClusterLeft, fit), '\n');
+      Split(Columns(kClusterHead, rows, kLeftAlignedClusterColumns, fit), '\n');
   for (size_t i = 0; i + 1 < lines.size(); ++i) {
     const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
     Colour colour = Colour::kNone;

@@ -75,12 +75,13 @@ class BackupHistory {
     if (segments.empty()) return absl::OkStatus();
     const Index first = std::ranges::find_if(segments, is_wanted)->from.index;
     for (const backup::Base& base : chain.bases) {
-      if (base.at.index <= first) reached_ = base.at.revision;
+      if (base.at.index <= first) replayed_revision_ = base.at.revision;
     }
     for (const backup::Base& base : chain.bases) {
-      if (base.at.revision < reached_ || base.at.revision >= segments.back().to.revision) continue;
-      reached_ = base.at.revision;
-      job_.options.target = {.revision = reached_};
+      if (base.at.revision < replayed_revision_ || base.at.revision >= segments.back().to.revision)
+        continue;
+      replayed_revision_ = base.at.revision;
+      job_.options.target = {.revision = replayed_revision_};
       const auto replay = backup::Replay::Run(job_.planner, job_.options);
       absl::Status status = replay.status();
       if (status.ok())
@@ -88,14 +89,15 @@ class BackupHistory {
       if (!backup::IsUnreadable(status) && !absl::IsOutOfRange(status)) return status;
       ReportOmission(
           fmt::format("the changes after revision {} are left out, up to the next base: {}",
-                      reached_, Text(status)));
+                      replayed_revision_, Text(status)));
     }
     return absl::OkStatus();
   }
 
   absl::Status Add(const RevisionEvents& changes, absl::Time time) {
-    reached_ = changes.revision;
-    if (!IsWanted({0, reached_ - 1, time}, {0, reached_, time})) return absl::OkStatus();
+    replayed_revision_ = changes.revision;
+    if (!IsWanted({0, replayed_revision_ - 1, time}, {0, replayed_revision_, time}))
+      return absl::OkStatus();
     for (const KeyEvent& event : changes.events) {
       if (event.key.starts_with(arguments_.prefix)) PrintChange(event, backup::TimeText(time));
     }
@@ -110,7 +112,7 @@ class BackupHistory {
     ++changes_;
     if (WantsJson(arguments_)) {
       return Print(JsonLine({{"time", time},
-                             {"revision", reached_},
+                             {"revision", replayed_revision_},
                              {"change", change},
                              {"key", Base64(event.key)},
                              {"version", now.version},
@@ -120,7 +122,7 @@ class BackupHistory {
     }
     if (changes_ == 1)
       Print(fmt::format("{:24}  {:>10}  CHANGE   {:>7}  KEY\n", "TIME", "REVISION", "SIZE"));
-    Print(fmt::format("{}  {:10}  {}  {:>7}  {}{}\n", time, reached_, change,
+    Print(fmt::format("{}  {:10}  {}  {:>7}  {}{}\n", time, replayed_revision_, change,
                       now.tombstone ? "-" : HumanBytes(now.value.size()), GoQuoted(event.key),
                       lease.empty() ? "" : ", lease " + lease));
   }
@@ -134,7 +136,7 @@ class BackupHistory {
   ReplayJob& job_;
   const backup::Target from_;
   const backup::Target to_;
-  Revision reached_ = 0;  // The revision of the replayed state.
+  Revision replayed_revision_ = 0;  // The revision of the replayed state.
   int64_t changes_ = 0;
   bool complete_ = true;
 };

@@ -28,11 +28,12 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-constexpr absl::Duration kInterruptPoll = absl::Milliseconds(100);
+constexpr absl::Duration kInterruptPollInterval = absl::Milliseconds(100);
 constexpr auto kLagInterval = std::chrono::seconds(1);
 constexpr auto kCheckInterval = std::chrono::seconds(10);
-constexpr auto kStallMax = std::chrono::seconds(30);  // The timeout of each step after Ctrl-C.
-constexpr int kAttemptsMax = 10;                      // Each attempt may download a snapshot.
+constexpr auto kImportStepTimeout =
+    std::chrono::seconds(30);     // The timeout of each step after Ctrl-C.
+constexpr int kAttemptsMax = 10;  // Each attempt may download a snapshot.
 
 absl::Status UsersChangedError() {
   return absl::FailedPreconditionError(
@@ -132,10 +133,10 @@ class LiveImport {
     return snapshot;
   }
 
-  // Retries `step` after transient errors for up to kStallMax, because a failure discards the whole
-  // import.
+  // Retries `step` after transient errors for up to kImportStepTimeout, because a failure discards
+  // the whole import.
   absl::Status WithRetries(const std::function<absl::Status(LiveImport&)>& step) {
-    const Clock::time_point until = Clock::now() + kStallMax;
+    const Clock::time_point until = Clock::now() + kImportStepTimeout;
     for (;;) {
       absl::Status status = step(*this);
       RETURN_IF_ERROR(feed_->status());  // If the watch broke, the source may have been replaced.
@@ -201,9 +202,9 @@ class LiveImport {
     return absl::OkStatus();
   }
 
-  // Waits up to kInterruptPoll for a watch response, and adds its events to `state_`.
+  // Waits up to kInterruptPollInterval for a watch response, and adds its events to `state_`.
   absl::Status AppendNext() {
-    ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPoll));
+    ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPollInterval));
     RETURN_IF_ERROR(CheckLastRevision(response));
     const Revision known = state_->revision();  // The snapshot may have some of the changes.
     uint32_t sub = 0;
@@ -271,10 +272,10 @@ class LiveImport {
       line_.Show(fmt::format("At revision {}, {} behind.", before, last - before));
       RETURN_IF_ERROR(AppendNext());
       if (state_->revision() > before) advanced = Clock::now();
-      if (Clock::now() - advanced < kStallMax) continue;
+      if (Clock::now() - advanced < kImportStepTimeout) continue;
       return Unavailable(
           "the source is at revision {}, but has sent nothing after revision {} for {} s", last,
-          before, kStallMax.count());
+          before, kImportStepTimeout.count());
     }
     return absl::OkStatus();
   }
@@ -365,7 +366,7 @@ absl::StatusOr<SnapshotInfo> RunLiveImport(const Session& session, const std::st
     const Clock::time_point until = Clock::now() + std::chrono::seconds(attempt);
     while (Clock::now() < until) {
       if (Interrupted()) return NothingRestored(why);
-      absl::SleepFor(kInterruptPoll);
+      absl::SleepFor(kInterruptPollInterval);
     }
   }
 }

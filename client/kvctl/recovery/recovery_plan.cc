@@ -125,7 +125,7 @@ class RecoveryPlanner {
     for (const Disk* disk : disks_) clusters.insert(disk->cluster_id());
     const auto superseded = std::ranges::find_if(
         disks_, [](const Disk* disk) { return disk->recovery().superseded_by() != 0; });
-    if (AwaitsUnreadableDisks()) {
+    if (MustWaitForUnreadableDisks()) {
       plan_.verdict = "some disks cannot be read now, so it is unknown where the newest data is";
     } else if (disks_.empty()) {
       PlanWithoutDisks();
@@ -207,7 +207,7 @@ class RecoveryPlanner {
 
   // Adds the non-destructive steps for members whose disks have I/O errors. Returns true if the
   // plan must stop there, because such a disk might hold the newest data.
-  bool AwaitsUnreadableDisks() {
+  bool MustWaitForUnreadableDisks() {
     std::set<std::string> names;
     bool unknown = false;
     for (const Process& process : facts_.processes()) {
@@ -246,7 +246,7 @@ class RecoveryPlanner {
     }
     const std::vector<Backup> candidates = recovery::RestoreCandidates(facts_);
     if (restores || candidates.empty()) return;
-    if (!unknown.empty()) AddSwitchOff();
+    if (!unknown.empty()) AddPowerOffWarning();
     if (candidates.size() > 1) return AddChoiceOfBackups(candidates);
     const Backup& newest = candidates.front();
     plan_.loss = fmt::format("writes after revision {}", newest.log().revision());
@@ -302,7 +302,7 @@ class RecoveryPlanner {
       Step("make sure that the members of cluster {:x} are switched off", successor);
     }
     if (const Backup* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
-    AddForce(best, successor);
+    AddForceNewCluster(best, successor);
     if (answers) {
       Step("wait until {} serves, and cluster {:x} has stopped serving", best.name(), successor);
       AddGiveUp(successor);
@@ -338,7 +338,7 @@ class RecoveryPlanner {
           successor.cluster_id());
     }
     if (own != nullptr) return AddRestore(*own, successor.cluster_id());
-    AddForce(best, best.cluster_id(), kDiscardNewer);
+    AddForceNewCluster(best, best.cluster_id(), kDiscardNewer);
     AddRejoin();
   }
 
@@ -347,7 +347,7 @@ class RecoveryPlanner {
          successor);
     if (backup == nullptr)
       return Step("otherwise it cannot be kept, because no backup of it was found");
-    AddSwitchOff();
+    AddPowerOffWarning();
     AddHigherBackups(backup->cluster_id(), backup->log().revision(), backup->ancestors());
     AddRestore(*backup, backup->cluster_id());
   }
@@ -378,7 +378,7 @@ class RecoveryPlanner {
                                   best.cluster_id());
       if (!UnknownDisks().empty()) {
         Step("if another disk still exists, start its member, and ask for a new plan");
-        AddSwitchOff();
+        AddPowerOffWarning();
       }
       return PlanAroundCorruption(best);
     }
@@ -462,7 +462,7 @@ class RecoveryPlanner {
           "if enough of the missing disks still exist, start their members and stop here: then "
           "nothing is lost. If a member exits with I/O errors, first wait for them to pass");
     }
-    AddSwitchOff();
+    AddPowerOffWarning();
     AddLaterBackups(best);
     AddChoiceOfTimelines(best);
     if (details.state_corrupt() && !details.only_bad_values()) return PlanAroundCorruption(best);
@@ -496,7 +496,7 @@ class RecoveryPlanner {
     }
     Step("create a new cluster from {}, which has the newest data that could be reached:",
          best.name());
-    AddForce(best, best.cluster_id(), details.log_corrupt() ? kDiscardNewer : "");
+    AddForceNewCluster(best, best.cluster_id(), details.log_corrupt() ? kDiscardNewer : "");
     for (const Disk* disk : disks_) {
       if (disk == &best || !disk->recovery().log_corrupt()) continue;
       Step("when {} serves, stop {}, and move its data directory away", best.name(), disk->name());
@@ -512,7 +512,8 @@ class RecoveryPlanner {
                          timeline.cluster_id()));
       AddRestore(timeline, best.cluster_id());
     }
-    if (!indent_.empty()) Choice("otherwise:");
+    const bool added_choice = !indent_.empty();
+    if (added_choice) Choice("otherwise:");
   }
 
   // Detects a sole voter that was started from an old copy of its data directory. Returns that
@@ -543,7 +544,7 @@ class RecoveryPlanner {
          copy.name(), witness.name());
     const auto keep = [&](const Disk& disk) {
       const bool discards = &disk != &best || disk.recovery().log_corrupt();
-      AddForce(disk, disk.cluster_id(), discards ? kDiscardNewer : "");
+      AddForceNewCluster(disk, disk.cluster_id(), discards ? kDiscardNewer : "");
       AddRejoin();
     };
     Choice(fmt::format("either keep {}, and lose any writes that {} accepted on the old copy:",
@@ -599,11 +600,11 @@ class RecoveryPlanner {
     plan_.loss =
         fmt::format("writes after entry {}, unless an export has them", LastOf(*disk).index);
     Step("stop {}, and move its data directory away", best.name());
-    AddForce(*disk, best.cluster_id(), kDiscardNewer);
+    AddForceNewCluster(*disk, best.cluster_id(), kDiscardNewer);
     AddRejoin();
   }
 
-  void AddSwitchOff() {
+  void AddPowerOffWarning() {
     Step(
         "otherwise make sure first that the members that do not answer are switched off. kvd "
         "cannot tell a dead member from one that is cut off. If they still run, two clusters will "
@@ -640,18 +641,19 @@ class RecoveryPlanner {
     }
   }
 
-  void AddForce(const Disk& disk, uint64_t given_up, std::string_view suffix = "") {
+  void AddForceNewCluster(const Disk& disk, uint64_t replaced_cluster_id,
+                          std::string_view suffix = "") {
     for (const Backup& backup : facts_.backups()) {
       if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
     }
     if (!on_kubernetes()) {
       return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name(),
-                  NewForceRequest(disk, given_up, suffix));
+                  NewForceRequest(disk, replaced_cluster_id, suffix));
     }
     AddHelmUpgrade(
         fmt::format("--set recovery.forceNewCluster.pod={} --set-string "
                     "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
-                    disk.name(), NewForceRequest(disk, given_up, suffix)));
+                    disk.name(), NewForceRequest(disk, replaced_cluster_id, suffix)));
     Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace(), disk.name());
   }
 
@@ -710,7 +712,7 @@ class RecoveryPlanner {
     // holds another pod's volume.
     Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
          pod_namespace, deployment_.kubernetes_statefulset());
-    std::string emptied;
+    std::string pods_to_delete;
     for (const Disk* disk : disks_) {
       // Set the Retain policy, so that deleting the claim keeps the volume and its data.
       Step(
@@ -718,9 +720,9 @@ class RecoveryPlanner {
           "-p {}",
           pod_namespace, disk->name(), R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
       Step("kubectl -n {} delete pvc data-{} --wait=false", pod_namespace, disk->name());
-      emptied += " " + disk->name();
+      pods_to_delete += " " + disk->name();
     }
-    if (!emptied.empty()) Step("kubectl -n {} delete pod{}", pod_namespace, emptied);
+    if (!pods_to_delete.empty()) Step("kubectl -n {} delete pod{}", pod_namespace, pods_to_delete);
     Step("repeat the next command until all pods run and it succeeds:");
     AddForget(facts_.self().name(), current);
   }

@@ -10,7 +10,7 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr int64_t kPartKeys = 10'000;
+constexpr int64_t kKeysPerDeletion = 10'000;
 
 }  // namespace
 
@@ -35,18 +35,18 @@ client::CallResult<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* cli
                                                           const pb::DeleteRangeRequest& request,
                                                           const client::CallOptions& call) {
   client::CallResult<pb::DeleteRangeResponse> whole;
-  // Finds the keys of the next part.
-  pb::RangeRequest first = client::RequestFor({request.key(), request.range_end()});
-  first.set_keys_only(true);
-  first.set_limit(kPartKeys);
+  // Lists the keys of the next batch.
+  pb::RangeRequest next_keys = client::RequestFor({request.key(), request.range_end()});
+  next_keys.set_keys_only(true);
+  next_keys.set_limit(kKeysPerDeletion);
   for (bool more = true; more;) {
-    const auto found = client->CallAndWait(client::kRange, first, call);
+    const auto found = client->CallAndWait(client::kRange, next_keys, call);
     if (!found.ok()) {
       return {found.status, client::WriteOutcome::kNotDone, whole.response, found.endpoint};
     }
     more = found.response.more() && found.response.kvs_size() > 0;
     pb::DeleteRangeRequest part = request;
-    part.set_key(first.key());
+    part.set_key(next_keys.key());
     if (more) part.set_range_end(found.response.kvs().rbegin()->key() + '\0');
     pb::DeleteRangeResponse so_far = std::move(whole.response);
     whole = client->CallAndWait(client::kDeleteRange, part, call);
@@ -55,9 +55,9 @@ client::CallResult<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* cli
     so_far.set_deleted(deleted);
     whole.response = std::move(so_far);
     if (whole.ok()) {
-      first.set_key(part.range_end());
+      next_keys.set_key(part.range_end());
     } else if (found.response.kvs_size() > 1 && absl::IsResourceExhausted(whole.status)) {
-      first.set_limit(found.response.kvs_size() / 2);  // Too large: retry with half the keys.
+      next_keys.set_limit(found.response.kvs_size() / 2);  // Too large: retry with half the keys.
       more = true;
     } else {
       break;

@@ -75,7 +75,8 @@ void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
   if (lines.empty()) return;
   // If the endpoints belong to several clusters, use the cluster of the first endpoint.
   const uint64_t cluster_id = lines.front().status->header().cluster_id();
-  std::ranges::sort(lines, {}, [&](const auto& line) { return line.id != cluster.leader; });
+  const auto leader_first = [&](const auto& line) { return line.id != cluster.leader; };
+  std::ranges::sort(lines, {}, leader_first);
   for (const MemberSurvey& line : lines) {
     if (line.status->header().cluster_id() != cluster_id) continue;
     auto answer = line.connection->CallAndWait(client::kClusterStatus, {}, {.timeout = timeout});
@@ -182,8 +183,8 @@ ClusterSurvey SurveyEndpoints(const Session& session) {
 }
 
 absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurvey cluster) {
-  const auto waits = [](const MemberSurvey& line) { return line.node_status.has_value(); };
-  if (!cluster.any_status && std::ranges::any_of(cluster.members, waits)) return cluster;
+  const auto not_serving = [](const MemberSurvey& line) { return line.node_status.has_value(); };
+  if (!cluster.any_status && std::ranges::any_of(cluster.members, not_serving)) return cluster;
   AskForDiagnosis(session, cluster);
   const auto list = cluster.diagnosis.ok() ? cluster.diagnosis : AskForMemberList(session);
   if (!list.ok() && cluster.any_status) return cluster;

@@ -61,8 +61,7 @@ class LeaseKeeper {
   const Options options_;
 
   // Only the keeper's thread changes these fields.
-  std::atomic<Clock::time_point>
-      earliest_expiry_;  // The earliest expiry of the lease, if ttl_ is not 0.
+  std::atomic<Clock::time_point> earliest_expiry_;  // Valid only if ttl_ is not 0.
   absl::Duration ttl_ = absl::ZeroDuration();
 
   std::promise<absl::Status> result_promise_;

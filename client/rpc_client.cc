@@ -245,8 +245,7 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
                                    Credentials(options, target), arguments);
 }
 
-// Rereads a file. Returns `old` if the file is empty, unreadable or a pipe (which can be read only
-// once).
+// Rereads a file. Returns `old` if the file is empty, unreadable or a pipe (readable only once).
 std::string Reread(const std::string& path, const std::string& old) {
   const std::string content = tls::ReadKeyFile(path).value_or(tls::File()).content;
   return content.empty() ? old : content;

@@ -43,6 +43,7 @@ Handler WithUsageCheck(Handler handler) {
   handler.call = [call = handler.call](const Arguments& arguments) -> Outcome {
     const std::string_view usage = arguments.command->arguments;
     const auto is_optional = [](const std::string& word) { return word.starts_with('['); };
+    // Each <word> in the usage line is required, and each [word] is optional.
     const auto extra = std::ssize(arguments.rest) - std::ranges::count(usage, '<');
     if (extra >= 0 && extra <= std::ranges::count_if(Split(usage, ' '), is_optional))
       return call(arguments);

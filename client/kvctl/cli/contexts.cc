@@ -327,6 +327,7 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
       return ConflictError(context, EnvVariableName("KVCTL", servers.begin()->first),
                            ServersOf(servers), ServersOf(context.settings));
     }
+    // The user has named other servers, so the context does not apply.
     context = {};
   }
   if (!NamesServers(ConnectionIn(environment, "KVCTL"))) {

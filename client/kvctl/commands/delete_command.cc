@@ -168,7 +168,8 @@ Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
   return kOk;
 }
 
-// Extends etcdctl's del with conditional deletes, and rejects two typos that delete far too much.
+// Unlike etcdctl's del, this supports --if-mod-revision. It also requires a flag to delete a range
+// or all keys, so that a typo cannot delete far too much.
 Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
   if (arguments.if_mod_revision)

@@ -124,6 +124,7 @@ Outcome RunExport(const ExportArguments& arguments) {
     }
     Print(FormatLine(**pair));
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
+    // Remember where ExportReadable should resume if the next page is unreadable.
     if (pages->ends_page()) request.set_key((*pair)->key() + '\0');
   }
 }

@@ -33,8 +33,7 @@ using Clock = std::chrono::steady_clock;
 constexpr size_t kInflightPutsMax = 512;
 constexpr size_t kInflightBytesMax = 32 << 20;
 constexpr auto kRetryPause = std::chrono::milliseconds(100);
-constexpr auto kTickInterval =
-    std::chrono::milliseconds(200);  // The period of redraws and signal checks.
+constexpr auto kTickInterval = std::chrono::milliseconds(200);  // For redraws and signal checks.
 constexpr auto kSaveInterval = std::chrono::seconds(1);
 
 double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
@@ -329,7 +328,7 @@ class Import {
   std::set<std::string> unacknowledged_keys_;  // Keys that are read but not yet acknowledged.
   size_t bytes_ = 0;                           // The size of the unacknowledged puts.
   std::deque<Retry> retries_;                  // The retries are sorted by `due`.
-  size_t calls_in_flight_ = 0;                 // The number of calls in flight.
+  size_t calls_in_flight_ = 0;
   bool at_end_ = false;
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;

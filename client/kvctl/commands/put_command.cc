@@ -62,6 +62,7 @@ pb::TxnRequest PutAsTxn(const pb::PutRequest& put, const PutExtras& extras) {
   if_expected = put;
   // ignore_lease fails on a missing key, so set it only in a branch where the key exists.
   if (extras.keep_ttl && expected != 0) if_expected.set_ignore_lease(true);
+  // Without a condition, the compare only tests whether the key is missing; both branches write.
   if (!extras.if_mod_revision) {
     pb::PutRequest& if_exists = *txn.mutable_failure(0)->mutable_request_put();
     if_exists = put;

@@ -88,7 +88,8 @@ EndpointFindings AskForFindings(const Session& session, const std::string& endpo
 }
 
 // Chooses the endpoint that the plan's commands refer to. It prefers endpoints that filled in the
-// field `response` and, among them, an endpoint that can read the backup, as a restore must.
+// field `response` and, among them, an endpoint that can read the backup, because the restore needs
+// it.
 template <typename Response>
 const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
                                      Response EndpointFindings::* response) {
@@ -178,6 +179,8 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
   return output;
 }
 
+// Fails if a 0.3.0 endpoint sees a disk or backup that `facts` lacks.
+//
 // Upgraded members also report the 0.3.0 processes that they reach, so `facts` usually cover
 // everything. But an old endpoint may reach another disk or backup, and reports its details in a
 // format that only 0.3.0 reads. A plan that ignored it could discard the newest data.

@@ -31,6 +31,7 @@ Outcome ChangeUsers(const Arguments& arguments, const Method& method,
 Outcome EnableAuth(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   auto enabled = session.Call(client::kAuthEnable, {});
+  // If the root user lacks the root role, create and grant that role, and try again.
   if (Message(enabled.status) == api::Error::kRootRoleNotExist.text) {
     pb::AuthRoleAddRequest role;
     role.set_name("root");

@@ -169,6 +169,7 @@ absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) co
   ASSIGN_OR_RETURN(const tls::File trusted, tls::ReadKeyFile(Path("ca.crt")));
   ASSIGN_OR_RETURN(const tls::Signer ca, LoadCa(trusted));
   ASSIGN_OR_RETURN(const tls::Chain cas, tls::ParseCertificates(trusted));
+  // Keep only the certificates of the current CA. Those of another trusted CA stay valid.
   bool incomplete = false;
   std::erase_if(revoked, [&](const tls::Owned<X509>& certificate) {
     const auto has_issued = [&certificate](const tls::Owned<X509>& issuer) {

@@ -31,8 +31,7 @@ using Clock = std::chrono::steady_clock;
 constexpr absl::Duration kInterruptPollInterval = absl::Milliseconds(100);
 constexpr auto kLagInterval = std::chrono::seconds(1);
 constexpr auto kCheckInterval = std::chrono::seconds(10);
-constexpr auto kImportStepTimeout =
-    std::chrono::seconds(30);     // The timeout of each step after Ctrl-C.
+constexpr auto kImportStepTimeout = std::chrono::seconds(30);  // Applies after Ctrl-C.
 constexpr int kAttemptsMax = 10;  // Each attempt may download a snapshot.
 
 absl::Status UsersChangedError() {

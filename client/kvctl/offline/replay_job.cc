@@ -82,6 +82,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   ReplayJob job{*store,
                 *std::move(planner),
                 {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()}};
+  // On a disk error, remove the scratch directory here, because _Exit skips the destructors.
   TheDiskErrorHook() = [&job](const absl::Status& error) {
     const std::string& scratch = job.options.directory;
     if (!scratch.empty()) RemoveDirectory(job.options.env, ParentDirectory(scratch)).IgnoreError();

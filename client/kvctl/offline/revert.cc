@@ -433,7 +433,8 @@ class Revert {
   pb::RangeRequest range_;  // The range to revert, with the old revision.
   const StoreQueries store_;
   const KvStore* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
-  // The backup's cluster ID if it differs from the live cluster's. 0 if --cluster-id is set.
+  // Normally 0. If the backup is from another cluster and the user has not confirmed that with
+  // --cluster-id, this is the backup's cluster ID.
   uint64_t other_cluster_ = 0;
   int64_t latest_ = 0;
   std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".

@@ -58,7 +58,10 @@ absl::Status CheckNoExtraArguments(const Arguments& arguments) {
   size_t allowed = 0;
   int depth = 0;  // Brackets can be nested, as in <name[:password]>.
   for (const char c : usage) {
-    if ((c == '<' || c == '[') && depth++ == 0) ++allowed;
+    if (c == '<' || c == '[') {
+      if (depth == 0) ++allowed;
+      ++depth;
+    }
     if (c == '>' || c == ']') --depth;
   }
   if (arguments.rest.size() <= allowed) return absl::OkStatus();
@@ -86,13 +89,13 @@ Arguments::Setting Arguments::Find(Field field) const {
 }
 
 bool Arguments::Overrides(Field field, Source source) const {
-  constexpr std::pair<Field, Field> kReplacedBy[] = {
+  constexpr std::pair<Field, Field> kSupersededBy[] = {
       {&Globals::password, &Globals::password_file},
       {&Globals::password_file, &Globals::password_command},
       {&Globals::token_file, &Globals::user},
       {&Globals::auth_jwt_token, &Globals::token_file},
       {&Globals::discovery_srv, &Globals::endpoints}};
-  for (const auto& [weaker, stronger] : kReplacedBy) {
+  for (const auto& [weaker, stronger] : kSupersededBy) {
     if (weaker == field && Overrides(stronger, source)) return true;
   }
   return Find(field).source >= source;

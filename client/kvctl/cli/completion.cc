@@ -11,14 +11,15 @@ namespace kv::kvctl {
 namespace {
 
 // Returns the kind of name that the user is typing, and its offset in the partial word `begun`.
-std::optional<std::pair<NameKind, size_t>> NounOf(const PartialLine& at, std::string_view begun) {
-  const std::string_view usage = at.arguments.command->arguments;
+std::optional<std::pair<NameKind, size_t>> NameKindAtCursor(const PartialLine& partial_line,
+                                                            std::string_view begun) {
+  const std::string_view usage = partial_line.arguments.command->arguments;
   constexpr std::string_view kContextFlag = "--context=";
-  if (at.awaited) {
-    if (at.awaited->field == Field(&Globals::context)) return {{NameKind::kContext, 0}};
-  } else if (begun.starts_with('-') && !at.arguments.separator) {
+  if (partial_line.awaited) {
+    if (partial_line.awaited->field == Field(&Globals::context)) return {{NameKind::kContext, 0}};
+  } else if (begun.starts_with('-') && !partial_line.arguments.separator) {
     if (begun.starts_with(kContextFlag)) return {{NameKind::kContext, kContextFlag.size()}};
-  } else if (at.arguments.rest.empty() && !usage.empty()) {
+  } else if (partial_line.arguments.rest.empty() && !usage.empty()) {
     const std::string_view name = usage.substr(1, usage.find_first_of(">]") - 1);
     if (name == "key" || name == "prefix") return {{NameKind::kKey, 0}};
     if (name == "member") return {{NameKind::kMember, 0}};
@@ -27,23 +28,25 @@ std::optional<std::pair<NameKind, size_t>> NounOf(const PartialLine& at, std::st
   return std::nullopt;
 }
 
-std::vector<Candidate> Offer(const PartialLine& at, std::string_view begun) {
+std::vector<Candidate> Offer(const PartialLine& partial_line, std::string_view begun) {
   std::vector<Candidate> offered;
   auto offer = [&](std::string word, std::string_view help) {
     if (word.starts_with(begun)) offered.push_back({std::move(word), help});
   };
-  if (at.awaited) {
-    for (const std::string& choice : SplitAtCommas(at.awaited->choices)) offer(choice, {});
+  if (partial_line.awaited) {
+    for (const std::string& choice : SplitAtCommas(partial_line.awaited->choices))
+      offer(choice, {});
   } else if (size_t equals = begun.find('='); begun.starts_with("--") && equals != begun.npos) {
-    const auto flag = std::ranges::find(at.accepted, begun.substr(2, equals - 2), &Flag::name);
-    if (flag == at.accepted.end()) return {};
+    const auto flag =
+        std::ranges::find(partial_line.accepted, begun.substr(2, equals - 2), &Flag::name);
+    if (flag == partial_line.accepted.end()) return {};
     for (const std::string& choice : SplitAtCommas(flag->choices)) {
       offer(std::string(begun.substr(0, equals + 1)) + choice, {});
     }
-  } else if (begun.starts_with('-') && !at.arguments.separator) {
-    for (const Flag& flag : at.accepted) offer("--" + std::string(flag.name), flag.help);
-  } else if (!at.arguments.separator && at.arguments.rest.empty()) {
-    for (const Command& child : at.arguments.command->children) {
+  } else if (begun.starts_with('-') && !partial_line.arguments.separator) {
+    for (const Flag& flag : partial_line.accepted) offer("--" + std::string(flag.name), flag.help);
+  } else if (!partial_line.arguments.separator && partial_line.arguments.rest.empty()) {
+    for (const Command& child : partial_line.arguments.command->children) {
       if (!child.hidden) offer(std::string(child.name), child.summary);
     }
   }
@@ -119,7 +122,7 @@ std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& gl
   if (words.empty()) return Offer(ParsePartial(root, global, {}), "");
   const std::vector<std::string> before(words.begin(), words.end() - 1);
   const PartialLine line = ParsePartial(root, global, before);
-  const auto noun = NounOf(line, words.back());
+  const auto noun = NameKindAtCursor(line, words.back());
   if (!noun || !lookup) return Offer(line, words.back());
   const std::string begun = words.back().substr(noun->second);
   std::vector<Candidate> offered;

@@ -23,7 +23,7 @@ using Names = std::vector<std::string>;
 
 constexpr size_t kCompletedKeysMax = 200;
 constexpr int64_t kCompletionPageKeys = 50;
-constexpr std::chrono::seconds kCompletionTime(2);
+constexpr std::chrono::seconds kKeyCompletionTimeout(2);
 constexpr unsigned kCompletionSecondsMax = 8;  // After this time, SIGALRM kills the process.
 constexpr client::CallOptions kCompletionCall{
     .timeout = absl::Seconds(2), .attempt_timeout = absl::Seconds(1), .diagnose = false};
@@ -41,7 +41,7 @@ absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
 
 // Lists the keys with the prefix `begun`, each cut after the next '/'. It skips over subtrees.
 Names NextLevelOfKeys(const Session& session, const std::string& begun) {
-  const auto until = std::chrono::steady_clock::now() + kCompletionTime;
+  const auto until = std::chrono::steady_clock::now() + kKeyCompletionTimeout;
   const auto client = session.Connect();
   pb::RangeRequest request = PrefixRequest(begun);
   request.set_keys_only(true);

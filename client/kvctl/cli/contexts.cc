@@ -159,8 +159,8 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   const absl::StatusOr<Contexts> contexts = Contexts::Load();
   const std::string name = named || !contexts.ok() ? arguments.context : contexts->current;
   if (contexts.ok() && name.empty()) return NamedContext();
-  if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
-      !status.ok()) {
+  absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
+  if (!status.ok()) {
     if (named || !arguments.Given(&Globals::endpoints)) return status;
     Warn(Text(status));  // Only warn, because --endpoints works without a context.
     return NamedContext();
@@ -252,9 +252,10 @@ absl::StatusOr<Contexts> Contexts::Load() {
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
   // Check and read the file through one descriptor, so that nobody can swap it in between.
   const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
-  struct stat about{};
-  contexts.foreign = fstat(file.get(), &about) != 0 || (about.st_mode & (S_IWGRP | S_IWOTH)) != 0 ||
-                     (about.st_uid != 0 && about.st_uid != geteuid());
+  struct stat file_status{};
+  contexts.foreign = fstat(file.get(), &file_status) != 0 ||
+                     (file_status.st_mode & (S_IWGRP | S_IWOTH)) != 0 ||
+                     (file_status.st_uid != 0 && file_status.st_uid != geteuid());
   const std::string name = StableName(file, path);
   const absl::StatusOr<std::string> text = ReadWholeFile(name);
   if (!text.ok()) return InvalidArgument(absl::StrReplaceAll(Text(text.status()), {{name, path}}));
@@ -279,8 +280,8 @@ absl::Status Contexts::Save() const {
   // Follow a non-root user's symlink only if it points to that user's files. Otherwise the user
   // could trick root into overwriting any file.
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
-  const bool leaves_user = user != 0 && user != OwnedPath(target).user();
-  const std::string& path = error || leaves_user ? Path() : target;
+  const bool target_has_other_owner = user != 0 && user != OwnedPath(target).user();
+  const std::string& path = error || target_has_other_owner ? Path() : target;
   return AsGeneralError(WriteAsOwner(path, YAML::Dump(file) + "\n", /*create_parents=*/true));
 }
 

@@ -110,8 +110,8 @@ Outcome ShowDiff(const DiffArguments& arguments) {
   pb::RangeRequest range = PrefixRequest(arguments.rest.empty() ? "" : arguments.rest[0]);
   range.set_keys_only(keys_only);
   const auto print = [&](const KeyChange& change) {
-    const bool both = change.before != nullptr && change.after != nullptr;
-    if (both && !keys_only && change.before->value() == change.after->value())
+    const bool exists_in_both = change.before != nullptr && change.after != nullptr;
+    if (exists_in_both && !keys_only && change.before->value() == change.after->value())
       return absl::OkStatus();
     if (WantsJson(arguments)) {
       Print(ChangeJson(change, keys_only));

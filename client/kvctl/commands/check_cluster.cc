@@ -117,9 +117,10 @@ class ClusterCheck {
       }
     }
     if (!cluster.any_status) return Report(false, "the leader is unknown");
-    const bool one = leaders.size() == 1 && !leaders.contains(0);
-    Report(one, one ? fmt::format("all {} agree on the leader {:x}", who, *leaders.begin())
-                    : fmt::format("the {} do not agree on a leader", who));
+    const bool leader_agreed = leaders.size() == 1 && !leaders.contains(0);
+    Report(leader_agreed,
+           leader_agreed ? fmt::format("all {} agree on the leader {:x}", who, *leaders.begin())
+                         : fmt::format("the {} do not agree on a leader", who));
   }
 
   bool Write() {
@@ -136,7 +137,7 @@ class ClusterCheck {
   // Reads the test key at a member. A learner serves only serializable reads, which may be stale,
   // so it is polled until it has the write or --command-timeout expires.
   client::CallResult<pb::RangeResponse> ReadAt(client::RpcClient& member, bool learner) const {
-    constexpr std::chrono::milliseconds kLearnerPause(50);
+    constexpr std::chrono::milliseconds kLearnerPollInterval(50);
     pb::RangeRequest request;
     request.set_key(key_);
     request.set_serializable(learner);
@@ -147,7 +148,7 @@ class ClusterCheck {
       const bool behind = learner && read.ok() && read.response.header().revision() < revision_;
       const absl::Duration waited = absl::FromChrono(std::chrono::steady_clock::now() - began);
       if (!behind || waited >= session_.call_options().timeout) return read;
-      std::this_thread::sleep_for(kLearnerPause);
+      std::this_thread::sleep_for(kLearnerPollInterval);
     }
   }
 
@@ -155,7 +156,8 @@ class ClusterCheck {
     for (const MemberSurvey& line : cluster_.members) {
       if (!line.status || !line.connection) continue;
       const std::string& endpoint = line.endpoint;
-      const auto read = ReadAt(*line.connection, line.status->islearner() && !line.standby);
+      const auto read =
+          ReadAt(*line.connection, /*learner=*/line.status->islearner() && !line.standby);
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;
@@ -184,7 +186,7 @@ class ClusterCheck {
     client::Watcher watcher(session_.rpc(), request);
     const std::jthread timeout =
         RunEvery(session_.call_options().timeout, [&] { watcher.Cancel(); });
-    std::string seen;
+    std::string seen;  // One letter per event: 'p' for a put, 'd' for a deletion.
     while (seen.size() < 2) {
       const auto update = watcher.Next();
       if (!update || update->canceled()) break;
@@ -230,14 +232,14 @@ class ClusterCheck {
     if (!cluster_.diagnosis.ok() || !cluster_.diagnosis->has_backup()) return;
     FlushOutput().IgnoreError();
     const absl::Duration timeout = session_.TimeoutOr(absl::Seconds(30));
-    const auto fails = [](const auto& member) { return !member.backup().error().empty(); };
+    const auto backup_fails = [](const auto& member) { return !member.backup().error().empty(); };
     const bool uploaded = AwaitDiagnosis(timeout, [&](const auto& now) {
       return now.backup().restorable_revision() >= revision_ &&
-             std::ranges::none_of(now.members(), fails);
+             std::ranges::none_of(now.members(), backup_fails);
     });
     if (uploaded) return Report(true, "the backup contains the write");
     const auto& members = cluster_.diagnosis->members();
-    if (const auto member = std::ranges::find_if(members, fails); member != members.end()) {
+    if (const auto member = std::ranges::find_if(members, backup_fails); member != members.end()) {
       return Report(false, fmt::format("the backup fails on {}: {}", member->name(),
                                        member->backup().error()));
     }

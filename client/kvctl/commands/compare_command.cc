@@ -59,14 +59,14 @@ class Comparison {
   // If `revision` is 0, compares at the newest revision that both stores have.
   absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
     pb::RangeRequest request = PrefixRequest(prefix);
-    std::array<int64_t, 2> at = {revision, revision};
+    std::array<int64_t, 2> revisions_read = {revision, revision};
     if (revision == 0) {
-      ASSIGN_OR_RETURN(at, ChooseRevisions(request.key()));
+      ASSIGN_OR_RETURN(revisions_read, ChooseRevisions(request.key()));
     }
-    request.set_revision(at[0]);
+    request.set_revision(revisions_read[0]);
     Pages first(clients_[0], request, call_);
     first.ShowProgress();
-    request.set_revision(at[1]);
+    request.set_revision(revisions_read[1]);
     Pages second(clients_[1], request, call_);
     int64_t keys = 0;
     const auto compare = [&](const KeyChange& key) {
@@ -82,9 +82,10 @@ class Comparison {
     };
     RETURN_IF_ERROR(VisitBothSides([&] { return WithStoreName(0, first.Next()); },
                                    [&] { return WithStoreName(1, second.Next()); }, compare));
-    compared_.push_back(
-        at[0] == at[1] ? fmt::format("{} keys at revision {}", keys, at[0])
-                       : fmt::format("{} keys at the revisions {} and {}", keys, at[0], at[1]));
+    compared_.push_back(revisions_read[0] == revisions_read[1]
+                            ? fmt::format("{} keys at revision {}", keys, revisions_read[0])
+                            : fmt::format("{} keys at the revisions {} and {}", keys,
+                                          revisions_read[0], revisions_read[1]));
     return absl::OkStatus();
   }
 
@@ -143,9 +144,9 @@ class Comparison {
     ASSIGN_OR_RETURN(const int64_t second, WithStoreName(1, stores_[1].LatestRevision(key)));
     const int64_t common = std::min(first, second);
     if (first == second) return std::array{common, common};
-    const size_t ahead = first > second ? 0 : 1;
+    const size_t store_ahead = first > second ? 0 : 1;
     ASSIGN_OR_RETURN(const bool compacted,
-                     WithStoreName(ahead, stores_[ahead].IsCompacted(common, key)));
+                     WithStoreName(store_ahead, stores_[store_ahead].IsCompacted(common, key)));
     if (compacted) {
       Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
                        second));

@@ -93,7 +93,8 @@ Outcome ListContexts(const Arguments& arguments) {
          context.contains("discovery-srv") ? context["discovery-srv"] : context["endpoints"]});
     json += JsonLine(ContextFields(contexts, name));
   }
-  Print(WantsJson(arguments) ? json : Columns({"current", "name", "user", "endpoints"}, rows, 3));
+  Print(WantsJson(arguments) ? json
+                             : Columns({"current", "name", "user", "endpoints"}, rows, /*left=*/3));
   return kOk;
 }
 

@@ -29,7 +29,7 @@ struct Bundle {
 // Returns the files as an archive in the ustar format of POSIX, inside the folder kvd-bundle.
 std::string TarOf(const Bundle& bundle, absl::Time now) {
   constexpr size_t kBlock = 512;
-  constexpr size_t kChecksumAt = 148;
+  constexpr size_t kChecksumOffset = 148;
   std::string tar;
   for (const auto& [path, content] : bundle.files) {
     std::string header = "kvd-bundle/" + path;
@@ -42,8 +42,9 @@ std::string TarOf(const Bundle& bundle, absl::Time now) {
     header.resize(kBlock);
     unsigned sum = 0;
     for (const char byte : header) sum += static_cast<unsigned char>(byte);
-    fmt::format_to(&header[kChecksumAt], "{:07o}", sum);
-    tar.append(header).append(content).append(-content.size() % kBlock, '\0');
+    fmt::format_to(&header[kChecksumOffset], "{:07o}", sum);
+    const size_t padding = -content.size() % kBlock;  // Up to the next multiple of kBlock.
+    tar.append(header).append(content).append(padding, '\0');
   }
   return tar.append(2 * kBlock, '\0');
 }
@@ -73,24 +74,24 @@ nlohmann::json AsJson(const google::protobuf::Message& message) {
 void AddToBundle(const Session& session, const MemberSurvey& line, size_t number, Bundle& bundle) {
   std::string name = line.name.empty() ? line.endpoint : line.name;
   if (name.empty()) name = fmt::format("member {:x}", line.id);
-  const auto lacks = [&](std::string_view what, std::string_view why) {
+  const auto note_missing = [&](std::string_view what, std::string_view why) {
     bundle.missing.push_back(fmt::format("{} of {}: {}", what, name, why));
   };
   if (line.status && line.endpoint.empty()) return bundle.not_asked.push_back(name);
-  if (!line.connection) return lacks("all files", line.error);
+  if (!line.connection) return note_missing("all files", line.error);
   // The name comes from the server, so make it unique and keep it from escaping the folder.
   std::string folder = fmt::format("{}-{}", number, name.substr(0, 48));
   for (char& c : folder) c = absl::ascii_isalnum(static_cast<uint8_t>(c)) ? c : '-';
   const client::CallOptions call{.timeout = session.call_options().timeout};
   const auto process = line.connection->CallAndWait(client::kNodeStatus, {}, call);
-  if (!process.ok()) return lacks("all files", ErrorText(process));
+  if (!process.ok()) return note_missing("all files", ErrorText(process));
   bundle.files[folder + "/process.json"] = AsJson(process.response).dump(2) + "\n";
   const auto info = line.connection->CallAndWait(client::kDebugInfo, {}, call);
   if (!info.ok()) {
-    return lacks("the settings and metrics",
-                 absl::IsPermissionDenied(info.status)
-                     ? "permission denied; log in as a user with the role root"
-                     : ErrorText(info));
+    return note_missing("the settings and metrics",
+                        absl::IsPermissionDenied(info.status)
+                            ? "permission denied; log in as a user with the role root"
+                            : ErrorText(info));
   }
   bundle.files[folder + "/settings.json"] =
       AsJson(info.response).value("settings", nlohmann::json::object()).dump(2) + "\n";

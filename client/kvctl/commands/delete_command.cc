@@ -108,7 +108,8 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   const client::CallOptions call = session.call_options();
   if (arguments.dry_run) {
     RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-    const absl::StatusOr<int64_t> keys = PreviewDeletion(arguments, session, request, 0);
+    const absl::StatusOr<int64_t> keys =
+        PreviewDeletion(arguments, session, request, /*unlisted_max=*/0);
     RETURN_IF_ERROR(AsGeneralError(keys.status()));
     PrintResult(
         arguments,
@@ -125,15 +126,16 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
     std::this_thread::sleep_for(std::chrono::seconds(2));
   }
   const bool in_parts = arguments.in_parts;
-  int64_t before = 0;  // The revision before the deletion, or 0 if it is unknown.
+  int64_t undo_revision = 0;  // The revision before the deletion, or 0 if it is unknown.
   if (in_parts && Interactive())
-    before = StoreQueries(session.rpc(), call).LatestRevision(request.key()).value_or(0);
+    undo_revision = StoreQueries(session.rpc(), call).LatestRevision(request.key()).value_or(0);
   const auto answer = in_parts ? DeleteInParts(session.rpc(), request, call)
                                : session.Call(client::kDeleteRange, request);
-  if (!in_parts) before = answer.response.header().revision() - 1;
+  if (!in_parts) undo_revision = answer.response.header().revision() - 1;
   if (answer.ok()) Print(*Show(answer.response, session.style()));
   const int code = answer.ok() ? kOk : Fail(answer);
-  if (answer.response.deleted() > 0 && before > 0) PrintUndo(session, arguments, before);
+  if (answer.response.deleted() > 0 && undo_revision > 0)
+    PrintUndo(session, arguments, undo_revision);
   if (!CalledAsEtcd() && answer.ok() && answer.response.deleted() == 0 &&
       request.range_end().empty()) {
     if (const std::string hint = PrefixHint(session, request.key()); !hint.empty())

@@ -39,14 +39,14 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
   request.set_range_end(rest.range_end());
   request.set_revision(rest.revision());
   const int64_t limit = rest.limit() > 0 ? rest.limit() : INT64_MAX;
-  int64_t keys = 0, ranges = 0;
+  int64_t skipped_keys = 0, skipped_ranges = 0;
   // The unreadable range that is not reported yet. Overlapping ranges are merged into it.
   std::optional<kvd::v1::SalvageResponse::Gap> gap;
   const auto report_gap = [&] {
     Warn(fmt::format("skipped unknown keys from {} to {}", GoQuoted(gap->first()),
                      gap->end().empty() ? "the end" : "before " + GoQuoted(gap->end())));
     gap.reset();
-    ++ranges;
+    ++skipped_ranges;
   };
   while (!request.key().empty() && saved < limit) {
     const auto page = session.Call(kSalvage, request);
@@ -60,7 +60,7 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
     if (std::ferror(stdout) != 0) return kInputOutput;
     for (const auto& key : page.response.unreadable_keys())
       Warn("skipped the key " + GoQuoted(key));
-    keys += page.response.unreadable_keys_size();
+    skipped_keys += page.response.unreadable_keys_size();
     for (const auto& next : page.response.gaps()) {
       if (gap && gap->end().empty()) break;
       if (gap && next.first() > gap->end()) report_gap();
@@ -72,10 +72,10 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
   }
   if (gap) report_gap();
   ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, request.revision()));
-  if (keys + ranges == 0 && !stalled) return kOk;
+  if (skipped_keys + skipped_ranges == 0 && !stalled) return kOk;
   return Fail(kPartial, fmt::format("the export of revision {} is partial (keys saved: {}, keys "
                                     "skipped: {}, ranges skipped: {})",
-                                    request.revision(), saved, keys, ranges));
+                                    request.revision(), saved, skipped_keys, skipped_ranges));
 }
 
 struct ExportArguments : RangeArguments, ConsistencyArguments {
@@ -95,8 +95,8 @@ Outcome RunExport(const ExportArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, KeysFrom(ranged));
   request.set_limit(arguments.limit);
   request.set_revision(std::max<int64_t>(0, arguments.rev));
-  const bool skips = arguments.skip_unreadable;
-  request.set_serializable(serializable || skips);
+  const bool skip_unreadable_keys = arguments.skip_unreadable;
+  request.set_serializable(serializable || skip_unreadable_keys);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
   std::optional<Pages> pages(std::in_place, session.rpc(), request, session.call_options());
@@ -106,7 +106,7 @@ Outcome RunExport(const ExportArguments& arguments) {
     if (Message(pair.status()).starts_with(kDiskErrorText)) {
       request.set_revision(pages->revision());
       pages.reset();  // Removes the progress bar.
-      if (skips) return ExportReadable(session, request, saved);
+      if (skip_unreadable_keys) return ExportReadable(session, request, saved);
       return Fail(
           kError,
           Text(pair.status()) +
@@ -114,11 +114,11 @@ Outcome RunExport(const ExportArguments& arguments) {
     }
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) {
-      if (!skips && saved == 0 && request.range_end().empty()) {
+      if (!skip_unreadable_keys && saved == 0 && request.range_end().empty()) {
         pages.reset();  // Removes the progress bar.
         return FailKeyNotFound(session, request.key());
       }
-      if (!skips) return kOk;
+      if (!skip_unreadable_keys) return kOk;
       ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, pages->revision()));
       return stalled ? kPartial : kOk;
     }

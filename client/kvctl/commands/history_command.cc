@@ -82,16 +82,16 @@ class HistoryPrinter {
     if (now.version() == 0) {
       return Print(fmt::format("{:8}  {:>7}  {:>7}  deleted\n", now.mod_revision(), "-", "-"));
     }
-    const bool follows = previous_ && now.version() > 1;
-    const bool differs = follows && previous_->value() != now.value();
-    const bool fits =
-        follows ? ChangeFitsInLine(previous_->value(), now.value()) : FitsInLine(now.value());
+    const bool has_predecessor = previous_ && now.version() > 1;
+    const bool differs = has_predecessor && previous_->value() != now.value();
+    const bool fits = has_predecessor ? ChangeFitsInLine(previous_->value(), now.value())
+                                      : FitsInLine(now.value());
     std::string change = differs ? "changed" : "same value";
-    if (!follows) change = now.version() == 1 ? "created" : "oldest version left";
+    if (!has_predecessor) change = now.version() == 1 ? "created" : "oldest version left";
     if (fits && differs)
       change = fmt::format("{} -> {}", GoQuoted(previous_->value()), GoQuoted(now.value()));
-    if (fits && !follows) change += ": " + GoQuoted(now.value());
-    if (now.lease() != (follows ? previous_->lease() : 0)) {
+    if (fits && !has_predecessor) change += ": " + GoQuoted(now.value());
+    if (now.lease() != (has_predecessor ? previous_->lease() : 0)) {
       change += now.lease() == 0 ? ", no lease" : fmt::format(", lease {:016x}", now.lease());
     }
     Print(fmt::format("{:8}  {:7}  {:>7}  {}\n", now.mod_revision(), now.version(),
@@ -146,7 +146,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
   // The timeout counts only time spent in watcher.Next(), because a pager may block the output.
   std::atomic<bool> waiting = false;
   std::atomic<int64_t> silent_periods = 0;
-  const std::jthread asking = RunEvery(kProgressRequestInterval, [&] {
+  const std::jthread progress_timer = RunEvery(kProgressRequestInterval, [&] {
     if (!waiting) return;
     if (!exists) watcher.RequestProgress();
     if (++silent_periods * kProgressRequestInterval > timeout) watcher.Cancel();
@@ -161,12 +161,13 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
           "a compaction has removed versions meanwhile; run the command again");
     }
     if (response->canceled()) break;
-    int64_t seen = response->events().empty() && !exists ? response->header().revision() : 0;
+    int64_t seen_revision =
+        response->events().empty() && !exists ? response->header().revision() : 0;
     for (const mvccpb::Event& event : response->events()) {
-      seen = event.kv().mod_revision();
-      if (seen <= last) history.Add(event.kv());
+      seen_revision = event.kv().mod_revision();
+      if (seen_revision <= last) history.Add(event.kv());
     }
-    if (seen >= last || std::ferror(stdout) != 0) return absl::OkStatus();
+    if (seen_revision >= last || std::ferror(stdout) != 0) return absl::OkStatus();
     silent_periods = 0;
   }
   if (silent_periods.load() * kProgressRequestInterval > timeout) {

@@ -32,7 +32,7 @@ using Clock = std::chrono::steady_clock;
 // Puts in flight are bounded in bytes as well as in number.
 constexpr size_t kInflightPutsMax = 512;
 constexpr size_t kInflightBytesMax = 32 << 20;
-constexpr auto kRetryPause = std::chrono::milliseconds(100);
+constexpr auto kPutRetryDelay = std::chrono::milliseconds(100);
 constexpr auto kTickInterval = std::chrono::milliseconds(200);  // For redraws and signal checks.
 constexpr auto kSaveInterval = std::chrono::seconds(1);
 
@@ -92,15 +92,15 @@ class Import {
   };
 
   int SkipImported() {
-    ImportedLines again(Progress{.line = 0, .cluster_id = start_.cluster_id});
+    ImportedLines reread(Progress{.line = 0, .cluster_id = start_.cluster_id});
     while (reader_.lines() < start_.line) {
       absl::StatusOr<std::string> line = reader_.Next();
       if (!line.ok()) break;
-      again.Read(*line);
-      again.Acknowledge(reader_.lines());
+      reread.Read(*line);
+      reread.Acknowledge(reader_.lines());
     }
     last_progress_ = Clock::now();
-    if (again.progress() == start_) return kOk;
+    if (reread.progress() == start_) return kOk;
     return Fail(kInvalidInput,
                 fmt::format("{} records an import of {} lines, but {} has other lines; remove the "
                             "progress file to import from the first line",
@@ -111,7 +111,7 @@ class Import {
 
   bool HasRoom() const {
     return retries_.empty() && unacknowledged_keys_.size() < kInflightPutsMax &&
-           (unacknowledged_keys_.empty() || bytes_ < kInflightBytesMax);
+           (unacknowledged_keys_.empty() || unacknowledged_bytes_ < kInflightBytesMax);
   }
 
   void Wait(std::unique_lock<std::mutex>& lock) {
@@ -142,7 +142,7 @@ class Import {
                   fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status())));
     }
     if (!pair.ok()) return Stop(kInputOutput, options_.file + " " + Text(pair.status()));
-    if (pair->has_lease) ++leases_;
+    if (pair->has_lease) ++pairs_with_lease_;
     auto put =
         std::make_shared<Put>(Put{reader_.lines(), std::move(pair->key), std::move(pair->value)});
     while (unacknowledged_keys_.contains(put->key) && !Stopped()) {
@@ -160,7 +160,7 @@ class Import {
     if (unacknowledged_keys_.empty())
       last_progress_ = Clock::now();  // The timeout starts with the first put in flight.
     unacknowledged_keys_.insert(put->key);
-    bytes_ += put->key.size() + put->value.size();
+    unacknowledged_bytes_ += put->key.size() + put->value.size();
     Send(lock, std::move(put));
   }
 
@@ -193,7 +193,7 @@ class Import {
     changed_.notify_all();
     if (answer.ok()) {
       unacknowledged_keys_.erase(put->key);
-      bytes_ -= put->key.size() + put->value.size();
+      unacknowledged_bytes_ -= put->key.size() + put->value.size();
       ++imported_;
       return Acknowledge(put->line);
     }
@@ -202,12 +202,13 @@ class Import {
       unknown_outcome_lines_[std::hash<std::string>()(put->key)] = put->line;
     }
     // A put with an unknown outcome is safe to retry, because the retry writes the same value.
-    bool again = answer.outcome == client::WriteOutcome::kUnknown ||
-                 absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status) ||
-                 text == api::Error::kTooManyRequests.text || IsRateLimited(answer.status);
-    if (again) {
+    bool should_retry = answer.outcome == client::WriteOutcome::kUnknown ||
+                        absl::IsUnavailable(answer.status) ||
+                        absl::IsDeadlineExceeded(answer.status) ||
+                        text == api::Error::kTooManyRequests.text || IsRateLimited(answer.status);
+    if (should_retry) {
       last_error_ = answer.endpoint + ": " + text;
-      retries_.push_back({.due = Clock::now() + kRetryPause, .put = std::move(put)});
+      retries_.push_back({.due = Clock::now() + kPutRetryDelay, .put = std::move(put)});
       return;
     }
     Stop(kError, fmt::format("{}:{}: {} (key {}, value of {} bytes)", options_.file, put->line,
@@ -238,12 +239,12 @@ class Import {
     auto now = Clock::now();
     if (!Stopped() && !unacknowledged_keys_.empty() && now - last_progress_ >= options_.timeout)
       GiveUp(lock);
-    if (now - saved_ >= kSaveInterval) {
-      saved_ = now;
+    if (now - last_save_time_ >= kSaveInterval) {
+      last_save_time_ = now;
       Save(lock);
     }
-    if (now - drawn_ >= kTickInterval) {
-      drawn_ = now;
+    if (now - last_draw_time_ >= kTickInterval) {
+      last_draw_time_ = now;
       Draw();
     }
   }
@@ -270,9 +271,10 @@ class Import {
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock) {
-    if (leases_ > 0) {
-      Warn(fmt::format(
-          "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));
+    if (pairs_with_lease_ > 0) {
+      Warn(
+          fmt::format("{} pairs have a lease; leases are not imported, so these keys do not expire",
+                      pairs_with_lease_));
     }
     if (Interrupted()) Stop(kNotHealthy, "interrupted");
     if (code_ == kOk) {
@@ -326,13 +328,13 @@ class Import {
   std::condition_variable changed_;
   ImportedLines lines_;
   std::set<std::string> unacknowledged_keys_;  // Keys that are read but not yet acknowledged.
-  size_t bytes_ = 0;                           // The size of the unacknowledged puts.
-  std::deque<Retry> retries_;                  // The retries are sorted by `due`.
+  size_t unacknowledged_bytes_ = 0;
+  std::deque<Retry> retries_;  // The retries are sorted by `due`.
   size_t calls_in_flight_ = 0;
   bool at_end_ = false;
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;
-  uint64_t leases_ = 0;
+  uint64_t pairs_with_lease_ = 0;
   bool save_warned_ = false;  // Whether the warning about a failed SaveProgress was printed.
   // The lines whose put had an unknown outcome, by the hash of their key.
   std::map<size_t, uint64_t> unknown_outcome_lines_;
@@ -342,9 +344,9 @@ class Import {
   ProgressLine progress_line_;
   const Clock::time_point began_ = Clock::now();
   Clock::time_point last_progress_ = began_;
-  Clock::time_point saved_ = began_;
+  Clock::time_point last_save_time_ = began_;
   uint64_t saved_line_;
-  Clock::time_point drawn_{};
+  Clock::time_point last_draw_time_{};
 };
 
 struct ImportArguments : Arguments {

@@ -53,15 +53,15 @@ void PrintNow(const pb::RangeResponse& response, const Style& style) {
 int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revision,
                 const std::vector<std::string>& program) {
   const std::string key = PrintableName(lock.key());
-  std::jthread warner([&](const std::stop_token& stop) {
+  std::jthread loss_monitor([&](const std::stop_token& stop) {
     if (!lock.AwaitLoss(absl::InfiniteDuration(), stop)) return;
     Warn(fmt::format("the lock {} is lost, or its lease cannot be renewed; the program still runs",
                      key));
   });
   const ProgramResult end = RunProgram(
       program, {"ETCD_LOCK_KEY=" + lock.key(), fmt::format("ETCD_LOCK_REV={}", revision)});
-  warner.request_stop();
-  warner.join();
+  loss_monitor.request_stop();
+  loss_monitor.join();
   const absl::Status own = ReadOwnKey(store, lock).status();
   int code = ExitCodeOf(lock.Release());
   if (absl::IsAborted(own)) {
@@ -77,9 +77,10 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
   return end.code;
 }
 
-// Holds the lock until `program` exits or, without a program, until a signal arrives. `expired` is
-// the error message for a lost lock.
-Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options, const char* expired,
+// Holds the lock until `program` exits or, without a program, until a signal arrives.
+// `lost_lock_message` is the error message for a lost lock.
+Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
+                       const char* lost_lock_message,
                        const std::vector<std::string>& program = {}) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
@@ -87,7 +88,7 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options, con
   const kvd::Client store = client::Backend{session.Connect(), session.call_options()}.ToClient();
   const auto lock = kvd::Lock::Acquire(store, arguments.rest[0], options);
   if (options.stop.stop_requested()) return Fail(kError, "context canceled");
-  if (absl::IsAborted(lock.status())) return Fail(kError, expired);
+  if (absl::IsAborted(lock.status())) return Fail(kError, lost_lock_message);
   if (!lock.ok()) return ExitCodeOf(lock.status());
   const auto own = ReadOwnKey(store, *lock);
   if (!own.ok()) return ExitCodeOf(own.status());
@@ -95,7 +96,7 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options, con
   PrintNow(*own, session.style());
   if (!lock->AwaitLoss(absl::InfiniteDuration(), options.stop)) return ExitCodeOf(lock->Release());
   // Exit immediately to notify scripts, since the lock's destructor would block during an outage.
-  std::_Exit(Fail(kError, expired));
+  std::_Exit(Fail(kError, lost_lock_message));
 }
 
 // Returns the owner of the key's lease, or "" if there is no lease or its owner is unknown.

@@ -120,22 +120,22 @@ absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& ses
 }
 
 absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl::Duration timeout) {
-  constexpr absl::Duration kSilentWait = absl::Seconds(20);
+  constexpr absl::Duration kWaitWarningDelay = absl::Seconds(20);
   ProgressLine line;
   kvd::v1::EraseResponse last;
-  absl::Time since = absl::Now();
+  absl::Time waiting_since = absl::Now();
   const auto show = [&](kvd::v1::EraseResponse step) {
     if (step.member_id() != member.id) return Unavailable("another member has answered");
-    if (step.awaited() != last.awaited()) since = absl::Now();
+    if (step.awaited() != last.awaited()) waiting_since = absl::Now();
     last = std::move(step);
     if (last.bytes_left() > 0)
       line.Show(fmt::format("{} rewrites {}", member.name, HumanBytes(last.bytes_left())));
     if (last.awaited().empty()) return absl::OkStatus();
     const std::string waits = fmt::format("{} waits for {}", member.name, last.awaited());
     line.Show(waits);
-    if (!line.visible() && absl::Now() > since + kSilentWait) {
+    if (!line.visible() && absl::Now() > waiting_since + kWaitWarningDelay) {
       Warn(waits);
-      since = absl::InfiniteFuture();
+      waiting_since = absl::InfiniteFuture();
     }
     return absl::OkStatus();
   };

@@ -101,7 +101,7 @@ Outcome ListQuotas(const Arguments& arguments) {
     Print(JsonLineOf(answer.response));
   } else {
     Print(session.style().format == Format::kTable ? Table(head, rows, fit)
-                                                   : Columns(head, rows, 1, fit));
+                                                   : Columns(head, rows, /*left=*/1, fit));
   }
   return kOk;
 }

@@ -21,7 +21,7 @@ using kvd::v1::RecoverPlanResponse;
 
 const Row kPlanHead = {"name",      "state",    "cluster", "member", "last entry",
                        "committed", "revision", "time",    ""};
-constexpr size_t kPlanLeft = 4;
+constexpr size_t kLeftAlignedPlanColumns = 4;
 // Leaves a margin over the server's own timeouts: 4 s for its peers, and 10 s for the backup.
 constexpr absl::Duration kPlanTimeout = absl::Seconds(21);
 
@@ -57,7 +57,8 @@ std::string PlanText(const RecoverPlanResponse& plan) {
         {"backup", backup.has_log() ? "found" : "not read", IdOrDash(backup.cluster_id()), "-"},
         backup.log(), backup.url()));
   }
-  std::string text = Columns(kPlanHead, rows, kPlanLeft) + "\n" + plan.verdict() + "\n";
+  std::string text =
+      Columns(kPlanHead, rows, kLeftAlignedPlanColumns) + "\n" + plan.verdict() + "\n";
   for (const std::string& source : plan.not_asked()) text += "could not ask: " + source + "\n";
   if (!plan.loss().empty()) text += "lost at worst: " + plan.loss() + "\n";
   if (!plan.steps().empty()) text += "\nnext:\n";

@@ -58,24 +58,26 @@ std::string HealthStatsTable(const kvd::v1::ClusterStatusResponse& status, const
   const auto percent = [](double share) { return fmt::format("{:.0f} %", 100 * share); };
   std::vector<Row> rows;
   for (const kvd::v1::MemberStatus& member : status.members()) {
-    const kvd::v1::MemberVitals& v = member.vitals();
+    const kvd::v1::MemberVitals& health_stats = member.vitals();
     const char* none = member.has_vitals() ? "-" : "unknown";
     std::vector<std::string> trips;
-    for (const auto& trip : v.round_trips())
+    for (const auto& trip : health_stats.round_trips())
       trips.push_back(trip.to() + " " + MillisecondsText(trip.ms()));
     rows.push_back(
-        {member.name(), v.slow_cause().empty() ? none : v.slow_cause(),
-         v.has_sync_ms() ? MillisecondsText(v.sync_ms()) : "unknown",
-         v.has_processor_use() ? percent(v.processor_use()) : "unknown",
-         v.has_processor_delay_ms() ? MillisecondsText(v.processor_delay_ms()) : "unknown",
-         v.has_processor_throttled() ? percent(v.processor_throttled()) : none,
+        {member.name(), health_stats.slow_cause().empty() ? none : health_stats.slow_cause(),
+         health_stats.has_sync_ms() ? MillisecondsText(health_stats.sync_ms()) : "unknown",
+         health_stats.has_processor_use() ? percent(health_stats.processor_use()) : "unknown",
+         health_stats.has_processor_delay_ms() ? MillisecondsText(health_stats.processor_delay_ms())
+                                               : "unknown",
+         health_stats.has_processor_throttled() ? percent(health_stats.processor_throttled())
+                                                : none,
          trips.empty() ? none : fmt::format("{}", fmt::join(trips, ", "))});
   }
   if (rows.empty()) return "";
   const Row head = {"name", "slow", "sync", "cpu use", "cpu delay", "throttled", "round trips"};
   const Fit fit{style.width, {"round trips", "cpu delay", "throttled"}};
-  return "\n" +
-         (style.format == Format::kTable ? Table(head, rows, fit) : Columns(head, rows, 2, fit));
+  return "\n" + (style.format == Format::kTable ? Table(head, rows, fit)
+                                                : Columns(head, rows, /*left=*/2, fit));
 }
 
 // The newest revision among the members that answer, or 0 if none serves.

@@ -88,7 +88,7 @@ class Top {
   absl::StatusOr<std::string> Refresh(const Session& session) {
     const Clock::time_point now = Clock::now();
     ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
-    const std::chrono::duration<double> passed = now - refreshed_;
+    const std::chrono::duration<double> elapsed = now - refreshed_;
     refreshed_ = now;
     const auto before = std::exchange(last_, {});
     const bool wants_json = session.style().format == Format::kJson;
@@ -97,7 +97,7 @@ class Top {
     for (const MemberSurvey& line : cluster.members) {
       std::optional<MemberRates> rates;
       if (line.status && before.contains(line.id)) {
-        rates = RatesBetween(before.at(line.id), *line.status, passed.count());
+        rates = RatesBetween(before.at(line.id), *line.status, elapsed.count());
       }
       if (wants_json) {
         json += TopJson(cluster, line, rates);
@@ -108,7 +108,7 @@ class Top {
     }
     if (wants_json) return json;
     return Columns(
-        kTopHead, rows, 2,
+        kTopHead, rows, /*left=*/2,
         {session.style().width, {"lag", "db size", "revision", "growth/s", "entries/s", "in use"}});
   }
 
@@ -144,7 +144,7 @@ std::string PrefixTable(const kvd::v1::ActivityResponse& activity) {
   }
   rows.resize(std::min(rows.size(), kActivityRowsMax));
   return Columns({"prefix", "reads/s", "writes/s", "events/s", "bytes/s", "busiest client"}, rows,
-                 1);
+                 /*left=*/1);
 }
 
 std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
@@ -159,7 +159,7 @@ std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
   rows.resize(std::min(rows.size(), kActivityRowsMax));
   return Columns({"address", "user", "reads/s", "writes/s", "events/s", "bytes/s", "busiest port",
                   "busiest prefix"},
-                 rows, 2);
+                 rows, /*left=*/2);
 }
 
 class QuotaTop {
@@ -168,7 +168,7 @@ class QuotaTop {
   // call.
   std::string Refresh(const kvd::v1::ActivityResponse& activity) {
     const Clock::time_point now = Clock::now();
-    const std::chrono::duration<double> passed = now - refreshed_;
+    const std::chrono::duration<double> elapsed = now - refreshed_;
     refreshed_ = now;
     const auto before = std::exchange(last_, {});
     std::multimap<int64_t, Row, std::greater<>> by_refusals;
@@ -176,8 +176,9 @@ class QuotaTop {
       const auto old = before.find(use.quota().prefix());
       const int64_t writes = old == before.end() ? -1 : use.writes() - old->second.writes();
       const int64_t refusals = old == before.end() ? -1 : use.refusals() - old->second.refusals();
-      const auto rate = [passed](int64_t count) {  // A restart can make `count` negative.
-        return count < 0 ? "-" : fmt::format("{:.1f}", static_cast<double>(count) / passed.count());
+      const auto rate = [elapsed](int64_t count) {  // A restart can make `count` negative.
+        return count < 0 ? "-"
+                         : fmt::format("{:.1f}", static_cast<double>(count) / elapsed.count());
       };
       const int64_t limit = use.quota().writes_per_second();
       by_refusals.emplace(
@@ -193,7 +194,7 @@ class QuotaTop {
     for (const auto& [refusals, row] : by_refusals) rows.push_back(row);
     rows.resize(std::min(rows.size(), kActivityRowsMax));
     return Columns({"prefix", "used", "bytes", "keys", "writes/s", "refusals/s", "refusals"}, rows,
-                   1);
+                   /*left=*/1);
   }
 
  private:

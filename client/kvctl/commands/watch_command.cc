@@ -26,9 +26,9 @@ struct WatchOptions {
 };
 
 absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
-  const bool own =
+  const bool has_kvctl_variables =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
-  const std::string prefix = own && !CalledAsEtcd() ? "KVCTL" : "ETCDCTL";
+  const std::string prefix = has_kvctl_variables && !CalledAsEtcd() ? "KVCTL" : "ETCDCTL";
   const std::string key = EnvironmentVariable((prefix + "_WATCH_KEY").c_str());
   const std::string range_end = EnvironmentVariable((prefix + "_WATCH_RANGE_END").c_str());
   if (key.empty() && !range_end.empty()) {
@@ -37,9 +37,10 @@ absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
   }
   WatchOptions options;
   std::vector<std::string>& rest = arguments.rest;
-  const size_t keys = arguments.separator.value_or(rest.size());
-  options.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(keys), rest.end());
-  rest.resize(keys);
+  const size_t key_argument_count = arguments.separator.value_or(rest.size());
+  options.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(key_argument_count),
+                         rest.end());
+  rest.resize(key_argument_count);
   if (arguments.separator && options.program.empty()) {
     return InvalidArgument("bad number of arguments (found separator --, but no commands)");
   }
@@ -146,14 +147,14 @@ struct WatchCommandArguments : WatchArguments {
 Outcome RunWatch(const WatchCommandArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
-  const bool lines = arguments.interactive;
-  ASSIGN_OR_RETURN(WatchOptions options, lines ? absl::StatusOr<WatchOptions>(WatchOptions())
-                                               : WatchOptionsFrom(arguments));
+  const bool reads_stdin = arguments.interactive;
+  ASSIGN_OR_RETURN(WatchOptions options, reads_stdin ? absl::StatusOr<WatchOptions>(WatchOptions())
+                                                     : WatchOptionsFrom(arguments));
 
   // A watcher retries forever, so check first that the cluster can be reached.
   auto found = session.Call(client::kStatus, pb::StatusRequest());
   if (!found.ok()) return Fail(found);
-  if (lines) return WatchLines(session);
+  if (reads_stdin) return WatchLines(session);
   client::Watcher watcher(session.rpc(), options.request);
   if (!PrintEvents(watcher, options, session)) return kError;
   return Fail(kNotHealthy, "watch is canceled by the server");

@@ -20,7 +20,7 @@ using backup::Planner;
 
 Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
   job.options.verify = true;
-  const bool newest = !job.options.target.time && !job.options.target.revision;
+  const bool verifies_newest = !job.options.target.time && !job.options.target.revision;
   Outcome outcome =
       WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) -> Outcome {
         const KvStore& state = replay.store();
@@ -39,14 +39,14 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
              {"users", state.users()->users.size()},
              {"revision", replay.plan().end.revision},
              {"time", backup::TimeText(replay.plan().end.time)}});
-        if (!newest) return kOk;
+        if (!verifies_newest) return kOk;
         umask(S_IRWXO);  // Allow group access, which kvd may need to read the verification record.
         if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
           Warn("the cluster will not know of this verification: " + Text(recorded));
         }
         return kOk;
       });
-  if (newest && !job.planner.corruption().empty()) {
+  if (verifies_newest && !job.planner.corruption().empty()) {
     fmt::print(stderr,
                "Next: move a damaged object out of the backup. A running cluster then makes a new "
                "base, by default within ten minutes.\n");
@@ -223,7 +223,7 @@ std::vector<Command> ReplayCommands() {
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"
           "  kvctl backup restore file:///mnt/backups --data-dir /var/lib/kvd --to-time '10m ago'"};
-  const Command part{
+  const Command export_command{
       .name = "export",
       .summary = "Exports keys from a continuous backup as JSON lines",
       .text =
@@ -234,7 +234,7 @@ std::vector<Command> ReplayCommands() {
           "app.jsonl"};
   return {WithReplay("Verifying", VerifyBackup, verify),
           WithReplay("Restoring", RestoreBackup, restore),
-          WithReplay("Reading", ExportBackup, part), BackupHistoryCommand()};
+          WithReplay("Reading", ExportBackup, export_command), BackupHistoryCommand()};
 }
 
 }  // namespace

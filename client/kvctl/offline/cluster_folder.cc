@@ -170,13 +170,13 @@ absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) co
   ASSIGN_OR_RETURN(const tls::Signer ca, LoadCa(trusted));
   ASSIGN_OR_RETURN(const tls::Chain cas, tls::ParseCertificates(trusted));
   // Keep only the certificates of the current CA. Those of another trusted CA stay valid.
-  bool incomplete = false;
+  bool some_stay_valid = false;
   std::erase_if(revoked, [&](const tls::Owned<X509>& certificate) {
     const auto has_issued = [&certificate](const tls::Owned<X509>& issuer) {
       return X509_check_issued(issuer.get(), certificate.get()) == X509_V_OK;
     };
     if (has_issued(ca.certificate)) return false;
-    incomplete = incomplete || std::ranges::any_of(cas, has_issued);
+    some_stay_valid = some_stay_valid || std::ranges::any_of(cas, has_issued);
     return true;
   });
   ASSIGN_OR_RETURN(const tls::File old, ReadRevocations());
@@ -189,7 +189,7 @@ absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) co
   if (Has(client.Stem() + ".crt") &&
       OwnedPath(path).Call([](const char* name) { return unlink(name); }) != 0)
     return FailedPrecondition("cannot delete {}: {}", path, std::strerror(errno));
-  if (!incomplete) return revoked.size();
+  if (!some_stay_valid) return revoked.size();
   return FailedPrecondition(
       "a certificate of {} stays valid, because it is from the old CA in ca.crt; copy {} to each "
       "host, and remove the old CA; {}",

@@ -26,7 +26,7 @@ constexpr int64_t kCaDays = 3650;
 constexpr size_t kInitHostsMax = 7;  // The default of kvd's --max-voters.
 // The only setting that differs between hosts. It lets a member find its own entry in `join`
 // regardless of the machine's hostname.
-constexpr std::string_view kOwnAddress = "initial-advertise-peer-urls";
+constexpr std::string_view kOwnPeerUrlSetting = "initial-advertise-peer-urls";
 
 struct FolderArguments : Arguments {
   std::string dir = Bind(&dir, "dir", "folder of the cluster's CA and files", "kvd-cluster");
@@ -116,8 +116,9 @@ std::string SettingsFor(const std::string& host, std::string_view settings) {
     // Drop the settings that identify the original host. Otherwise the new member would replace the
     // member on that host.
     if (line.starts_with("name:") || line.starts_with("advertise-client-urls:")) continue;
-    text += line.starts_with(kOwnAddress) ? SettingLine(kOwnAddress, Url{host, 2380}.Text())
-                                          : line + "\n";
+    text += line.starts_with(kOwnPeerUrlSetting)
+                ? SettingLine(kOwnPeerUrlSetting, Url{host, 2380}.Text())
+                : line + "\n";
   }
   return text;
 }
@@ -134,7 +135,7 @@ std::string NewSettings(const InitArguments& arguments, std::vector<std::string>
   if (hosts.size() == 1) text += "initial-cluster-state: new\n";
   text +=
       "\n# The secret encrypts the connections between members, although the URL has http://.\n";
-  text += SettingLine(kOwnAddress, "") + file("peer-secret-file", "peer.secret");
+  text += SettingLine(kOwnPeerUrlSetting, "") + file("peer-secret-file", "peer.secret");
   text += "\n# Clients need TLS and a login.\n" + file("cert-file", "server.crt");
   text += file("key-file", "server.key") + file("auth-root-password-file", "root.password");
   text += "\n# How long old revisions stay for watches, kvctl history and kvctl revert.\n";
@@ -368,12 +369,12 @@ absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, cons
   for (const auto& [flag, value] : own)
     command += fmt::format(" --{} {}", flag, ShellQuoted(value));
   for (auto& [name, context] : contexts.by_name) {
-    const auto shares = [&own, settings = context](const char* flag) {
+    const auto uses_same_file = [&own, settings = context](const char* flag) {
       std::error_code ignored;
       return settings.contains(flag) &&
              std::filesystem::equivalent(settings.at(flag), own[flag], ignored);
     };
-    if (!shares("cacert") && !shares("password-file")) continue;
+    if (!uses_same_file("cacert") && !uses_same_file("password-file")) continue;
     std::vector<std::string> endpoints = SplitAtCommas(context["endpoints"]);
     std::erase_if(endpoints, [&host](const std::string& endpoint) {
       return absl::StrContains("/" + absl::AsciiStrToLower(endpoint) + ":",
@@ -381,7 +382,7 @@ absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, cons
     });
     context["endpoints"] =
         endpoints.empty() ? own["endpoints"] : fmt::to_string(fmt::join(endpoints, ","));
-    if (shares("password-file")) command = "kvctl --context " + ShellQuoted(name);
+    if (uses_same_file("password-file")) command = "kvctl --context " + ShellQuoted(name);
     RETURN_IF_ERROR(contexts.Save());
   }
   return command;
@@ -501,11 +502,12 @@ Outcome RetireHosts(const FolderArguments& arguments) {
     RETURN_IF_ERROR(MakeNewSecrets(folder, secrets, others));
     RETURN_IF_ERROR(folder.Write("retiring/hosts", names));
   }
-  ASSIGN_OR_RETURN(const std::string begun, ReadWholeFile(folder.Path("retiring/hosts")));
-  if (begun != names) {
+  ASSIGN_OR_RETURN(const std::string hosts_being_retired,
+                   ReadWholeFile(folder.Path("retiring/hosts")));
+  if (hosts_being_retired != names) {
     return FailedPrecondition(
         "finish the steps of `kvctl retire {}` first; copy nothing to a host that is lost too",
-        begun);
+        hosts_being_retired);
   }
   std::string kvctl;
   for (const std::string& host : hosts) {

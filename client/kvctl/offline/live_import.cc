@@ -57,22 +57,23 @@ class LiveImport {
   LiveImport(const Session& session, client::RpcClient* client, const std::string& data_dir)
       : client_(client),
         source_(client, session.call_options()),
-        download_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
-  ~LiveImport() { RemoveFile(env_, download_).IgnoreError(); }
+        download_path_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
+  ~LiveImport() { RemoveFile(env_, download_path_).IgnoreError(); }
 
   absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // Implements SnapshotExtractor.
-    return target.empty() ? Download() : Follow(target);
+    const bool verify_only = target.empty();
+    return verify_only ? Download() : Follow(target);
   }
 
  private:
   absl::StatusOr<SnapshotInfo> Download() {
     ASSIGN_OR_RETURN(const Revision revision, source_.LatestRevision());
-    RETURN_IF_ERROR(BeginRestore(env_, ParentDirectory(download_)).status());
-    ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
+    RETURN_IF_ERROR(BeginRestore(env_, ParentDirectory(download_path_)).status());
+    ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_path_));
     Say("Downloading a backup.");
-    RETURN_IF_ERROR(DownloadTo(download_));
+    RETURN_IF_ERROR(DownloadTo(download_path_));
     extract_ = backup::WithVersionCheck(OpenSnapshotFile(
-        env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
+        env_, download_path_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
     ASSIGN_OR_RETURN(SnapshotInfo verified, extract_({}));
     if (verified.header.revision >= revision) return verified;
     return absl::AbortedError("the backup came from a member that is behind");
@@ -87,14 +88,14 @@ class LiveImport {
   }
 
   absl::Status DownloadTo(const std::string& path) {
-    const OnProgress progress = ending_ ? IgnoreProgress : Reporter();
+    const OnProgress progress = finishing_ ? IgnoreProgress : Reporter();
     return DownloadSnapshot(*client_, path, absl::InfiniteDuration(), progress).status();
   }
 
   absl::StatusOr<SnapshotInfo> Follow(const std::string& target) {
     Say("Importing the backup.");
     ASSIGN_OR_RETURN(SnapshotInfo snapshot, std::exchange(extract_, nullptr)(target));
-    RETURN_IF_ERROR(RemoveFile(env_, download_));
+    RETURN_IF_ERROR(RemoveFile(env_, download_path_));
     ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
     ASSIGN_OR_RETURN(users_, UsersOf(store->Latest()));
@@ -105,11 +106,11 @@ class LiveImport {
     Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
     RETURN_IF_ERROR(AppendUntilInterrupt());
 
-    ending_ = true;
+    finishing_ = true;
     Say("Finishing.");
     RETURN_IF_ERROR(WithRetries(&LiveImport::CatchUpWithLeases));
     RETURN_IF_ERROR(WithRetries(&LiveImport::CheckUsers));
-    RETURN_IF_ERROR(WithRetries(&LiveImport::RepeatCompaction));
+    RETURN_IF_ERROR(WithRetries(&LiveImport::MirrorCompaction));
     Revision latest = 0;
     RETURN_IF_ERROR(WithRetries([&latest](LiveImport& self) {
       ASSIGN_OR_RETURN(latest, self.source_.LatestRevision());
@@ -146,19 +147,19 @@ class LiveImport {
   }
 
   absl::Status AppendUntilInterrupt() {
-    Clock::time_point next_lag;
+    Clock::time_point next_lag_report;
     Clock::time_point next_check;
     while (!Interrupted()) {
       RETURN_IF_ERROR(AppendNext());
       const Clock::time_point now = Clock::now();
-      if (now < next_lag) continue;
+      if (now < next_lag_report) continue;
       const std::string lag = DescribeLag();
-      next_lag = Clock::now() + kLagInterval;
+      next_lag_report = Clock::now() + kLagInterval;
       line_.Show(lag);
       if (now < next_check) continue;
       if (!line_.visible()) Say(lag);
       // Ignore transient errors, because Follow() repeats both calls after Ctrl-C.
-      for (const absl::Status& status : {CheckUsers(), RepeatCompaction()}) {
+      for (const absl::Status& status : {CheckUsers(), MirrorCompaction()}) {
         if (!IsTransient(status)) RETURN_IF_ERROR(status);
       }
       next_check = Clock::now() + kCheckInterval;
@@ -265,13 +266,13 @@ class LiveImport {
     if (last < state_->revision()) {
       return absl::AbortedError("the revision of the source has gone back");
     }
-    Clock::time_point advanced = Clock::now();
+    Clock::time_point last_advance = Clock::now();
     while (state_->revision() < last) {
       const Revision before = state_->revision();
       line_.Show(fmt::format("At revision {}, {} behind.", before, last - before));
       RETURN_IF_ERROR(AppendNext());
-      if (state_->revision() > before) advanced = Clock::now();
-      if (Clock::now() - advanced < kImportStepTimeout) continue;
+      if (state_->revision() > before) last_advance = Clock::now();
+      if (Clock::now() - last_advance < kImportStepTimeout) continue;
       return Unavailable(
           "the source is at revision {}, but has sent nothing after revision {} for {} s", last,
           before, kImportStepTimeout.count());
@@ -279,7 +280,7 @@ class LiveImport {
     return absl::OkStatus();
   }
 
-  absl::Status RepeatCompaction() {
+  absl::Status MirrorCompaction() {
     ASSIGN_OR_RETURN(const bool compacted,
                      source_.IsCompacted(std::max<Revision>(state_->compacted(), 1)));
     if (!compacted) return absl::OkStatus();
@@ -300,10 +301,10 @@ class LiveImport {
       ASSIGN_OR_RETURN(const auto now, source_.UsersAndRoles());
       return now.empty() ? absl::OkStatus() : UsersChangedError();
     }
-    if (!ending_) return absl::OkStatus();
+    if (!finishing_) return absl::OkStatus();
     Say("Downloading another backup, because etcd 3.4 cannot tell whether its users have changed.");
-    RETURN_IF_ERROR(DownloadTo(download_));
-    ASSIGN_OR_RETURN(std::optional<EtcdReader> file, EtcdReader::Open(env_, download_));
+    RETURN_IF_ERROR(DownloadTo(download_path_));
+    ASSIGN_OR_RETURN(std::optional<EtcdReader> file, EtcdReader::Open(env_, download_path_));
     if (!file) return UsersChangedError();
     ASSIGN_OR_RETURN(const EtcdMetadata now, file->ReadMetadata());
     return CheckUsersAre(now.users.enabled, now.users.revision);
@@ -322,7 +323,7 @@ class LiveImport {
   rocksdb::Env* const env_ = OwnerEnv();
   client::RpcClient* const client_;
   const StoreQueries source_;
-  const std::string download_;
+  const std::string download_path_;
   ProgressLine line_;
   std::unique_ptr<ChangeFeed> feed_;
   SnapshotExtractor extract_;
@@ -330,7 +331,7 @@ class LiveImport {
   Users users_;  // The users in the snapshot file.
   Revision backup_revision_ = 0;
   std::vector<std::string> last_deletions_;  // The keys deleted at `backup_revision_`.
-  bool ending_ = false;
+  bool finishing_ = false;
   std::set<int64_t> used_leases_;  // The leases that may have keys.
 };
 

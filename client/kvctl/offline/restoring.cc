@@ -22,22 +22,23 @@ namespace {
 
 absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& arguments,
                                                   RestoreSource source) {
-  const bool follows = source == RestoreSource::kRunningEtcd;
-  const bool keeps_revisions = follows || (CalledAsEtcd() && source != RestoreSource::kBackup);
+  const bool is_live_import = source == RestoreSource::kRunningEtcd;
+  const bool keeps_revisions =
+      is_live_import || (CalledAsEtcd() && source != RestoreSource::kBackup);
   const int64_t bump =
       arguments.bump_revision.value_or(keeps_revisions ? 0 : int64_t{kRevisionBump});
-  const bool mark = arguments.mark_compacted.value_or(bump > 0);
+  const bool marks_compacted = arguments.mark_compacted.value_or(bump > 0);
   if (bump < 0) return InvalidArgument("--bump-revision must not be negative");
-  if (follows && (bump > 0 || mark)) {
+  if (is_live_import && (bump > 0 || marks_compacted)) {
     return InvalidArgument(
         "--follow keeps the revisions; remove --bump-revision and --mark-compacted");
   }
-  if (mark != (bump > 0)) {
+  if (marks_compacted != (bump > 0)) {
     return InvalidArgument(
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
-  return RestoreOptions{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
+  return RestoreOptions{.bump = static_cast<uint64_t>(bump), .mark_compacted = marks_compacted};
 }
 
 // Returns --data-dir, or else the directory that kvd would use by default.
@@ -77,7 +78,7 @@ void CreatePrivateFiles() { umask(077); }
 
 Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
                    const Restore& restore) {
-  const bool follows = source == RestoreSource::kRunningEtcd;
+  const bool is_live_import = source == RestoreSource::kRunningEtcd;
   ASSIGN_OR_RETURN(RestoreOptions options, RestoreOptionsFrom(arguments, source));
   const std::string& list = arguments.initial_cluster;
   std::vector<ListedMember> members;
@@ -93,10 +94,10 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
 
   CreatePrivateFiles();
   const absl::StatusOr<Descriptor> lock =
-      LockForRestore(data_dir, follows || source == RestoreSource::kStandardInput);
+      LockForRestore(data_dir, is_live_import || source == RestoreSource::kStandardInput);
   if (!lock.ok()) return Fail(kError, Message(lock.status()));
   ClearUnfinishedRestore(data_dir);
-  const bool awaited = IsRestoreRequested(OwnerEnv(), data_dir).value_or(false);
+  const bool server_is_waiting = IsRestoreRequested(OwnerEnv(), data_dir).value_or(false);
   const absl::StatusOr<SnapshotInfo> snapshot = restore(data_dir, options);
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
   for (const std::string& warning : snapshot->warnings) Warn(warning);
@@ -123,7 +124,7 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
                        {"keys", header.keys},
                        {"revision", header.revision},
                        {"next_revision", next}};
-  if (!follows && source != RestoreSource::kBackup) {
+  if (!is_live_import && source != RestoreSource::kBackup) {
     text += fmt::format("The backup has the SHA-256 {}.\n", snapshot->sha256);
     fields.emplace_back("sha256", snapshot->sha256);
     if (!arguments.bump_revision) {
@@ -135,12 +136,12 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
     }
   }
   text +=
-      awaited
+      server_is_waiting
           ? "The kvd that waits for it now creates the cluster.\n"
           : fmt::format(
                 "Next: start kvd with --data-dir={}. It creates a new cluster once all members of "
                 "its --initial-cluster or --join are up. Each of {} an empty data directory.\n",
-                data_dir, follows ? "the others needs" : "them needs this backup or");
+                data_dir, is_live_import ? "the others needs" : "them needs this backup or");
   PrintResult(arguments, text, fields);
   return kOk;
 }

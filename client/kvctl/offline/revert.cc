@@ -33,7 +33,7 @@ constexpr int64_t kPlanLinesMax = 20;  // The plan lists this many keys, or all 
 // The batch limits, chosen to fit the server's defaults. etcd counts nested operations twice.
 constexpr size_t kRevertKeysAtOnce = 64;
 constexpr size_t kRevertBytesAtOnce = 512 << 10;
-constexpr absl::Duration kOverRatePause = absl::Milliseconds(100);
+constexpr absl::Duration kRateLimitRetryDelay = absl::Milliseconds(100);
 
 // What revert does with a key. kLeaseGone and kChangedMeanwhile leave the key unchanged.
 enum Action : size_t { kRestore, kReset, kDelete, kLeaseGone, kChangedMeanwhile, kActions };
@@ -131,7 +131,7 @@ class Revert {
       if (arguments_.rev) job.options.target.revision = range_.revision();
       const uint64_t origin = job.planner.repository().cluster_id();
       if (!IsSameCluster(origin, cluster) && !arguments_.cluster_id) {
-        other_cluster_ = origin;
+        foreign_cluster_id_ = origin;
         Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
                          origin, cluster));
       }
@@ -159,10 +159,10 @@ class Revert {
 
  private:
   absl::Status Plan() {
-    ASSIGN_OR_RETURN(latest_, store_.LatestRevision(range_.key()));
-    if (backup_ == nullptr && range_.revision() > latest_) {
+    ASSIGN_OR_RETURN(latest_revision_, store_.LatestRevision(range_.key()));
+    if (backup_ == nullptr && range_.revision() > latest_revision_) {
       return InvalidArgument("revision {} does not exist yet; the latest one is {}",
-                             range_.revision(), latest_);
+                             range_.revision(), latest_revision_);
     }
     // Ignore errors, because etcd has no quotas, and kvd checks each write anyway.
     const auto listed = session_.Call(client::kQuotaList, {});
@@ -222,28 +222,28 @@ class Revert {
   Outcome Write() {
     if (arguments_.dry_run) return kOk;
     if (planned_.written() == 0) return planned_.left_alone() == 0 ? kOk : kError;
-    if (other_cluster_ != 0 && planned_[kReset] + planned_[kDelete] > 0) {
+    if (foreign_cluster_id_ != 0 && planned_[kReset] + planned_[kDelete] > 0) {
       return Fail(
           kError,
           fmt::format("the backup of another cluster would overwrite or delete keys, so nothing "
                       "was changed; if that is what you want, add --cluster-id={:x}",
-                      other_cluster_));
+                      foreign_cluster_id_));
     }
     // Ask before overwriting or deleting keys in a range, as the user may not know of them.
     const bool discards = !range_.range_end().empty() && planned_[kReset] + planned_[kDelete] > 0;
-    if (discards || other_cluster_ != 0 || planned_.written() > kConfirmationThreshold) {
+    if (discards || foreign_cluster_id_ != 0 || planned_.written() > kConfirmationThreshold) {
       RETURN_IF_ERROR(session_.Confirm(
           fmt::format("Revert {} {} to revision {}", CountOfKeys(planned_.written()),
                       DescribeKeyRange(arguments_), range_.revision())));
     }
     absl::Status status = Visit(std::bind_front(&Revert::Add, this));
-    if (status.ok()) status = Send(waiting_);
+    if (status.ok()) status = Send(batch_);
     std::string text =
         fmt::format("Reverted {} to revision {}", CountOfKeys(done_.written()), range_.revision());
     if (done_.left_alone() > 0)
       text += fmt::format(", and left {} alone", CountOfKeys(done_.left_alone()));
     PrintResult(arguments_, text + ".\n", done_.Fields());
-    if (done_.written() > 0) PrintUndo(session_, arguments_, latest_);
+    if (done_.written() > 0) PrintUndo(session_, arguments_, latest_revision_);
     if (status.ok()) return done_.left_alone() == 0 && !raced_ ? kOk : kError;
     return Fail(kError,
                 fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
@@ -254,7 +254,7 @@ class Revert {
   absl::Status VisitKeys(absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
     if (backup_ == nullptr) {
       const absl::Status status = VisitChanges(session_.rpc(), session_.call_options(), range_,
-                                               range_.revision(), latest_, visit);
+                                               range_.revision(), latest_revision_, visit);
       return kvd::IsCompacted(status) ? CompactedAway() : status;
     }
     const View view = backup_->Latest();
@@ -268,7 +268,7 @@ class Revert {
       return found ? &pair : nullptr;
     };
     pb::RangeRequest now = range_;
-    now.set_revision(latest_);
+    now.set_revision(latest_revision_);
     now.set_keys_only(arguments_.only_missing);
     Pages pages(session_.rpc(), now, session_.call_options());
     const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
@@ -294,11 +294,11 @@ class Revert {
   }
 
   absl::StatusOr<bool> LeaseExists(int64_t lease) {
-    if (!leases_.contains(lease)) {
+    if (!lease_exists_.contains(lease)) {
       ASSIGN_OR_RETURN(const StoreQueries::Ttls found, store_.Leases({lease}));
-      leases_[lease] = !found.empty();
+      lease_exists_[lease] = !found.empty();
     }
-    return leases_[lease];
+    return lease_exists_[lease];
   }
 
   absl::Status CompactedAway() const {
@@ -329,7 +329,7 @@ class Revert {
       ++done_[action];
       return absl::OkStatus();
     }
-    GuardedWrite& write = waiting_.emplace_back(GuardedWrite{.action = action, .txn = {}});
+    GuardedWrite& write = batch_.emplace_back(GuardedWrite{.action = action, .txn = {}});
     pb::Compare& unchanged = *write.txn.add_compare();
     unchanged.set_key(change.key());
     unchanged.set_target(pb::Compare::MOD);
@@ -340,13 +340,13 @@ class Revert {
       pb::PutRequest& put = *write.txn.add_success()->mutable_request_put();
       put.set_key(change.key());
       put.set_value(change.before->value());
-      if (leases_.at(change.before->lease())) put.set_lease(change.before->lease());
+      if (lease_exists_.at(change.before->lease())) put.set_lease(change.before->lease());
     }
-    waiting_bytes_ += write.txn.ByteSizeLong();
-    if (waiting_.size() < kRevertKeysAtOnce && waiting_bytes_ < kRevertBytesAtOnce)
+    batch_bytes_ += write.txn.ByteSizeLong();
+    if (batch_.size() < kRevertKeysAtOnce && batch_bytes_ < kRevertBytesAtOnce)
       return absl::OkStatus();
-    waiting_bytes_ = 0;
-    return Send(std::exchange(waiting_, {}));
+    batch_bytes_ = 0;
+    return Send(std::exchange(batch_, {}));
   }
 
   // Sends `writes` as nested transactions, so that one failed compare does not stop the others.
@@ -361,7 +361,7 @@ class Revert {
       answer = session_.Call(client::kTxn, request);
       if (writes.size() == 1 && writes[0].action != kDelete && IsTooLarge(status))
         answer = PutWithoutGuard(writes[0]);
-      if (IsRateLimited(status)) absl::SleepFor(kOverRatePause);
+      if (IsRateLimited(status)) absl::SleepFor(kRateLimitRetryDelay);
     } while (IsRateLimited(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.
     if (writes.size() > 1 && answer.outcome == client::WriteOutcome::kNotDone &&
@@ -435,14 +435,14 @@ class Revert {
   const KvStore* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
   // Normally 0. If the backup is from another cluster and the user has not confirmed that with
   // --cluster-id, this is the backup's cluster ID.
-  uint64_t other_cluster_ = 0;
-  int64_t latest_ = 0;
-  std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".
+  uint64_t foreign_cluster_id_ = 0;
+  int64_t latest_revision_ = 0;
+  std::map<int64_t, bool> lease_exists_ = {{0, true}};  // By lease ID. 0 is "no lease".
   Tally planned_;
   Tally done_;
   bool raced_ = false;  // A put may have overwritten the change of another client.
-  std::vector<GuardedWrite> waiting_;
-  size_t waiting_bytes_ = 0;
+  std::vector<GuardedWrite> batch_;
+  size_t batch_bytes_ = 0;
 };
 
 Outcome RevertKeys(const RevertArguments& arguments) {

@@ -50,15 +50,16 @@ std::string QuotedBase64(std::string_view bytes) { return "\"" + Base64(bytes) +
 std::string ScalarText(const protobuf::Message& message, const FieldDescriptor* field, int index,
                        std::string (*quoted)(std::string_view)) {
   const protobuf::Reflection* r = message.GetReflection();
-  const bool one = index < 0;
+  const bool is_singular = index < 0;
   if (field->cpp_type() == FieldDescriptor::CPPTYPE_STRING) {
-    return quoted(one ? r->GetString(message, field) : r->GetRepeatedString(message, field, index));
+    return quoted(is_singular ? r->GetString(message, field)
+                              : r->GetRepeatedString(message, field, index));
   }
   // Bypass TextFormat, because it prints enums by name and is too slow for int64.
-  if (one && field->cpp_type() == FieldDescriptor::CPPTYPE_ENUM) {
+  if (is_singular && field->cpp_type() == FieldDescriptor::CPPTYPE_ENUM) {
     return std::to_string(r->GetEnumValue(message, field));
   }
-  if (one && field->cpp_type() == FieldDescriptor::CPPTYPE_INT64) {
+  if (is_singular && field->cpp_type() == FieldDescriptor::CPPTYPE_INT64) {
     return std::to_string(r->GetInt64(message, field));
   }
   std::string text;
@@ -119,10 +120,10 @@ void AppendJson(std::string& out, const protobuf::Message& message, bool hex_ids
 // The name of a field in etcdctl: ClusterID for `cluster_id`, PeerURL for each of `peerURLs`.
 std::string FieldName(const FieldDescriptor* field) {
   std::string name;
-  bool begins = true;
+  bool at_word_start = true;
   for (char c : field->name()) {
-    if (c != '_') name += begins ? absl::ascii_toupper(static_cast<unsigned char>(c)) : c;
-    begins = c == '_';
+    if (c != '_') name += at_word_start ? absl::ascii_toupper(static_cast<unsigned char>(c)) : c;
+    at_word_start = c == '_';
   }
   if (name.ends_with("Id")) name.back() = 'D';
   if (field->is_repeated()) name.pop_back();

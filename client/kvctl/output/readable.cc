@@ -74,21 +74,22 @@ void AlignMiddle(TextLines a, TextLines b, std::vector<DiffLine>& lines) {
 }
 
 template <typename Sequence>
-size_t CommonBeginning(const Sequence& a, const Sequence& b) {
+size_t CommonPrefixLength(const Sequence& a, const Sequence& b) {
   return static_cast<size_t>(std::mismatch(a.begin(), a.end(), b.begin(), b.end()).first -
                              a.begin());
 }
 
 // Returns the length of the common suffix that does not overlap with the common prefix.
 template <typename Sequence>
-size_t CommonEnd(const Sequence& a, const Sequence& b) {
+size_t CommonSuffixLength(const Sequence& a, const Sequence& b) {
   const auto same = std::mismatch(a.rbegin(), a.rend(), b.rbegin(), b.rend()).first - a.rbegin();
-  return std::min(static_cast<size_t>(same), std::min(a.size(), b.size()) - CommonBeginning(a, b));
+  return std::min(static_cast<size_t>(same),
+                  std::min(a.size(), b.size()) - CommonPrefixLength(a, b));
 }
 
 std::vector<DiffLine> AlignLines(TextLines a, TextLines b) {
-  const size_t head = CommonBeginning(a, b);
-  const size_t tail = CommonEnd(a, b);
+  const size_t head = CommonPrefixLength(a, b);
+  const size_t tail = CommonSuffixLength(a, b);
   std::vector<DiffLine> lines;
   for (const std::string& line : a.first(head)) lines.push_back({' ', line});
   AlignMiddle(a.subspan(head, a.size() - head - tail), b.subspan(head, b.size() - head - tail),
@@ -108,9 +109,9 @@ std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {
   size_t indent = 0;  // Lines with less indentation are parents of a changed line.
   for (size_t i = lines.size(); i-- > 0;) {
     const auto changed = [&lines](size_t at) { return at < lines.size() && lines[at].sign != ' '; };
-    const size_t own = IndentOf(lines[i].text);
-    shown[i] = changed(i - 1) || changed(i) || changed(i + 1) || own < indent;
-    if (changed(i) || own < indent) indent = own;
+    const size_t line_indent = IndentOf(lines[i].text);
+    shown[i] = changed(i - 1) || changed(i) || changed(i + 1) || line_indent < indent;
+    if (changed(i) || line_indent < indent) indent = line_indent;
   }
   return shown;
 }
@@ -151,13 +152,14 @@ std::string ShortenedLine(const std::vector<DiffLine>& lines, size_t at) {
   if (line.size() <= kLineBytesMax) return std::string(line);
   if (lines[at].sign == ' ') return Excerpt(line, 0, kLineBytesMax / 2);
   const std::string_view other = CounterpartOf(lines, at);
-  const size_t head = CommonBeginning(line, other);
-  const size_t end = line.size() - CommonEnd(line, other) + kKeptAroundChange;
+  const size_t head = CommonPrefixLength(line, other);
+  const size_t end = line.size() - CommonSuffixLength(line, other) + kKeptAroundChange;
   // Always keep the beginning of the line, because it has the field name.
-  const size_t name = IndentOf(line) + kKeptAroundChange;
-  const size_t begin = head <= name + 2 * kKeptAroundChange ? 0 : head - kKeptAroundChange;
+  const size_t field_name_end = IndentOf(line) + kKeptAroundChange;
+  const size_t begin =
+      head <= field_name_end + 2 * kKeptAroundChange ? 0 : head - kKeptAroundChange;
   const std::string change = Excerpt(line, begin, std::min(end, head + 2 * kLineBytesMax));
-  return begin == 0 ? change : Excerpt(line, 0, name) + change.substr(3);
+  return begin == 0 ? change : Excerpt(line, 0, field_name_end) + change.substr(3);
 }
 
 }  // namespace

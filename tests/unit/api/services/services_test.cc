@@ -19,6 +19,8 @@
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/services/common/validate.h"
+#include "server/ops/monitor/activity.h"
+#include "server/ops/monitor/monitor.h"
 #include "tests/support/allocated_bytes.h"
 #include "tests/unit/api/services/contract_rows.h"
 #include "tests/unit/api/services/lone_member.h"
@@ -488,15 +490,35 @@ TEST_CASE("reflection lists the services") {
   queue.Next(&tag, &ok);
 }
 
+// Another set of services for a member, which has not been started.
+struct SecondServer {
+  SecondServer(LoneMember& member, const std::string& url)
+      : activity(member.runtime().Uptime()),
+        monitor({.runtime = &member.runtime(),
+                 .replica = &member.replica(),
+                 .store = &member.store(),
+                 .metrics = &member.metrics(),
+                 .activity = &activity,
+                 .now = absl::Now,
+                 .slow_tolerance = absl::ZeroDuration()}),
+        services({.http = {.listen_urls = {url}}}, {.runtime = &member.runtime(),
+                                                    .replica = &member.replica(),
+                                                    .store = &member.store(),
+                                                    .backend = &member.backend(),
+                                                    .metrics = &member.metrics(),
+                                                    .activity = &activity,
+                                                    .monitor = &monitor}) {}
+
+  Activity activity;
+  Monitor monitor;
+  Services services;
+};
+
 TEST_CASE("a server can stop at any time") {
   LoneMember member;
   for (int i = 0; i < 200; ++i) {
-    Services services({.http = {.listen_urls = {"http://127.0.0.1:0"}}},
-                      {.runtime = &member.runtime(),
-                       .replica = &member.replica(),
-                       .store = &member.store(),
-                       .backend = &member.backend(),
-                       .metrics = &member.metrics()});
+    SecondServer server(member, "http://127.0.0.1:0");
+    Services& services = server.services;
     REQUIRE(services.Start().ok());
     for (int turns = 0; turns < i; ++turns)
       std::this_thread::yield();  // A different moment each time.
@@ -508,11 +530,8 @@ TEST_CASE("a server can stop at any time") {
 TEST_CASE("a port in use is an error at start") {
   LoneMember first;
   const std::string url = "http://" + first.address();
-  Services second({.http = {.listen_urls = {url}}}, {.runtime = &first.runtime(),
-                                                     .replica = &first.replica(),
-                                                     .store = &first.store(),
-                                                     .backend = &first.backend(),
-                                                     .metrics = &first.metrics()});
+  SecondServer server(first, url);
+  Services& second = server.services;
   const absl::Status status = second.Start();
   CHECK(Describe(status) == "UNAVAILABLE: cannot listen on " + url +
                                 ": Address already in use; another process has this port: stop "
@@ -526,11 +545,8 @@ TEST_CASE("invalid listen URLs are an error at start") {
        {"https://127.0.0.1:0", "127.0.0.1:0", "http://127.0.0.1", "http://:0", "http://a:b:0",
         "http://127.0.0.1:70000", "http://no.such.host.invalid:0"}) {
     CAPTURE(url);
-    Services services({.http = {.listen_urls = {url}}}, {.runtime = &member.runtime(),
-                                                         .replica = &member.replica(),
-                                                         .store = &member.store(),
-                                                         .backend = &member.backend(),
-                                                         .metrics = &member.metrics()});
+    SecondServer server(member, url);
+    Services& services = server.services;
     const absl::Status status = services.Start();
     CHECK(status.code() == absl::StatusCode::kInvalidArgument);
     CHECK(std::string(Message(status)).starts_with("cannot listen on " + url));

@@ -45,6 +45,7 @@ bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget)
     uint64_t bytes = kDeletedKeyOverhead;
     for (const Batch::Deleted& deleted : batch.DeleteRange(KeyRange::FromRequest(key, {}))) {
       bytes += deleted.key.size() + deleted.record->value_bytes();
+      revision_bytes += deleted.record->value_bytes();  // A watcher may ask for previous values.
       if (version < kWorkLimitsVersion) continue;
       bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerDeletedByte);
     }

@@ -38,8 +38,8 @@ inline constexpr uint32_t kTtlLeaseVersion = 4;     // The cluster version that 
 inline constexpr int64_t kKeyTtlMax = 315'360'000;  // Ten years, in seconds.
 // The Lease::owner of all TTL leases.
 inline constexpr std::string_view kTtlLeaseOwner = "(keys with a TTL)";
-// A TTL lease expires in revisions whose events take about this many bytes, because a watcher gets
-// each revision in one message.
+// A TTL lease expires in revisions of about this many bytes of keys and values, because a watcher
+// gets each revision in one message.
 inline constexpr uint64_t kTtlRevisionBytes = uint64_t{1} << 20;
 
 // Whether the ID is reserved for TTL leases. A lease from 0.3.0 or etcd may have such an ID too,

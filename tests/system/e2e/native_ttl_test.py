@@ -5,6 +5,8 @@ import time
 from kvdtest.cluster import await_condition
 from kvdtest.users import DENIED, READWRITE, Client
 
+GRPC_DEFAULT_MESSAGE_BYTES = 4 << 20
+
 
 def put(client, key, ttl):
     """Puts a key with a TTL, and returns its lease."""
@@ -46,3 +48,32 @@ def test_users_share_a_lease_but_cannot_disturb_each_other(new_cluster):
     assert bob.ask("Lease/LeaseTimeToLive", ID=lease, keys=True) == DENIED
     assert not bob.do("Lease/LeaseLeases").leases
     assert ann.do("/kvd.v1.KV/GetTtl", key="ann/a").ttl_seconds == ttl
+
+
+def test_keys_with_large_values_expire_in_messages_that_a_watcher_accepts(new_cluster):
+    client = Client(new_cluster(1).start().members[0])
+    keys = {f"k{n}".encode() for n in range(5)}
+    request = {"key": "k", "range_end": "l", "prev_kv": True, "filters": ["NOPUT"]}
+    for key in keys:
+        client.do("KV/Put", key=key, value="v" * 10**6)
+    with client.open("Watch/Watch", {"create_request": request}) as watch:
+        assert watch.read_answer().created
+        lease = put(client, "short", 2)
+        puts = [{"request_put": {"key": key, "lease": lease, "ignore_value": True}} for key in keys]
+        client.do("KV/Txn", success=puts)
+        while keys:
+            response = watch.read_answer()
+            assert response.ByteSize() < GRPC_DEFAULT_MESSAGE_BYTES
+            keys -= {event.kv.key for event in response.events}
+
+
+def test_locks_ignore_shared_leases(new_cluster):
+    client = Client(new_cluster(1).start().members[0])
+    writes = [{"put": {"key": f"k{n}", "ttl_seconds": 2**20}} for n in range(1000)]
+    for first in range(0, len(writes), 100):
+        client.do("/kvd.v1.KV/Batch", writes=writes[first : first + 100])
+    assert not client.do("/kvd.v1.Browse/Locks").incomplete
+    # Clients that lock with the same lease would all hold the lock.
+    lease = put(client, "a", 2**20)
+    for method in "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign":
+        assert "grant a lease" in str(client.ask(method, name="lock", lease=lease))

@@ -44,6 +44,7 @@ class ServiceContext {
   // checked; use KvStore::PermissionsWithLeases for that.
   Permissions PermissionsOf(const Principal& principal) const;
   bool LeaseHasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
+  bool HasTtlLease(int64_t id) const;       // Whether this member has applied such a lease.
   bool auth_required() const { return !options_.auth.root_password_file.empty(); }
   // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
   absl::Status CheckAuthReady() const;

@@ -16,7 +16,9 @@
 #include "server/api/services/common/responses.h"
 #include "server/api/services/kv/name_search.h"
 #include "server/api/services/middleware/rpc_service.h"
+#include "server/kv/lease_commands.h"
 #include "server/kv/range.h"
+#include "server/kv/ttl_leases.h"
 #include "server/net/http/client_memory.h"
 #include "storage/disk/disk_error.h"
 #include "storage/mvcc/key_search.h"
@@ -159,12 +161,14 @@ class Browser {
 
   // Returns the oldest kScannedLeasesMax leases as (Lease::granted, ID) pairs. They are selected by
   // age, because with a cutoff by ID, users could discover a hidden ID by granting leases and
-  // observing which of them are listed.
+  // observing which of them are listed. Skips TTL leases, which hold no locks but many keys.
   std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
     std::vector<std::pair<uint64_t, int64_t>> oldest;
     for (int64_t from = INT64_MIN;;) {
       const std::vector<Lease> page = store_.mvcc()->Leases(from, kScannedLeasesMax);
-      for (const Lease& lease : page) oldest.emplace_back(lease.granted, lease.id);
+      for (const Lease& lease : page) {
+        if (!IsTtlLease(lease)) oldest.emplace_back(lease.granted, lease.id);
+      }
       std::ranges::sort(oldest);
       oldest.resize(std::min(oldest.size(), kScannedLeasesMax));
       if (page.size() < kScannedLeasesMax || page.back().id == INT64_MAX) return oldest;
@@ -175,7 +179,7 @@ class Browser {
   absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
     RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     LocksResponse response;
-    response.set_incomplete(store_.mvcc()->lease_count() > kScannedLeasesMax);
+    response.set_incomplete(CountClientLeases(*store_.mvcc()) > kScannedLeasesMax);
     std::set<std::string> names;
     int64_t scanned = 0;
     for (const auto& [granted, id] : OldestLeases()) {

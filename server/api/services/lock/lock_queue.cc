@@ -8,6 +8,7 @@
 
 #include "base/mutex.h"
 #include "server/api/services/lock/key_watch.h"
+#include "server/kv/ttl_leases.h"
 #include "server/net/http/client_memory.h"
 
 namespace kv::api {
@@ -46,6 +47,14 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
         done_(std::move(done)) {}
 
   Task<QueueEntry> Run() {
+    if (IsTtlLease(request_.lease)) {
+      // The lease identifies the holder, so all clients that share it would hold the lock at once.
+      CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_));
+      if (parts_.context.HasTtlLease(request_.lease)) {
+        co_return absl::FailedPreconditionError(
+            "the lease is shared by keys with a TTL and can't hold a lock; grant a lease instead");
+      }
+    }
     CO_ASSIGN_OR_RETURN(entry_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
     CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
     if (first) co_return entry_;

@@ -103,6 +103,26 @@ std::vector<std::string_view> SimilarNames(const std::vector<std::string_view>& 
   return similar;
 }
 
+// Commands of redis-cli, consul and kubectl, each with its equivalent in kvctl. Include any flag
+// that the equivalent needs, because a plain put would overwrite the value.
+constexpr std::pair<std::string_view, std::string_view> kGuessedCommands[] = {
+    {"create", "`put KEY VALUE --if-absent`"},
+    {"setnx", "`put KEY VALUE --if-absent`"},
+    {"setex", "`put KEY VALUE --ttl 30s`"},
+    {"cas", "`put KEY VALUE --if-mod-revision N`"},
+    {"expire", "`put KEY --ignore-value --ttl 30s`"},
+    {"persist", "`put KEY --ignore-value`"},
+    {"count", "`get PREFIX --prefix --count-only`"},
+    {"mget", "`get PREFIX --prefix`"},
+    {"describe", "`get KEY -w table`"},
+    {"cat", "get"},
+    {"exists", "get"},
+    {"dump", "export"},
+    {"subscribe", "watch"},
+    {"ping", "status"},
+    {"info", "status"},
+    {"health", "status"}};
+
 absl::Status UnknownCommand(const Arguments& arguments, const std::string& word) {
   if (arguments.separator == size_t{0}) {
     return InvalidArgument("expected a command for \"{}\" before `--`", FullName(arguments));
@@ -113,6 +133,9 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
     if (command.hidden) continue;
     all.push_back(command.name);
     if (std::ranges::count(command.suggested_for, word) > 0) suggestions = {command.name};
+  }
+  for (const auto& [guess, equivalent] : kGuessedCommands) {
+    if (guess == word && arguments.path.empty() && !CalledAsEtcd()) suggestions = {equivalent};
   }
   if (suggestions.empty()) suggestions = SimilarNames(all, word);
   std::string help;
@@ -134,27 +157,40 @@ constexpr std::pair<std::string_view, std::string_view> kGuessedFlags[] = {
     {"--force", "yes"},        {"--host", "endpoints"},   {"--port", "endpoints"},
     {"--server", "endpoints"}};
 
+// Returns the name in `accepted` that `flag`, such as "--recurse", spells or stands for.
+std::optional<std::string_view> FlagMeantBy(std::string_view flag,
+                                            const std::vector<std::string_view>& accepted) {
+  std::string_view wanted = flag.substr(2);
+  for (const auto& [guess, name] : kGuessedFlags) {
+    if (guess == flag) wanted = name;
+  }
+  const auto found = std::ranges::find(accepted, wanted);
+  if (found == accepted.end()) return std::nullopt;
+  return *found;
+}
+
 absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& global,
                          const std::string& word) {
+  std::vector<std::string_view> all;
+  for (const Flag& accepted : AcceptedFlags(global, arguments)) all.push_back(accepted.name);
+  const std::string flag = word.substr(0, word.find('='));
   if (!word.starts_with("--")) {
+    // Go programs such as consul take long flags with a single dash.
+    if (const auto meant = FlagMeantBy("-" + flag, all); meant && !CalledAsEtcd())
+      return InvalidArgument("unknown flag: {}; did you mean --{}?", flag, *meant);
     return InvalidArgument(
         "unknown shorthand flag: '{}' in {}; put `--` before a key or value that begins "
         "with a dash",
         word[1], word);
   }
-  const std::string flag = word.substr(0, word.find('='));
   for (const auto& [name, advice] : arguments.command->removed_flags) {
     if (name == flag) return InvalidArgument("the flag {} was removed: {}", flag, advice);
   }
   if (FindFlag(arguments.flags, flag)) {
     return InvalidArgument("unknown flag: {}; write it after `{}`", flag, FullName(arguments));
   }
-  std::vector<std::string_view> all;
-  for (const Flag& accepted : AcceptedFlags(global, arguments)) all.push_back(accepted.name);
   std::vector<std::string_view> suggestions = SimilarNames(all, flag.substr(2));
-  for (const auto& [guess, name] : kGuessedFlags) {
-    if (guess == flag && std::ranges::count(all, name) > 0 && !CalledAsEtcd()) suggestions = {name};
-  }
+  if (const auto meant = FlagMeantBy(flag, all); meant && !CalledAsEtcd()) suggestions = {*meant};
   if (!suggestions.empty()) {
     return InvalidArgument("unknown flag: {}; did you mean --{}?", flag,
                            fmt::join(suggestions, " or --"));

@@ -1,7 +1,6 @@
 #include <fmt/format.h>
 
 #include <string_view>
-#include <utility>
 
 #include "absl/strings/str_replace.h"
 #include "base/secret_key.h"
@@ -33,13 +32,6 @@ Common flags (`kvctl context` saves the first three):
   --cacert FILE               use TLS, and trust this CA
   --user NAME                 log in; kvctl asks for the password
   -w, --write-out json        print JSON, for scripts (-o works too))";
-
-// What users of redis-cli, consul and kubectl may type, and the command that they are looking for.
-constexpr std::pair<std::string_view, std::string_view> kGuessedCommands[] = {
-    {"create", "put"},  {"setnx", "put"},    {"setex", "put"},    {"cas", "put"},
-    {"expire", "put"},  {"cat", "get"},      {"exists", "get"},   {"count", "get"},
-    {"mget", "get"},    {"describe", "get"}, {"dump", "export"},  {"subscribe", "watch"},
-    {"ping", "status"}, {"info", "status"},  {"health", "status"}};
 
 Outcome PrintVersion(const Arguments& arguments) {
   if (CalledAsEtcd()) {
@@ -175,9 +167,6 @@ const Command& Root() {
     for (Command& command : made.children) {
       // These exist only for scripts that were written for etcd.
       if (command.name == "defrag" || command.name == "downgrade") command.hidden = true;
-      for (const auto& [guess, name] : kGuessedCommands) {
-        if (command.name == name) command.suggested_for.push_back(guess);
-      }
     }
     return made;
   }();

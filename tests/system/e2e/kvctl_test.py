@@ -649,6 +649,10 @@ def test_a_wrong_word_gets_a_suggestion(cli):
         ("undo", "revert"),
         ("exists k", "get"),
         ("get k --recurse", "--prefix"),
+        ("expire k 10", "`put KEY --ignore-value --ttl 30s`"),
+        ("setnx k v", "`put KEY VALUE --if-absent`"),
+        ("get -recurse k", "--prefix"),
+        ("get k -prefix", "--prefix"),
         ("get k --prefx", "--prefix"),
         ("re", "revert or retire or recover"),
     ):

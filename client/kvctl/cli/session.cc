@@ -413,7 +413,10 @@ absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
         arguments.write_out);
   }
   Session session;
-  session.style_ = {.format = *format, .hex = arguments.hex, .width = TerminalWidth()};
+  session.style_ = {.format = *format,
+                    .hex = arguments.hex,
+                    .width = TerminalWidth(),
+                    .extra_tables = !CalledAsEtcd()};
   return session;
 }
 

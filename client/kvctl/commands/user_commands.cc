@@ -280,11 +280,7 @@ Outcome GetUser(const UserGetArguments& arguments) {
 }
 
 Outcome ListUsers(const Arguments& arguments) {
-  return CallAndShow(Session::Open(arguments), client::kUserList, {}, [](const auto& response) {
-    std::string text;
-    for (const std::string& user : response.users()) text += user + "\n";
-    return Change{.response = response, .text = text};
-  });
+  return CallAndShow(Session::Open(arguments), client::kUserList, {});
 }
 
 Outcome GrantRole(const Arguments& arguments) {

@@ -141,6 +141,17 @@ std::optional<std::string> ShowList(const ListText& list, const Style& style) {
   return std::nullopt;
 }
 
+bool WantsExtraTable(const Style& style) {
+  return style.format == Format::kTable && style.extra_tables;
+}
+
+std::string TableOfNames(const std::string& title,
+                         const google::protobuf::RepeatedPtrField<std::string>& names) {
+  std::vector<Row> rows;
+  for (const std::string& name : names) rows.push_back(Row{PrintableName(name)});
+  return Columns(Row{title}, rows, /*left=*/1);
+}
+
 std::string Bool(bool value) { return value ? "true" : "false"; }
 
 std::string Size(int64_t bytes) { return HumanBytes(static_cast<uint64_t>(bytes)); }
@@ -248,10 +259,13 @@ std::optional<std::string> Show(const pb::LeaseKeepAliveResponse& response, cons
 std::optional<std::string> Show(const pb::LeaseLeasesResponse& response, const Style& style) {
   std::string simple = fmt::format("found {} leases", response.leases_size());
   std::vector<std::string> json;
+  std::vector<Row> rows;
   for (const pb::LeaseStatus& lease : response.leases()) {
+    rows.push_back(Row{fmt::format("{:016x}", lease.id())});
     simple += fmt::format("\n{:016x}", lease.id());
     json.push_back(fmt::format("{{\"id\":{}}}", lease.id()));
   }
+  if (WantsExtraTable(style)) return Columns(Row{"lease"}, rows, /*left=*/1);
   return ShowLease(response, style, simple, fmt::format("\"leases\":[{}]", fmt::join(json, ",")));
 }
 
@@ -271,6 +285,12 @@ std::optional<std::string> Show(const pb::MemberListResponse& response, const St
 }
 
 std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& style) {
+  if (WantsExtraTable(style)) {
+    std::vector<Row> rows;
+    for (const pb::AlarmMember& alarm : response.alarms())
+      rows.push_back(Row{fmt::format("{:x}", alarm.memberid()), AlarmType(alarm)});
+    return Columns(Row{"member", "alarm"}, rows, /*left=*/1);
+  }
   if (style.format != Format::kSimple && style.format != Format::kFields) {
     return ShowMessage(response, style);
   }
@@ -344,6 +364,7 @@ std::optional<std::string> Show(const NamedRole& role, const Style& style) {
 }
 
 std::optional<std::string> Show(const pb::AuthRoleListResponse& response, const Style& style) {
+  if (WantsExtraTable(style)) return TableOfNames("role", response.roles());
   if (style.format != Format::kSimple && style.format != Format::kFields) {
     return ShowMessage(response, style);
   }
@@ -354,6 +375,13 @@ std::optional<std::string> Show(const pb::AuthRoleListResponse& response, const 
     fields += " " + GoQuoted(role);
   }
   return style.format == Format::kSimple ? simple : fields + "\n";
+}
+
+std::optional<std::string> Show(const pb::AuthUserListResponse& response, const Style& style) {
+  if (WantsExtraTable(style)) return TableOfNames("user", response.users());
+  std::string simple;
+  for (const std::string& user : response.users()) simple += user + "\n";
+  return Show(Change{.response = response, .text = simple}, style);
 }
 
 std::optional<std::string> Show(const Change& change, const Style& style) {

@@ -31,10 +31,11 @@ std::string_view Name(Format format);
 
 struct Style {
   Format format = Format::kSimple;
-  bool hex = false;          // Prints bytes as \x.. (simple), or IDs in hex (fields, json).
-  bool values_only = false;  // The simple format omits the keys.
-  bool decode = false;       // The simple format pretty-prints values (--decode).
-  size_t width = 0;          // The maximum width of a table, or 0 for no limit.
+  bool hex = false;           // Prints bytes as \x.. (simple), or IDs in hex (fields, json).
+  bool values_only = false;   // The simple format omits the keys.
+  bool decode = false;        // The simple format pretty-prints values (--decode).
+  size_t width = 0;           // The maximum width of a table, or 0 for no limit.
+  bool extra_tables = false;  // Also offers tables for the lists that have none in etcdctl.
 };
 
 struct EndpointHealth {
@@ -114,6 +115,7 @@ std::optional<std::string> Show(const pb::MemberListResponse& response, const St
 std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& style);
 std::optional<std::string> Show(const NamedRole& role, const Style& style);
 std::optional<std::string> Show(const pb::AuthRoleListResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::AuthUserListResponse& response, const Style& style);
 std::optional<std::string> Show(const Change& change, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointStatus>& list, const Style& style);

@@ -591,6 +591,15 @@ def test_conditions_and_ttls(session):
 
 
 @pytest.mark.core
+def test_lists_have_tables(session):
+    lease = session.grant()
+    session.run_kvctl("user", "add", "ann", "--no-password")
+    session.run_kvctl("role", "add", "shop")
+    tables = [session.out(noun, "list", "-w", "table") for noun in ("lease", "user", "role", "alarm")]
+    assert tables == [f"LEASE\n{lease}\n", "USER\nann\n", "ROLE\nshop\n", "MEMBER  ALARM\n"]
+
+
+@pytest.mark.core
 def test_slips_are_rejected_before_connecting(cli):
     for line, advice in (
         ("put a hello world", "quote an argument"),

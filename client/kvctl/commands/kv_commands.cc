@@ -95,8 +95,28 @@ std::string GetOutput(const GetCommandArguments& arguments, const pb::RangeRespo
   return isatty(STDOUT_FILENO) != 0 && !value.ends_with('\n') ? value + "\n" : value;
 }
 
+// Prints why a get of a single key returned nothing.
+int FailGet(const Session& session, const pb::RangeRequest& request,
+            const pb::RangeResponse& response) {
+  const std::string key = GoQuoted(request.key());
+  // The server counts keys before it applies filters such as --min-mod-rev.
+  if (response.count() > 0)
+    return Fail(kKeyNotFound, fmt::format("key {} doesn't match the revision filters", key));
+  if (request.revision() > 0) {
+    return Fail(kKeyNotFound,
+                fmt::format("key {} not found at revision {}", key, request.revision()));
+  }
+  return FailKeyNotFound(session, request.key());
+}
+
 Outcome GetKeys(const GetCommandArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
+  const std::vector<std::string>& words = arguments.rest;
+  if (!CalledAsEtcd() && words.size() == 2 && !words[1].empty() && words[1] < words[0]) {
+    return InvalidArgument(
+        "two arguments select a range, but {} sorts before {}; to read two keys, run get twice",
+        GoQuoted(words[1]), GoQuoted(words[0]));
+  }
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   Style& style = session.style();
   if (CalledAsEtcd() && request.count_only() && style.format != Format::kFields) {
@@ -125,7 +145,11 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   Print(GetOutput(arguments, answer.response, style, single_key));
   SuggestDecode(answer.response, style);
   if (single_key && !arguments.count_only && answer.response.kvs().empty())
-    return FailKeyNotFound(session, request.key());
+    return FailGet(session, request, answer.response);
+  if (words.size() == 2 && !single_key && Interactive()) {
+    Warn(fmt::format("two arguments select the range from {} up to, but not including, {}",
+                     GoQuoted(words[0]), GoQuoted(words[1])));
+  }
   return kOk;
 }
 

@@ -8,7 +8,8 @@
 
 namespace kv::kvctl {
 
-// Returns a sentence that suggests --prefix if other keys start with `key`, and otherwise nothing.
+// Returns a sentence that suggests --prefix if other keys start with `key` or if it ends in `*`.
+// Otherwise, returns an empty string.
 std::string PrefixHint(const Session& session, const std::string& key);
 // Prints that `key` doesn't exist, and returns kKeyNotFound.
 int FailKeyNotFound(const Session& session, const std::string& key);

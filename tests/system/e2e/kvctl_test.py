@@ -565,6 +565,11 @@ def test_get_prints_only_the_value_and_fails_for_a_missing_key(session):
     for command in "get", "export":
         assert "Add --prefix to select the 2 keys" in session.run_kvctl(command, "/g/", code=8).stderr
     assert "Add --prefix" in session.run_kvctl("del", "/g/").stderr
+    for command in "get", "del":
+        assert "not a wildcard" in session.run_kvctl(command, "/g/*", code=8 if command == "get" else 0).stderr
+    assert session.run_kvctl("get", "/g/a", "--rev=1", code=8).stderr.endswith("not found at revision 1\n")
+    assert "revision filters" in session.run_kvctl("get", "/g/a", "--min-mod-rev=999", code=8).stderr
+    assert 'not including, "/g/b"' in session.shown("get", "/g/a", "/g/b").text
     assert session.out("get", "/g/c", "--prefix") == ""
     assert session.out("get", "/g/", "--prefix", "--count-only") == "2\n"
     assert re.match(r"KEY +MOD REVISION .*VALUE\n/g/a .* 1\n", session.out("get", "/g/", "--prefix", "-w", "table"))
@@ -606,6 +611,7 @@ def test_slips_are_rejected_before_connecting(cli):
         ("put a", "needs a value"),
         ("put a b --ttl=soon", "30s"),
         ("version now", "no arguments"),
+        ("get name age", "run get twice"),
         ("del a b", "--range"),
         ("del '' --prefix", "--yes"),
     ):

@@ -5,6 +5,7 @@
 
 #include "absl/strings/ascii.h"
 #include "base/quoting.h"
+#include "base/text.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {
@@ -100,6 +101,14 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
   if (consistency == "s") return true;
   if (consistency == "l") return false;
   return Unimplemented("unknown consistency flag \"{}\"; use l or s", consistency);
+}
+
+absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
+  if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
+  if (CalledAsEtcd()) return InvalidArgument("bad TTL \"{}\"; write it in whole seconds", text);
+  if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text))
+    return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
+  return InvalidArgument("invalid TTL \"{}\"; use a time such as 30s, 5m or 7d", text);
 }
 
 absl::StatusOr<pb::PutRequest> PutRequestFrom(const PutArguments& arguments) {

@@ -96,4 +96,8 @@ Request PrefixRequest(const std::string& prefix) {
   return client::RequestFor<Request>(kvd::KeyRange::Prefix(prefix));
 }
 
+// Parses seconds or, unless called as etcdctl, a time such as 5m. Rounds up to whole seconds, so
+// that nothing expires early.
+absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text);
+
 }  // namespace kv::kvctl

@@ -3,6 +3,7 @@
 #include <deque>
 #include <future>
 
+#include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/lease_keeper.h"
@@ -116,12 +117,9 @@ absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments) {
 }
 
 Outcome GrantLease(const Arguments& arguments) {
-  const auto ttl = ParseNumber<int64_t>(arguments.rest[0]);
-  if (!ttl) {
-    return InvalidArgument("bad TTL \"{}\"; write it in whole seconds", arguments.rest[0]);
-  }
+  ASSIGN_OR_RETURN(const int64_t ttl, ParseTtlSeconds(arguments.rest[0]));
   pb::LeaseGrantRequest request;
-  request.set_ttl(*ttl);
+  request.set_ttl(ttl);
   return CallAndShow(Session::Open(arguments), client::kLeaseGrant, request);
 }
 

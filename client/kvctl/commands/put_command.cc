@@ -8,7 +8,6 @@
 #include <utility>
 
 #include "absl/strings/match.h"
-#include "base/text.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -102,7 +101,11 @@ int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras&
   grant.set_ttl(extras.ttl_seconds.value_or(0));
   const auto lease = session.Call(client::kLeaseGrant, grant);
   if (!lease.ok()) {
-    return Fail(kError, "cannot grant a lease, so the key was not written: " + Text(lease.status));
+    return Fail(kError,
+                "cannot grant a lease, so the key was not written: " +
+                    (CalledAsEtcd() ? Text(lease.status)
+                                    : ErrorText(lease.status, client::WriteOutcome::kNotDone,
+                                                lease.endpoint)));
   }
   put.set_lease(lease.response.id());
   const PutResult result = SendEtcdPut(session, put, extras);
@@ -166,14 +169,6 @@ struct PutCommandArguments : PutArguments {
       Bind(&if_mod_revision, "if-mod-revision",
            "write only if the key has this mod revision (0: absent)");
 };
-
-// Rounds up to whole seconds, so that the key never expires early.
-absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
-  if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
-  if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text))
-    return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
-  return InvalidArgument("invalid --ttl \"{}\"; use a time such as 30s, 5m or 7d", text);
-}
 
 Outcome PutKey(const PutCommandArguments& arguments) {
   PutExtras extras{.keep_ttl = arguments.keep_ttl, .if_mod_revision = arguments.if_mod_revision};

@@ -593,6 +593,7 @@ def test_conditions_and_ttls(session):
     assert session.out("ttl", "/cas/new") == "never\n"
     assert session.out("del", "/cas/new", f"--if-mod-revision={revision}") == "1\n"
     session.run_kvctl("ttl", "/cas/new", code=8)
+    assert session.objects("lease", "grant", "5m")[0]["TTL"] == 300
 
 
 @pytest.mark.core

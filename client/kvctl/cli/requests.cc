@@ -182,7 +182,8 @@ absl::StatusOr<pb::DeleteRangeRequest> DeleteRequestFrom(const DeleteArguments& 
 
 absl::StatusOr<pb::WatchCreateRequest> WatchRequestFrom(const WatchArguments& arguments) {
   if (arguments.rest.empty() || arguments.rest.size() > 2) {
-    return InvalidArgument("bad number of arguments");
+    if (CalledAsEtcd()) return InvalidArgument("bad number of arguments");
+    return InvalidArgument("watch expects <key> [range_end]; to watch all keys, use \"\" --prefix");
   }
   pb::WatchCreateRequest request;
   RETURN_IF_ERROR(SetRange(arguments, request));

@@ -613,6 +613,7 @@ def test_slips_are_rejected_before_connecting(cli):
         ("put a b --ttl=soon", "30s"),
         ("version now", "no arguments"),
         ("get name age", "run get twice"),
+        ("watch", "expects <key>"),
         ("del a b", "--range"),
         ("del '' --prefix", "--yes"),
     ):

@@ -132,12 +132,19 @@ RangeRequest RangeBetween(std::string_view first, std::string_view end) {
   return range;
 }
 
+RangeRequest SpanToRange(const v1::Span& span) {
+  if (span.end() != kZeroByte) return RangeBetween(span.first(), span.end());
+  // No key sorts before this end, but etcd's API would take it to mean "no upper bound".
+  const std::string first = span.first() + '\1';
+  return RangeBetween(first, first);
+}
+
 absl::StatusOr<RangeRequest> ScanToRange(const v1::ScanRequest& scan) {
   if (scan.range_case() == v1::ScanRequest::RANGE_NOT_SET) {
     return InvalidArgument("a scan needs a prefix or a span; an empty prefix selects all keys");
   }
   if (scan.limit() < 0) return InvalidArgument("limit must not be negative; 0 means no limit");
-  RangeRequest range = scan.has_span() ? RangeBetween(scan.span().first(), scan.span().end())
+  RangeRequest range = scan.has_span() ? SpanToRange(scan.span())
                                        : RangeBetween(scan.prefix(), EndOfPrefix(scan.prefix()));
   range.set_limit(scan.limit());
   range.set_revision(scan.revision());
@@ -273,8 +280,11 @@ void NativeKvService::Get(const Call& call, v1::GetRequest request, Done<v1::Get
   range.set_key(std::move(*request.mutable_key()));
   range.set_revision(request.revision());
   range.set_serializable(request.allow_stale());
-  const auto respond = [](RangeResponse read) -> absl::StatusOr<v1::GetResponse> {
-    if (read.kvs().empty()) return KeyNotFoundAt(read.header().revision());
+  const Revision requested = request.revision();
+  const auto respond = [requested](RangeResponse read) -> absl::StatusOr<v1::GetResponse> {
+    if (read.kvs().empty()) {
+      return KeyNotFoundAt(requested != 0 ? requested : read.header().revision());
+    }
     v1::GetResponse response;
     response.set_revision(read.header().revision());
     MoveToPair(*read.mutable_kvs(0), *response.mutable_pair());

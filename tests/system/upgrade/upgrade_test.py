@@ -12,7 +12,7 @@ import pytest
 from kvdtest.backups import backup as kvctl_backup
 from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, KVD, ROOT
+from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
 from kvdtest.members import Joiner, await_standbys, ids_by_name, join, joiners, voters
 from kvdtest.releases import (

@@ -82,8 +82,8 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
         "everything else out of it",
         dir);
   }
-  ASSIGN_OR_RETURN(const EtcdLog log,
-                   ReadEtcdLog(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, dir + kEtcdSnap));
+  const std::string wal = wal_dir.empty() ? dir + kEtcdWal : wal_dir;
+  ASSIGN_OR_RETURN(const EtcdLog log, ReadEtcdLog(env, wal, dir + kEtcdSnap));
   ASSIGN_OR_RETURN(const EtcdReader reader, OpenDatabaseIn(env, dir));
   if (!log.restored_initial_cluster.empty()) return log.restored_initial_cluster;
   if (log.members != std::set{log.member_id}) {
@@ -93,7 +93,7 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
     return DataLoss("its database is at entry {}, but its write-ahead log ends at entry {}",
                     reader.applied(), log.last_index);
   }
-  const absl::StatusOr<bool> has_v2_keys = HasV2Keys(env, dir + "/member");
+  const absl::StatusOr<bool> has_v2_keys = HasV2Keys(env, dir + kEtcdSnap, wal);
   if (IsTransientDiskError(has_v2_keys.status())) return has_v2_keys.status();
   if (has_v2_keys.value_or(false)) {
     return FailedPrecondition("clients have written keys with the v2 API, which kvd does not have");

@@ -46,15 +46,16 @@ absl::StatusOr<bool> FileMatches(rocksdb::Env* env, const std::string& path,
 
 }  // namespace
 
-absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member) {
+absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& snap_dir,
+                               const std::string& wal_dir) {
   bool found = false;
-  ASSIGN_OR_RETURN(const auto snapshots, FilesWithSuffix(env, member + "/snap", ".snap"));
+  ASSIGN_OR_RETURN(const auto snapshots, FilesWithSuffix(env, snap_dir, ".snap"));
   if (!snapshots.empty()) {
     ASSIGN_OR_RETURN(found, FileMatches(env, snapshots.back(), HasV2Node));
   }
   if (found) return true;
-  ASSIGN_OR_RETURN(const auto logs, FilesWithSuffix(env, member + "/wal", ".wal"));
-  if (logs.empty()) return NotFound("its write-ahead log is not in {}/wal", member);
+  ASSIGN_OR_RETURN(const auto logs, FilesWithSuffix(env, wal_dir, ".wal"));
+  if (logs.empty()) return NotFound("its write-ahead log is not in {}", wal_dir);
   for (size_t i = 0; !found && i < logs.size(); ++i) {
     ASSIGN_OR_RETURN(found, FileMatches(env, logs[i], HasV2Write));
   }
@@ -63,7 +64,8 @@ absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member) {
 
 std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::string& database) {
   if (!database.ends_with("snap/db")) return std::nullopt;
-  const absl::StatusOr<bool> found = HasV2Keys(env, ParentDirectory(ParentDirectory(database)));
+  const std::string snap_dir = ParentDirectory(database);
+  const absl::StatusOr<bool> found = HasV2Keys(env, snap_dir, ParentDirectory(snap_dir) + "/wal");
   if (found.ok() && !*found) return std::nullopt;
   return fmt::format(
       "{}. Such keys are not restored, because kvd has only the v3 API. If a client still needs "

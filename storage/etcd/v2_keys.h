@@ -13,8 +13,9 @@ class Env;
 
 namespace kv {
 
-// Whether the snapshots or the WAL in `member`, which is DIR/member, have v2 keys.
-absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member);
+// Whether etcd's newest snapshot in `snap_dir` or its WAL in `wal_dir` has v2 keys.
+absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& snap_dir,
+                               const std::string& wal_dir);
 
 // Returns a warning if etcd's snapshots or WAL beside `database` (member/snap/db) have v2 keys, or
 // are unreadable. It does not replay the WAL, so the keys may have been deleted since.

@@ -212,6 +212,14 @@ def test_a_failed_start_leaves_the_directory_to_etcd(recorded, member):
     check_data(started(member, f"--wal-dir={wal}"), recorded / "3.7")
 
 
+def test_keys_of_the_v2_api_prevent_the_conversion_wherever_the_wal_is(member):
+    run("tar", "-xf", FILES / "etcd-3.4-directories.tar.xz", "-C", member.folder)
+    (member.folder / "wal").rename(member.data_dir)  # This directory has its v2 key only in the WAL.
+    assert "v2 API" in refusal(member)
+    wal = (member.data_dir / "member/wal").rename(member.folder / "wal")
+    assert "v2 API" in refusal(member, f"--wal-dir={wal}")
+
+
 def test_a_start_that_halts_leaves_the_directory_to_etcd(recorded, member):
     shutil.copytree(recorded / "3.7/alone", member.data_dir)
     before = files_below(member.data_dir)

@@ -20,7 +20,7 @@ inline std::optional<int64_t> ParseBytes(std::string_view text) {
   if (!bytes || unit.empty()) return bytes;
   const bool binary = unit.substr(1) == "i";
   if (unit.size() > 1 && !binary) return std::nullopt;
-  // Multiply once per letter until the unit is reached. A lowercase 'k' matches in the first round.
+  // Multiply once for each unit up to the requested one. 'k' is accepted as well as 'K'.
   for (const char letter : {'K', 'M', 'G', 'T'}) {
     if (__builtin_mul_overflow(*bytes, binary ? 1024 : 1000, &*bytes)) break;
     if (unit[0] == letter || unit[0] == 'k') return bytes;

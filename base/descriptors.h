@@ -14,17 +14,18 @@ struct DescriptorBudget {
   int limit = 0;     // The limit of the whole process.
   int database = 0;  // The maximum number of open table files in each of the two databases.
   int clients = 0;   // The maximum number of client connections on all ports together.
-  // Held back from connections, so that storage can always open another file.
+  // The number of descriptors held back from connections, so that storage can always open a file.
   int reserved = 0;
 };
 
 inline DescriptorBudget ComputeDescriptorBudget() {
-  constexpr rlim_t kLimitMax = 1 << 30;  // The limit may be infinite.
+  constexpr rlim_t kLimitMax = 1 << 30;  // Makes an unlimited ulimit fit in an int.
   rlimit limit{};
   getrlimit(RLIMIT_NOFILE, &limit);
   const int all = static_cast<int>(std::min(limit.rlim_cur, kLimitMax));
   const int database = std::clamp(all / 8, 24, 512);
-  // Set aside 3 * `database`: one share for each database, and one for other files and peers.
+  // Clients get what is left after three shares of size `database`: one for each database, and one
+  // for other files and peers. If the limit is very low, they still get half of it.
   return {.limit = all,
           .database = database,
           .clients = std::max(all - 3 * database, all / 2),

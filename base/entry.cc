@@ -31,6 +31,7 @@ uint32_t Crc32c(std::string_view bytes, uint32_t seed) {
 }
 
 uint32_t EntryChecksum(const Entry& entry) {
+  // Encode the index (8 bytes), the term (8 bytes) and the kind (1 byte).
   std::array<char, 17> head;
   for (size_t i = 0; i < 8; ++i) {
     head[i] = static_cast<char>(entry.index >> (8 * i));

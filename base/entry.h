@@ -15,7 +15,7 @@
 namespace kv {
 
 using Index = uint64_t;  // The number of a log entry. It starts at 1; 0 means "before the first".
-using Term = uint64_t;   // Raft's logical clock. The first one is 1; 0 means "before the first".
+using Term = uint64_t;   // Raft's logical clock. It starts at 1; 0 means "before the first term".
 using MemberId = uint64_t;  // A member id is random, never 0, and never reused within a cluster.
 
 // Identifies a log entry. If two logs have an entry with the same position, they are identical up

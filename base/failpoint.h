@@ -21,7 +21,8 @@ inline void ExitIfSelected(std::string_view point) {
   const char* wanted = std::getenv("FAILPOINT");
   const char* once = std::getenv("FAILPOINT_ONCE");
   if (wanted == nullptr || once == nullptr || point != wanted) return;
-  // Exit instead of raising SIGKILL, because PID 1 of a container ignores its own signals.
+  // O_EXCL fails if the failpoint has fired before. Exit with the status of a killed process
+  // instead of raising SIGKILL, because PID 1 of a container ignores its own signals.
   if (open(once, O_CREAT | O_EXCL | O_WRONLY | O_CLOEXEC, 0600) >= 0) std::_Exit(137);
 }
 
@@ -31,7 +32,7 @@ inline void ExitIfSelected(std::string_view point) {
 
 #else
 
-// Does not evaluate `when`.
+// sizeof marks the variables in `when` as used, without evaluating it.
 #define FAILPOINT(name, when) static_cast<void>(sizeof(when))
 
 #endif

@@ -1,4 +1,5 @@
-// Reads small files that a user or the platform provides. Member data uses storage/disk/files.h.
+// Reads small files that a user or the platform provides. For files in the data directory, use
+// storage/disk/files.h instead.
 #pragma once
 
 #include <string>

@@ -20,7 +20,8 @@ struct ResponseBody {
   size_t bytes_max = 0;
   std::string bytes = {};
 
-  // libcurl's write callback. Beyond `bytes_max` it returns 0, which causes CURLE_WRITE_ERROR.
+  // libcurl's write callback. If the body would exceed `bytes_max`, it returns 0, which makes the
+  // transfer fail with CURLE_WRITE_ERROR.
   static size_t Append(char* data, size_t, size_t size, void* to) {
     auto& body = *static_cast<ResponseBody*>(to);
     if (size > body.bytes_max - body.bytes.size()) return 0;
@@ -37,6 +38,7 @@ CURLcode Perform(CURLM* multi, CURL* transfer, const std::atomic<bool>* cancelle
          running > 0) {
     curl_multi_poll(multi, nullptr, 0, kCancelCheckMilliseconds, nullptr);
   }
+  // There is no message if the transfer did not finish, for example because it was cancelled.
   const CURLMsg* const ended = curl_multi_info_read(multi, &running);
   const CURLcode result = ended != nullptr ? ended->data.result : CURLE_ABORTED_BY_CALLBACK;
   curl_multi_remove_handle(multi, transfer);

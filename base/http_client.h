@@ -24,10 +24,10 @@ class HttpClient {
     std::string except = {};  // Comma-separated hosts, domains and networks that bypass the proxy.
   };
   struct Options {
-    std::string ca_file = {};  // The only trusted CAs. If empty, the system's CAs are trusted.
+    std::string ca_file = {};  // If set, only these CAs are trusted, instead of the system's.
     absl::Duration timeout = absl::Seconds(5);  // The time limit for a whole request.
     size_t response_bytes_max = size_t{4} << 20;
-    // If not null, setting this flag makes pending requests fail within 100 ms.
+    // An optional flag. Setting it to true makes pending requests fail within 100 ms.
     const std::atomic<bool>* cancelled = nullptr;
     bool reuse_connections = false;
     Proxy proxy = {};

@@ -12,7 +12,7 @@ namespace kv {
 
 class KeyedHash {
  public:
-  // The two arguments are the secret, and should be random.
+  // The two arguments are the halves of the 128-bit secret, and should be random.
   explicit KeyedHash(uint64_t first = 0, uint64_t second = 0) : secret_{first, second} {}
 
   uint64_t operator()(std::string_view bytes) const;

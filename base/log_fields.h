@@ -10,8 +10,9 @@ namespace kv {
 
 // Logs a warning. `fields` is a JSON object without its braces; a plain text log omits it.
 //
-// spdlog has no structured fields, so `fields` is passed as the source location, which kvd does not
-// log. That keeps it apart from `text`, so `text` cannot forge a field.
+// spdlog has no structured fields, so `fields` travels as the function name of the source location,
+// which kvd has no other use for. That keeps it apart from `text`, which therefore cannot forge a
+// field.
 inline void WarnWithFields(std::string_view text, const std::string& fields) {
   spdlog::log({"", 0, fields.c_str()}, spdlog::level::warn, "{}", text);
 }

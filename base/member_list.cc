@@ -22,6 +22,7 @@ absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& ta
       return InvalidArgument("the name \"{}\" {}", name, Message(status));
     }
     ASSIGN_OR_RETURN(const Url url, ReadUrl(Trim(entry.substr(equals + 1))));
+    // A URL that is repeated for the same member is ignored, but two members cannot share one.
     const auto [owner, added] = owners.emplace(url, name);
     if (owner->second != name) {
       return InvalidArgument("{} is listed for both \"{}\" and \"{}\"; use different URLs",

@@ -13,7 +13,8 @@
 
 namespace kv {
 
-inline constexpr size_t kListedMembersMax = 15;  // All listed members become voters.
+// The limit is low because all members in --initial-cluster become voters.
+inline constexpr size_t kListedMembersMax = 15;
 
 struct ListedMember {
   std::string name;
@@ -21,10 +22,12 @@ struct ListedMember {
   friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
 
-// Parses name=URL,... and sorts the members by name. A member with several URLs repeats its name.
+// Parses name=URL,... into `target`, sorted by name. A member with several URLs appears in `text`
+// once for each URL.
 absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& target);
 // Parses a URL that must have a scheme. Port 0 is allowed.
 absl::StatusOr<Url> ReadUrl(std::string_view text);
+// Fails if `name` is not a valid member name.
 absl::Status CheckName(std::string_view name);
 
 }  // namespace kv

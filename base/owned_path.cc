@@ -29,6 +29,7 @@ class ThreadUser {
  public:
   ThreadUser(uid_t user, gid_t group) : groups_(static_cast<size_t>(getgroups(0, nullptr))) {
     KV_CHECK(getgroups(static_cast<int>(groups_.size()), groups_.data()) >= 0);
+    // If any of these calls fails, the thread remains root. OwnedPath::Call checks for that.
     if (syscall(SYS_setgroups, 0, nullptr) == 0 && syscall(SYS_setresgid, -1, group, -1) == 0) {
       syscall(SYS_setresuid, -1, user, -1);
     }
@@ -48,8 +49,8 @@ class ThreadUser {
   std::vector<gid_t> groups_;
 };
 
-// Returns the primary group of the directory's owner, if the owner is a known user. The directory's
-// own group is only a fallback, because `chown USER` leaves it as root.
+// Returns the primary group of the directory's owner. If the owner has no passwd entry, it uses the
+// directory's group, or the owner's uid if that group is root (as `chown USER` leaves it).
 gid_t GroupOfOwner(const struct stat& directory) {
   passwd entry{};
   passwd* found = nullptr;
@@ -79,7 +80,8 @@ OwnedPath::OwnedPath(const std::string& path, Use use) : name_(path) {
   if (geteuid() == 0) Resolve(use);
 }
 
-// Walks the path until its end, a missing component, or a symlink that another user controls.
+// Opens the path one component at a time, and stops at its end, at a missing component, or at a
+// symlink that another user controls. This determines as which user Call accesses the file.
 void OwnedPath::Resolve(Use use) {
   std::deque<std::string> rest;
   PrependParts(name_, rest);
@@ -94,9 +96,12 @@ void OwnedPath::Resolve(Use use) {
     if (fstat(part.get(), &info) != 0) break;
     const bool is_link = S_ISLNK(info.st_mode);
     const bool is_shared = (directory.st_mode & (S_IWGRP | S_IWOTH)) != 0;
+    // A non-root user controls this component if that user owns the directory, or owns the
+    // component in a directory that others can write to, such as /tmp.
     const bool is_foreign = directory.st_uid != 0 || (is_shared && info.st_uid != 0);
     if (is_link) ++links;
     has_foreign_link_ = is_link && (is_foreign || links > kLinksInPathMax);
+    // For kChange, leave the last component unresolved, so that the directory's owner changes it.
     if (has_foreign_link_ || (rest.size() == 1 && use == Use::kChange)) break;
     rest.pop_front();
     std::array<char, PATH_MAX + 1> target{};
@@ -106,6 +111,8 @@ void OwnedPath::Resolve(Use use) {
       resolved_ = std::move(part);
     }
   }
+  // If root owns every directory on the way, the original path is safe to use. Otherwise, replace
+  // the resolved part by its open descriptor, and access the rest as the last directory's owner.
   if (!passes_other_user) return;
   if (!rest.empty()) user_ = directory.st_uid;
   if (user_ != 0) group_ = GroupOfOwner(directory);

@@ -19,14 +19,16 @@ class OwnedPath {
   enum class Use {
     kChange,  // Creates, overwrites, renames or removes the file.
     // Reads or appends. An existing file is opened as root unless the path contains another user's
-    // symlink, so that root can read its own snapshot file in the service's directory.
+    // symlink. This lets root read a file of its own, such as a snapshot, in another user's
+    // directory.
     kOpen,
   };
   // Resolves the directory and keeps it open, so later changes to its ancestors have no effect and
   // the user needs no access to them.
   explicit OwnedPath(const std::string& path, Use use = Use::kChange);
 
-  uid_t user() const { return user_; }  // Returns 0 if the process keeps its own permissions.
+  // Returns the user as whom Call accesses the file, or 0 if it doesn't switch users.
+  uid_t user() const { return user_; }
   // Whether the process runs as root and the path contains a symlink that another user might have
   // created.
   bool has_foreign_link() const { return has_foreign_link_; }

@@ -10,7 +10,7 @@ namespace kv {
 // valid password, so a hash cannot be mistaken for a password.
 inline constexpr std::string_view kPasswordHashPrefix = "password-hash:";
 
-// `random` needs at least 16 bytes.
+// Returns a salt for Bcrypt, made from `random`, which must have at least 16 random bytes.
 std::string NewBcryptSalt(int cost, const std::string& random);
 // Hashes `password`. To verify a password, pass its stored hash as `salt`. Returns an empty string
 // if `salt` is invalid.

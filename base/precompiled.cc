@@ -1,4 +1,4 @@
-// Defines what precompiled.h declares as extern.
+// Instantiates the fmt template that precompiled.h declares as extern.
 #include <fmt/format.h>
 
 #if FMT_VERSION / 10000 == 9

@@ -22,5 +22,6 @@ extern template void fmt::detail::vformat_to<char>(buffer<char>&, string_view, f
                                                    locale_ref);
 #endif
 
-// Makes the compiler instantiate the templates of fmt here, and not in each source file.
+// This function is never called. It makes the compiler instantiate fmt's templates once, in the
+// precompiled header, instead of in each source file.
 inline std::string InstantiateFmt() { return fmt::format("{}{}{}{}", std::string(), 0, 0UL, 0.0); }

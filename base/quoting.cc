@@ -13,7 +13,7 @@
 namespace kv {
 
 std::string EscapeForTerminal(std::string_view text) {
-  // Ranges of code points, with both ends included.
+  // The control and invisible characters to escape, as inclusive ranges of code points.
   static constexpr std::pair<uint32_t, uint32_t> kHidden[] = {
       {0x00, 0x08},     {0x0B, 0x1F},     {0x7F, 0x9F},     {0x061C, 0x061C}, {0x200B, 0x200B},
       {0x200E, 0x200F}, {0x2028, 0x202E}, {0x2060, 0x2069}, {0xFEFF, 0xFEFF}};
@@ -29,7 +29,8 @@ std::string EscapeForTerminal(std::string_view text) {
       visible += bytes;
       continue;
     }
-    constexpr std::string_view kHex = "0123456789abcdef";  // fmt is slow for a large binary value.
+    // Format the digits by hand, because fmt is too slow for large binary values.
+    constexpr std::string_view kHex = "0123456789abcdef";
     for (const char c : bytes)
       visible += {'\\', 'x', kHex[static_cast<uint8_t>(c) >> 4], kHex[c & 15]};
   }
@@ -45,6 +46,7 @@ std::string ShellQuoted(std::string_view text) {
   // Plain text needs no quotes, unless it begins with "=", which zsh expands.
   if (!text.empty() && text[0] != '=' && std::ranges::all_of(text, is_plain))
     return std::string(text);
+  // Unprintable characters need the $'...' form, in which the shell interprets backslash escapes.
   if (EscapeForTerminal(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {
     return "$'" + absl::CEscape(view) + "'";
   }

@@ -14,7 +14,8 @@ inline bool IsSameFile(const struct stat& first, const struct stat& second) {
   return first.st_dev == second.st_dev && first.st_ino == second.st_ino;
 }
 
-// Returns a path that names the file or directory of `descriptor` for as long as that is open.
+// Returns a path that refers to the file or directory of `descriptor` until the descriptor is
+// closed.
 inline std::string DescriptorPath(int descriptor) {
   return "/proc/self/fd/" + std::to_string(descriptor);
 }

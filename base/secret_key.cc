@@ -42,7 +42,8 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
   std::string key;
   const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
   if (hexadecimal) {
-    // Decode by hand: each overload of absl::HexStringToBytes warns on either Debian 12 or 13.
+    // Decode by hand, because no overload of absl::HexStringToBytes compiles without a warning on
+    // both Debian 12 and Debian 13.
     for (size_t i = 0; i + 1 < line.size(); i += 2) {
       key += static_cast<char>(ParseNumber<uint8_t>({line.data() + i, 2}, 16).value_or(0));
     }

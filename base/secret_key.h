@@ -19,7 +19,8 @@ struct SecretKey {
 };
 
 struct SecretKind {
-  std::string_view name;     // An input of the key derivation, so each kind gets different keys.
+  // Goes into the key derivation, so that the same line yields a different key for each kind.
+  std::string_view name;
   std::string_view command;  // The command that prints a new key.
   size_t keys_max = 0;
 };

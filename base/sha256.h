@@ -26,7 +26,7 @@ class Sha256 {
   std::unique_ptr<evp_md_ctx_st, Free> context_;
 };
 
-// The checksum as text: 64 hexadecimal digits.
+// Formats a checksum as hexadecimal digits.
 std::string HexOf(std::string_view sum);
 std::string HexSha256(std::string_view bytes);  // Returns the checksum in hexadecimal.
 

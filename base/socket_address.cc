@@ -15,8 +15,8 @@
 namespace kv {
 namespace {
 
-// Parses an IP address, and returns null if `ip` is a host name. The port in the result is
-// meaningless.
+// Parses an IP address, and returns null if `ip` is a host name. The result has a dummy port (9),
+// so that it can be passed to connect().
 std::unique_ptr<addrinfo, void (*)(addrinfo*)> ParseNumericHost(const std::string& ip) {
   addrinfo hints{};
   hints.ai_flags = AI_NUMERICHOST;
@@ -51,6 +51,7 @@ bool IsOwnAddress(const std::string& ip) {
 std::string SourceAddressFor(const std::string& ip) {
   const auto to = ParseNumericHost(ip);
   if (to == nullptr) return {};
+  // Connecting a UDP socket sends nothing, but makes the kernel choose a source address.
   const Descriptor probe(socket(to->ai_family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
   sockaddr_storage storage{};
   auto* from = reinterpret_cast<sockaddr*>(&storage);

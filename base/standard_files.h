@@ -14,6 +14,7 @@ namespace kv {
 inline void OpenStandardFiles() {
   for (const int file : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
     if (fcntl(file, F_GETFD) >= 0) continue;
+    // open() returns the lowest free descriptor, which is `file`.
     (void)!open("/dev/null", file == STDIN_FILENO ? O_WRONLY : O_RDONLY);
   }
 }

@@ -18,7 +18,8 @@ absl::Status MakeStatus(absl::StatusCode code, fmt::format_string<Args...> forma
   return absl::Status(code, fmt::format(format, std::forward<Args>(args)...));
 }
 
-// Defines a constructor for each error code, which takes a message or a format and its arguments.
+// Defines a function such as NotFound(), which creates an error with the given code from a message,
+// or from a format string and its arguments.
 #define KV_DEFINE_ERROR(name, code)                                       \
   inline absl::Status name(std::string_view message) {                    \
     return {absl::StatusCode::code, {message.data(), message.size()}};    \

@@ -1,6 +1,7 @@
-// A status payload that gives a more specific reason than the error code, and optionally names what
-// the error is about. Code should check tags instead of matching on message text. Tags survive
-// copying and the leader's reply to a forwarded command, but are not sent to clients.
+// A tag is a status payload that gives a more specific reason than the error code. It may also have
+// a subject, which names what the error is about. Check tags instead of matching on message text.
+// Tags are preserved when the leader returns an error for a forwarded command, but are not sent to
+// clients.
 #pragma once
 
 #include <optional>

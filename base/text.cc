@@ -71,6 +71,7 @@ std::string EndOfPrefix(std::string prefix) {
 }
 
 size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost) {
+  // distance[i][j] is the cost of turning the first i bytes of `a` into the first j bytes of `b`.
   std::vector<std::vector<size_t>> distance(a.size() + 1, std::vector<size_t>(b.size() + 1));
   for (size_t i = 0; i <= a.size(); ++i) {
     for (size_t j = 0; j <= b.size(); ++j) {

@@ -50,7 +50,7 @@ size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost = 2
 struct Rune {
   uint32_t point = 0;
   size_t bytes = 1;
-  bool valid = false;  // If false, `point` is the first byte.
+  bool valid = false;  // If false, `point` is the first byte of the invalid sequence.
 };
 Rune FirstRune(std::string_view text);  // `text` must not be empty.
 // The length of the longest prefix that is valid UTF-8.

@@ -15,8 +15,8 @@ namespace {
 
 constexpr std::string_view kEscapedPercent = "%25";
 
-// Parses the text between the brackets into Url::host. The % before a zone must be escaped as %25
-// in a URL (RFC 6874); in a plain host:port, escaping is optional.
+// Converts the IPv6 address between the brackets to the form that Url::host uses. The % before a
+// zone must be escaped as %25 in a URL (RFC 6874); in a plain host:port, escaping is optional.
 absl::StatusOr<std::string> ParseIpv6(std::string_view text, bool in_url) {
   const size_t percent = std::min(text.find('%'), text.size());
   const std::string address = absl::AsciiStrToLower(std::string(text.substr(0, percent)));
@@ -55,7 +55,8 @@ Url Url::WithTls(bool tls) const {
 }
 
 std::string Url::TlsName() const {
-  if (!is_unix()) return host.substr(0, host.find('%'));  // A certificate names no IPv6 zone.
+  // Strip an IPv6 zone, because certificates never contain one.
+  if (!is_unix()) return host.substr(0, host.find('%'));
   const absl::StatusOr<Url> named = ParseUrl(host, 0);
   return named.ok() ? named->host : "localhost";
 }
@@ -99,6 +100,7 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
   const bool bracketed = host.starts_with('[') && host.ends_with(']');
   if (bracketed) host = host.substr(1, host.size() - 2);
   if (host.empty()) return absl::InvalidArgumentError("has no host");
+  // An IPv6 address must be in brackets, and nothing else may be.
   if (bracketed != (host.find(':') != std::string_view::npos)) {
     return absl::InvalidArgumentError("has an IPv6 address without brackets");
   }

@@ -26,8 +26,8 @@ struct Url {
   bool is_unix() const { return scheme == Scheme::kUnix || scheme == Scheme::kUnixs; }
   bool has_tls() const { return scheme == Scheme::kHttps || scheme == Scheme::kUnixs; }
   Url WithTls(bool tls) const;  // Returns the same address with TLS turned on or off.
-  // Returns the host name that the server's certificate must match. As in etcd, that is localhost
-  // for unixs://localhost:2380.
+  // Returns the host name that the server's certificate must match. If the path of a Unix socket
+  // looks like host:port, that host is used, as in etcd. Other Unix sockets use "localhost".
   std::string TlsName() const;
   bool IsLocal() const;  // Whether the URL names a loopback address or a Unix socket.
 

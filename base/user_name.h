@@ -7,7 +7,7 @@
 
 namespace kv {
 
-// Returns the user's name, or the numeric id if there is none. chown accepts both.
+// Returns the user's name, or the numeric id if the user has no name. chown accepts both.
 inline std::string UserName(uid_t user) {
   passwd entry{};
   passwd* found = nullptr;

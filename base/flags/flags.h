@@ -15,9 +15,10 @@ enum class Type {
   kBool,  // --flag alone means true; any other value needs --flag=value.
   kInt,
   kString,
-  kList,  // Commas separate the values.
+  kList,  // The value is a comma-separated list.
   kDuration,
-  kOptional,  // The value is the next word, or "true" if that word is a flag or is missing.
+  // Takes the next argument as its value. If a flag or nothing follows, the value is "true".
+  kOptional,
 };
 
 struct Flag {

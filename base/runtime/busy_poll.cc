@@ -13,8 +13,8 @@ namespace {
 constexpr std::chrono::microseconds kPollLimit{200};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
-// After a wait this long, the thread stops polling, so that an idle leader doesn't poll for
-// replies.
+// A wait this long means that the thread is idle, and turns polling off. Otherwise an idle leader
+// would poll for the replies to its heartbeats.
 constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
 constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);
 // At most this many threads poll at once: enough for the Raft loop, log loop and one client loop.
@@ -25,6 +25,7 @@ std::atomic<int> pollers = 0;
 }  // namespace
 
 void PollBalance::Record(absl::Duration limit, absl::Duration waited, absl::Duration polled) {
+  // A poll that ran into the limit wasted CPU time, while a short wait shows that polling pays off.
   if (polled >= limit) {
     balance_ = std::max(balance_ - polled, kPollBalanceMin);
   } else if (waited < 2 * limit) {  // The factor 2 allows for the time to wake up.
@@ -44,7 +45,7 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout, bool m
   int count = 0;
   if (balance_.polls()) {
     const bool admitted = ++pollers <= kPollersMax;
-    // Check once before any sched_yield, so that a busy thread does not give up its CPU.
+    // Check before the first sched_yield, so that the thread keeps its CPU if an event is ready.
     count = wait(0);
     while (admitted && count == 0 && polled < kPollLimit) {
       sched_yield();  // The thread that produces the next event may need this CPU.

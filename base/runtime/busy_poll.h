@@ -16,13 +16,15 @@ namespace kv {
 
 // Decides from recent waits whether polling is worthwhile.
 //
-// The thread polls while its balance is positive. Each short wait adds limit / 8, and each poll
-// that runs into the limit subtracts its duration, so a thread with long waits never polls and one
-// that competes for the CPU rarely does. A wait of 20 ms or more makes the balance negative.
+// The thread polls while its balance is positive. Each short wait adds 1/8 of the time limit for a
+// poll, and each poll that runs into that limit subtracts its duration. So a thread with long waits
+// never polls, and one that competes for the CPU rarely does. A wait of 20 ms or more makes the
+// balance negative.
 class PollBalance {
  public:
   bool polls() const { return balance_ > absl::ZeroDuration(); }
-  // Records a wait that took `waited`. The thread polled for `polled` of that time.
+  // Records a wait of length `waited`, of which the thread spent `polled` polling. `limit` is the
+  // time limit for a poll.
   void Record(absl::Duration limit, absl::Duration waited, absl::Duration polled);
 
  private:

@@ -54,6 +54,8 @@ void EventLoop::Stop() {
 // loop may have been destroyed. They therefore reach the poller through a copied shared_ptr.
 void EventLoop::Post(Task task) {
   EventLoop* const poster = current_loop;
+  // Whether the posting thread will run the task itself, to save waking this loop's thread. Both
+  // loops must allow that, and inline runs don't nest.
   const bool runs_here = options_.runs_inline && poster != nullptr &&
                          poster->options_.runs_inline && !poster->IsInline();
   std::shared_ptr<Runner> runner;
@@ -78,6 +80,7 @@ void EventLoop::PostAfter(absl::Duration delay, Task task) {
     MutexLock lock(mutex_);
     if (closed_) return;
     const auto added = timers_.emplace(due, std::move(task));
+    // Wake the thread only if it is asleep and this timer is due before all others.
     if (added != timers_.begin() || !asleep_) return;
     asleep_ = false;
     poller = poller_;
@@ -132,6 +135,7 @@ bool EventLoop::RunTasks() {
   {
     MutexLock lock(mutex_);
     batch_.swap(tasks_);
+    // Add the expired timers, which only run on the loop's own thread.
     if (!IsInline() && !timers_.empty()) {
       const auto end = timers_.upper_bound(Clock::now());
       for (auto due = timers_.begin(); due != end; due = timers_.erase(due)) {
@@ -152,6 +156,8 @@ bool EventLoop::RunTasks() {
   return any;
 }
 
+// Runs the tasks that this loop has posted to sleeping loops. If another thread is already running
+// one of those loops, this wakes that loop's own thread instead.
 void EventLoop::RunInlineTargets() {
   for (const std::shared_ptr<Runner>& target : inline_targets_) {
     const std::unique_lock running(target->mutex, std::try_to_lock);

@@ -51,15 +51,17 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> on_ready);
 
   // The next three functions may only be called from this loop.
-  bool IsInline() const { return inline_until_.has_value(); }  // True on another loop's thread.
+  // Whether this loop is currently running inline, on another loop's thread.
+  bool IsInline() const { return inline_until_.has_value(); }
   // Whether an inline run has used up its time. If so, the caller should defer further work with
   // PostAfter.
   bool MustYield() const { return IsInline() && Clock::now() >= *inline_until_; }
-  void SkipPoll() { skips_poll_ = true; }  // Makes the next wait sleep without polling.
+  void SkipPoll() { skips_poll_ = true; }  // Skips busy polling before the next sleep.
 
  private:
   using Clock = std::chrono::steady_clock;
-  // The lock that a thread must hold to run the loop. Other loops may keep it alive after Stop.
+  // Holds the mutex that a thread must lock to run this loop. Other loops keep shared pointers to
+  // the Runner, so it may outlive the loop.
   struct Runner {
     std::mutex mutex;
     EventLoop* loop = nullptr;  // Null after Stop.
@@ -68,7 +70,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
 
   void Run();
   int PrepareToSleep();  // Returns the timeout for Poller::Wait, in milliseconds.
-  bool RunTasks();       // Returns whether any task was due.
+  bool RunTasks();       // Returns whether any task or timer was ready to run.
   void RunInlineTargets();
   void RunInline();
 
@@ -78,7 +80,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
 
   Mutex mutex_;
   std::atomic<bool> closed_ = false;  // Only written while holding `mutex_`.
-  // The loop's thread is asleep and needs a signal to wake up.
+  // Whether the loop's thread is asleep and needs a signal to wake up.
   bool asleep_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);

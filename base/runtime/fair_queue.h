@@ -24,7 +24,7 @@ namespace kv {
 
 struct ConnectionId {
   uint64_t client = 0;            // RemoteAddress::number, or a hash of the authenticated user.
-  const void* session = nullptr;  // The pointer is only compared, never dereferenced.
+  const void* session = nullptr;  // Identifies the connection. It is never dereferenced.
   friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
 };
 
@@ -75,8 +75,8 @@ class FairQueue {
     return std::nullopt;
   }
 
-  // An amortized RemoveIf: does nothing until the bytes pushed since the last sweep reach 1/8 of
-  // the queue (at least 1 MiB). Call it before each Push so that abandoned items don't pile up.
+  // An amortized RemoveIf: it does nothing until the bytes pushed since the last sweep reach both
+  // 1 MiB and 1/8 of the queue. Call it before each Push, so that abandoned items don't pile up.
   template <typename Matches>
   std::vector<Item> Sweep(Matches matches) {
     constexpr size_t kLeastBytes = size_t{1} << 20;
@@ -106,7 +106,8 @@ class FairQueue {
   void Defer(ConnectionId connection) {
     Change(connection, Position::kLast, [](Client&, Connection&) {});
   }
-  // Delays a client as if its next item cost `penalty` more, until the client has no items.
+  // Delays a client as if its next item cost `penalty` more. The penalty stays in effect until it
+  // is set again or the client has no items left.
   void SetPenalty(uint64_t client, uint64_t penalty) {
     clients_.Change(client, Position::kKeep, [&](Client& flow) { flow.penalty = penalty; });
   }
@@ -122,11 +123,12 @@ class FairQueue {
 
  private:
   using Entries = std::list<Entry>;
-  // Where Change puts a flow: in the same place (kKeep), at the back (kLast), or at the back after
-  // advancing the virtual time (kServed).
+  // Where Change puts a client or connection in the service order. kKeep leaves it in place, and
+  // kLast moves it to the back. kServed means that it was just served: the virtual time advances,
+  // and its next item is scheduled.
   enum class Position { kKeep, kLast, kServed };
 
-  // A client or a connection that has items.
+  // A flow is a client or a connection that has items waiting.
   struct Flow {
     size_t size = 0;
     uint64_t start = 0;   // The virtual time at which the next item began to wait.
@@ -141,7 +143,8 @@ class FairQueue {
     const Child& next() const { return flows.at(by_finish.begin()->second); }
     size_t SizeOf(Key key) const { return flows.contains(key) ? flows.at(key).size : 0; }
 
-    // Calls `change` on the flow of `key`, and then updates by_finish.
+    // Calls `change` on the flow of `key`, creating the flow if needed, and then updates the flow's
+    // place in the service order. A flow without items is removed.
     template <typename Function>
     void Change(Key key, Position position, Function change) {
       Child& flow = flows[key];
@@ -164,6 +167,7 @@ class FairQueue {
     }
 
     std::map<Key, Child> flows;
+    // The service order: flows are sorted by (finish + penalty, sequence).
     std::map<std::pair<uint64_t, uint64_t>, Key> by_finish;
     uint64_t virtual_time = 0;  // The highest Flow::finish of any popped item.
     uint64_t last_sequence = 0;

@@ -48,6 +48,7 @@ template <typename Task>
 auto OnLoop(std::shared_ptr<LoopHandle> handle, Task task) {
   return [handle = std::move(handle),
           task = std::move(task)]<typename... Arguments>(Arguments&&... arguments) mutable {
+    // Copy the task if possible, so that the callback can be called more than once.
     auto take = [&task]() -> Task {
       if constexpr (std::is_copy_constructible_v<Task>) {
         return task;

@@ -13,7 +13,8 @@ inline float Millis(absl::Duration time) {
 // The fields are floats to keep the struct small, because each request copies it several times.
 struct Phases {
   float log_ms = 0;  // The time from the leader's append until its disk has synced the entry.
-  // The additional time until a quorum has the entry or, for a read, has confirmed the leader.
+  // The additional time until a quorum has stored the entry. For a read, it is the time until a
+  // quorum has confirmed the leader.
   float followers_ms = 0;
   float apply_ms = 0;  // The additional time until the entry or read index is applied locally.
   float read_ms = 0;   // The time spent on a reader thread.

@@ -39,7 +39,8 @@ std::unique_ptr<SocketWatch> Poller::Watch(int socket, uint32_t events, Ready re
 
 void Poller::Unwatch(int socket, uint64_t id) {
   Control(EPOLL_CTL_DEL, socket, 0, id);
-  const std::shared_ptr<const Ready> dropped = Find(id);  // Destroy the callback after the unlock.
+  // Keep the callback alive until the mutex is released, because its destructor may call Unwatch.
+  const std::shared_ptr<const Ready> dropped = Find(id);
   MutexLock lock(mutex_);
   watched_.erase(id);
 }

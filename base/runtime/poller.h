@@ -39,6 +39,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
  private:
   friend class SocketWatch;
+  // The epoll id of the eventfd. Sockets get the ids after it.
   static constexpr uint64_t kSignal = 0;
 
   void Control(int operation, int socket, uint32_t events, uint64_t id) const;
@@ -51,7 +52,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   Mutex mutex_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  // Keyed by a unique id, because a stale event may arrive after a file descriptor was reused.
+  // The callbacks are keyed by a unique id instead of the file descriptor, because a stale event
+  // may arrive after the descriptor was reused.
   std::unordered_map<uint64_t, std::shared_ptr<const Ready>> watched_ ABSL_GUARDED_BY(mutex_);
 
   // Only the loop's thread uses these fields.

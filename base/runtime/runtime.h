@@ -45,7 +45,7 @@ struct LoopOptions {
   // Called on the loop after each batch of tasks, so that tasks can accumulate work for this hook
   // to process in one go.
   std::function<void()> after_batch = nullptr;
-  // The thread may poll for a moment before it sleeps (busy_poll.h).
+  // Whether the thread may busy-poll briefly before it sleeps (see busy_poll.h).
   bool polls = false;
   // Lets other loops with this option run this loop's tasks on their own threads, one thread at a
   // time (see event_loop.h). Only for loops that never block.
@@ -55,8 +55,8 @@ struct LoopOptions {
 class Runtime {
  public:
   virtual ~Runtime() = default;
-  // Returns the time of a monotonic clock that also runs while the host is suspended. Only tokens
-  // and certificates expire by the wall clock.
+  // Returns the time of a monotonic clock that also runs while the host is suspended. Use it for
+  // all timeouts; only the expiry of tokens and certificates depends on the wall clock.
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
 

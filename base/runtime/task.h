@@ -31,10 +31,12 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
   // frame, which Arrive may free.
   [[gnu::noinline]] bool await_suspend(std::coroutine_handle<> frame) {
     frame_ = frame;
+    // `self` owns nothing. Its deleter calls Arrive, whether the callback runs or is dropped.
     start_([self = std::unique_ptr<CallbackAwaiter, Release>(this)](T result) mutable {
       self->result_.emplace(std::move(result));
       self.reset();
     });
+    // If the result is already there, return false, which resumes the coroutine at once.
     return !Arrive();
   }
   T await_resume() { return *std::move(result_); }
@@ -47,8 +49,8 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
   };
 
   // Called twice, in either order: when `start_` returns, and when the callback runs or is dropped.
-  // The first call returns false. The second returns true if there is a result, so that the caller
-  // resumes the coroutine; without a result it destroys the coroutine.
+  // Returns whether the caller must resume the coroutine, which is the case for the second call if
+  // there is a result. If there is none, the second call destroys the coroutine.
   bool Arrive() {
     if (!arrived_.exchange(true)) return false;
     if (result_) return true;
@@ -82,6 +84,7 @@ class [[nodiscard]] Task {
   using promise_type = Promise;
   using Frame = std::coroutine_handle<Promise>;
 
+  // Runs when the coroutine ends. It destroys the frame, and then passes the result to `done`.
   struct Finish : std::suspend_always {
     [[gnu::noinline]] void await_suspend(Frame frame) noexcept {
       Promise promise = std::move(frame.promise());

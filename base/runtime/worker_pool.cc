@@ -48,6 +48,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
       MutexLock lock(mutex_);
       if (closed_) return;
       tasks_.push_back(std::move(task));
+      // At the thread limit, one of the threads that already drain this queue will run the task.
       if (threads_ == threads_max_) return;
       ++threads_;
     }
@@ -100,7 +101,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
   Mutex mutex_;
   std::condition_variable drained_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  int threads_ ABSL_GUARDED_BY(mutex_) = 0;  // The threads that run Drain, or are about to.
+  int threads_ ABSL_GUARDED_BY(mutex_) = 0;  // How many threads run Drain, or are about to.
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   uint64_t last_delayed_ ABSL_GUARDED_BY(mutex_) = 0;
   std::map<uint64_t, Task> delayed_ ABSL_GUARDED_BY(mutex_);
@@ -147,6 +148,7 @@ void WorkerPool::Work(Workers::iterator self) {
     std::move(job)();
     mutex_.lock();
   }
+  // A thread cannot join itself, so each exiting worker joins the one that exited before it.
   std::thread previous = std::exchange(exited_, std::move(self->thread));
   workers_.erase(self);
   worker_exited_.notify_all();
@@ -154,7 +156,8 @@ void WorkerPool::Work(Workers::iterator self) {
   if (previous.joinable()) previous.join();
 }
 
-// Returns false if the thread must exit.
+// Waits until a job is queued. Returns false if the thread must exit instead, because the pool is
+// closing or the thread has been idle for too long.
 bool WorkerPool::AwaitJob(Worker& self) {
   const auto until = std::chrono::steady_clock::now() + kWorkerIdleTimeout;
   while (jobs_.empty()) {

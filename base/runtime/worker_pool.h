@@ -48,7 +48,8 @@ class WorkerPool {
   Workers workers_ ABSL_GUARDED_BY(mutex_);
   // A stack: the most recently idle worker gets the next job, so surplus workers time out and exit.
   std::vector<Worker*> idle_ ABSL_GUARDED_BY(mutex_);
-  std::thread exited_ ABSL_GUARDED_BY(mutex_);  // Joined by the next worker that exits.
+  // The thread of the last worker that exited. The next one to exit, or the destructor, joins it.
+  std::thread exited_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

@@ -43,6 +43,7 @@ absl::StatusOr<std::vector<Owned<Object>>> ParseAll(const File& file,
   while (Object* object = read(reader.get(), nullptr, NoPassword, nullptr)) {
     objects.emplace_back(object);
   }
+  // OpenSSL reports the end of the file as "no start line". Any other error means a bad object.
   const bool at_end = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE;
   if (objects.empty() || !at_end) return Invalid(file, expected);
   ERR_clear_error();
@@ -102,7 +103,8 @@ absl::StatusOr<Chain> ParseCertificates(const File& file) {
 absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file) {
   std::vector<Owned<X509_CRL>> lists;
   lists.emplace_back(d2i_X509_CRL_bio(Reader(file).get(), nullptr));
-  if (lists.back() != nullptr) return lists;  // The file is DER. Otherwise, try PEM.
+  if (lists.back() != nullptr) return lists;  // The file was in DER format.
+  // Try PEM. The error message continues with "in PEM format".
   return ParseAll(file, PEM_read_bio_X509_CRL, "a complete revocation list in DER or");
 }
 

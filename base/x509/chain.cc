@@ -22,7 +22,8 @@ constexpr int kSignatureChecksMax = 100;
 constexpr int kSecurityBitsMin = 112;  // RSA-2048 has 112 bits of security, and SHA-1 has 63.
 constexpr int kKeyBitsMax = 8192;      // Larger keys make a handshake too expensive.
 constexpr int kExponentBitsMax = 31;
-// The system's CA bundle. It is loaded by path, because the image lacks OpenSSL's symlinks to it.
+// The system's CA bundle. It is loaded by path, because kvd's container image lacks the symlinks
+// through which OpenSSL would find it.
 constexpr char kSystemBundle[] = "/etc/ssl/certs/ca-certificates.crt";
 // A certificate is rejected if it has a critical extension that is not in this list.
 constexpr std::array kKnownExtensions = {NID_basic_constraints,  NID_key_usage,
@@ -79,7 +80,7 @@ bool HasGoodKey(const X509& certificate) {
   return kind == EVP_PKEY_ED25519 || kind == EVP_PKEY_ED448;
 }
 
-// Whether the key exceeds kKeyBitsMax. Callers skip this check for trusted CAs.
+// Whether the key exceeds kKeyBitsMax. Trusted CAs are exempt from this limit.
 bool HasHugeKey(const X509& certificate) {
   return EVP_PKEY_get_bits(X509_get0_pubkey(&certificate)) > kKeyBitsMax;
 }
@@ -90,8 +91,9 @@ bool HasGoodSignature(X509& certificate) {
          bits >= kSecurityBitsMin;
 }
 
-// Runs the checks that apply to both leaves and CAs. The client or server role is checked only
-// against extendedKeyUsage, because Go and many tutorials ignore keyUsage and nsCertType.
+// Runs the checks that apply to both leaves and CAs, and returns an X509_V_… code. Only
+// extendedKeyUsage decides whether a certificate may act as a client or server, because Go and many
+// tutorials ignore keyUsage and nsCertType.
 int CheckAny(X509& certificate, const Requirements& requirements) {
   if ((X509_get_extension_flags(&certificate) & EXFLAG_INVALID) != 0 ||
       (X509_get_version(&certificate) != X509_VERSION_3 && X509_get_ext_count(&certificate) > 0)) {
@@ -123,6 +125,7 @@ int CheckIssuer(const Chain& path, const Requirements& requirements) {
     return X509_V_ERR_INVALID_CA;
   }
   for (size_t at = 1; at < path.size(); ++at) {
+    // path[at] has `at` CAs below it, which its path length constraint must allow (-1: no limit).
     const int64_t below_max = X509_get_pathlen(path[at].get());
     if (below_max >= 0 && std::cmp_greater(at, below_max)) return X509_V_ERR_PATH_LENGTH_EXCEEDED;
   }
@@ -147,8 +150,8 @@ bool HasValidPolicies(const Chain& path) {
   return result == X509_PCY_TREE_VALID;
 }
 
-// The remaining checks for a complete path whose signatures are correct. Its first certificate has
-// passed VerifyAlone, and its CAs have passed CheckIssuer.
+// Runs the remaining checks on a complete path whose signatures are correct. The leaf must have
+// passed VerifyAlone, and the CAs must have passed CheckIssuer.
 CertificateError CheckPath(const Chain& path) {
   if (!HasGoodSignature(*path.front())) return {X509_V_ERR_CA_MD_TOO_WEAK};
   for (size_t at = 1; at < path.size(); ++at) {
@@ -175,6 +178,7 @@ class PathSearch {
         if (TryBelow(*top)) return {.path = std::move(path_)};
       }
     }
+    // No path is valid. Report the most specific reason that the search found.
     if (first_path_fault_) return {.fault = first_path_fault_};
     if (first_issuer_fault_) return {.fault = first_issuer_fault_};
     if (signature_checks_ > kSignatureChecksMax) return {.fault = {X509_V_ERR_CERT_CHAIN_TOO_LONG}};
@@ -193,9 +197,9 @@ class PathSearch {
     }
     ++signature_checks_;
     if (signature_checks_ > kSignatureChecksMax) return false;
-    // Don't verify the signature with an invalid issuer's key, because an attacker can craft a key
-    // that makes verification slow. A trust anchor with a good key is safe, so verify in that case,
-    // to let the error distinguish a wrong key from an invalid CA.
+    // Skip the signature check if the issuer is invalid, because an attacker can craft a key that
+    // makes verification slow. The exception is a trust anchor with a good key: checking it is
+    // safe, and lets the error distinguish a wrong key from an invalid CA.
     const CertificateError issuer_fault{CheckIssuer(path_, requirements_), /*in_ca=*/true};
     const bool may_use_key = !issuer_fault || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
@@ -207,6 +211,8 @@ class PathSearch {
       return false;
     }
     path_.insert(path_.begin(), Share(next));
+    // The path is complete once it reaches the leaf. Until then, try each presented certificate
+    // next.
     if (&next == presented_.front().get()) {
       const CertificateError fault = CheckPath(path_);
       if (!fault) return true;
@@ -228,6 +234,7 @@ class PathSearch {
   CertificateError first_issuer_fault_;
 };
 
+// Returns the part of an error message that follows its subject, such as "the certificate".
 std::string_view PredicateOf(int code) {
   switch (code) {
     case X509_V_ERR_CERT_HAS_EXPIRED:

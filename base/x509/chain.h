@@ -18,12 +18,13 @@ namespace kv::tls {
 
 // The reason why a certificate was rejected, if any.
 struct CertificateError {
-  int code = 0;  // OpenSSL's X509_V_ERR_… code, which selects the TLS alert, or 0 for no fault.
-  bool in_ca = false;  // The fault is in a CA of the chain.
+  // OpenSSL's X509_V_ERR_… code, or 0 if there is no error. It selects the TLS alert.
+  int code = 0;
+  bool in_ca = false;  // Whether the error is in a CA of the chain rather than in the leaf.
 
   explicit operator bool() const { return code != 0; }
-  // Returns an error message whose subject is the phrase `certificate`, such as "its certificate".
-  // The message never includes text from the untrusted chain.
+  // Returns an error message that refers to the certificate by the given phrase, such as "its
+  // certificate". The message never includes text from the untrusted chain.
   std::string Describe(std::string_view certificate) const;
 };
 
@@ -36,16 +37,20 @@ struct Requirements {
 
 struct Verification {
   CertificateError fault = {};
-  Chain path = {};  // The path from the leaf to a trusted certificate. Empty after a fault.
+  Chain path = {};  // The path from the leaf to a trusted certificate, or empty on failure.
 };
 
-Owned<X509_STORE> TrustOnly(const Chain& certificates);  // Also accepts intermediates and leaves.
-Owned<X509_STORE> TrustSystem();                         // Obeys SSL_CERT_FILE and SSL_CERT_DIR.
-bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether the store has this certificate.
+// Returns a store that trusts exactly these certificates, even if they are intermediates or leaves.
+Owned<X509_STORE> TrustOnly(const Chain& certificates);
+// Returns a store that trusts the system's CAs. It honors SSL_CERT_FILE and SSL_CERT_DIR.
+Owned<X509_STORE> TrustSystem();
+// Whether `trusted` contains this very certificate.
+bool IsTrusted(X509_STORE& trusted, X509& certificate);
 
-// Succeeds if there is a valid path from the first certificate in `presented` to a trusted one; the
-// others may be in any order. To bound the cost, it checks at most 100 signatures, and only uses a
-// presented certificate's key after verifying that it is a valid CA under a trusted one.
+// Succeeds if there is a valid path from the first certificate in `presented` to a trusted one. The
+// other presented certificates may be in any order. To bound the cost, it checks at most 100
+// signatures, and uses a presented certificate's key only after verifying that the certificate is a
+// valid CA that chains to a trusted one.
 Verification Verify(X509_STORE& trusted, const Chain& presented, const Requirements& requirements);
 // Runs the checks of Verify that don't involve other certificates.
 CertificateError VerifyAlone(X509& certificate, const Requirements& requirements);

@@ -25,7 +25,8 @@ bool AddToSubject(X509* certificate, const char* field, const std::string& value
                                                      MBSTRING_UTF8, bytes, -1, -1, 0) == 1;
 }
 
-// Strict verifiers, such as that of Python 3.13, require the key usage and both key identifiers.
+// Adds the X.509 extensions for `request.kind`. Key usage and key identifiers are included because
+// strict verifiers, such as Python 3.13's, require them.
 bool AddExtensions(const CertificateRequest& request, X509* certificate, X509* issuer) {
   using enum CertificateRequest::Kind;
   X509V3_CTX context{};
@@ -133,6 +134,7 @@ absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked
   const auto is_from = [](const Owned<X509_CRL>& each, const Owned<X509>& ca) {
     return X509_NAME_cmp(X509_CRL_get_issuer(each.get()), X509_get_subject_name(ca.get())) == 0;
   };
+  // Drop the CRLs of CAs that are no longer in `cas`. Then find or create the signer's own CRL.
   std::erase_if(lists, [&](const auto& each) {
     return std::ranges::none_of(cas, [&](const auto& ca) { return is_from(each, ca); });
   });

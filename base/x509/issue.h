@@ -10,10 +10,10 @@
 namespace kv::tls {
 
 struct CertificateRequest {
-  // A CA cannot sign other CAs. Server and client certificates are only valid in their own role,
-  // while a kAutoTls certificate is self-signed and valid in both.
+  // A kCa certificate can sign only leaves, not other CAs. Server and client certificates are only
+  // valid in their own role, while a kAutoTls certificate is self-signed and valid in both.
   enum class Kind { kCa, kServer, kClient, kAutoTls };
-  static constexpr size_t kNameBytesMax = 64;  // The limit of RFC 5280.
+  static constexpr size_t kNameBytesMax = 64;  // RFC 5280 limits a common name to this length.
 
   Kind kind = Kind::kServer;
   std::string common_name = {};         // UTF-8, at most kNameBytesMax. May be empty.
@@ -27,15 +27,15 @@ struct Signer {
   Owned<EVP_PKEY> key;
 };
 
-// Returns the CA in `certificates` that matches `key`; the file holds two CAs during a rotation.
-// Fails with NOT_FOUND if both files are valid but no CA matches.
+// Returns the CA in `certificates` that matches `key`. During a CA rotation, `certificates` holds
+// two CAs. Fails with NOT_FOUND if both files are valid but no CA matches.
 absl::StatusOr<Signer> FindSigner(const File& certificates, const File& key);
 
 struct PemPair {
   std::string certificate, key;
 };
 
-// If `signer` is null, the new key signs its own certificate.
+// Issues a certificate signed by `signer`, or a self-signed one if `signer` is null.
 absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer);
 
 struct KeyPair {

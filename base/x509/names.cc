@@ -41,8 +41,9 @@ std::vector<Name> NamesOf(const X509& certificate) {
   return names;
 }
 
-// Returns the binary form of an IP address without its IPv6 zone, or "" if `host` is not one.
+// Returns the 4 or 16 bytes of the IP address in `host`, or "" if `host` is not an IP address.
 std::string AddressBytes(std::string host) {
+  // Strip the zone from an IPv6 address, as in fe80::1%eth0.
   if (host.find(':') < host.find('%')) host = host.substr(0, host.find('%'));
   ASN1_OCTET_STRING* address = a2i_IPADDRESS(host.c_str());
   std::string bytes = address == nullptr ? "" : BytesOf(address);
@@ -74,6 +75,8 @@ std::string_view DomainOf(const Name& name) {
   if (name.kind == GEN_EMAIL) {
     return std::ranges::count(text, '@') == 1 ? text.substr(text.find('@') + 1) : "";
   }
+  // The name is a URI, so extract the host from scheme://user@host:port/path. An IP address doesn't
+  // count as a domain.
   const size_t colon = text.find(':');
   if (colon == std::string_view::npos || text.substr(colon, 3) != "://") return {};
   text.remove_prefix(colon + 3);
@@ -85,7 +88,8 @@ std::string_view DomainOf(const Name& name) {
 
 bool IsMalformedConstraint(const Name& constraint) {
   if (constraint.kind != GEN_IPADD) return constraint.value.ends_with('.');
-  return constraint.value.size() != 8 && constraint.value.size() != 32;  // An address and a mask.
+  // An IP constraint is an address followed by a mask, each of 4 or 16 bytes.
+  return constraint.value.size() != 8 && constraint.value.size() != 32;
 }
 
 // Whether `name` matches a name constraint of its kind. An IP `subtree` is an address and a mask.
@@ -103,6 +107,7 @@ bool IsWithin(const Name& name, std::string_view subtree) {
   }
   const std::string_view domain = DomainOf(name);
   if (!domain.ends_with(subtree)) return false;
+  // The suffix must begin at a label boundary: "b.c" covers "a.b.c", but not "ab.c".
   return subtree.empty() || subtree.starts_with('.') || domain == subtree ||
          domain[domain.size() - subtree.size() - 1] == '.';
 }
@@ -120,6 +125,7 @@ bool Permits(const std::vector<Name>& permitted, const std::vector<Name>& exclud
            (same_kind(subtree) && name.kind == GEN_DNS && name.value.starts_with("*.") &&
             AfterFirstLabel(name.value) == AfterFirstLabel(subtree.value));
   };
+  // The name must not be excluded. If any permitted subtree is of its kind, it must be in one.
   return std::ranges::none_of(excluded, overlaps) &&
          (std::ranges::none_of(permitted, same_kind) || std::ranges::any_of(permitted, contains));
 }
@@ -170,6 +176,7 @@ bool PermitsNamesOf(const X509& authority, const X509& certificate) {
       if (name) names.push_back(*name);
       // Fail the check if a constraint is malformed, because it would silently exclude nothing.
       if (name && IsMalformedConstraint(*name)) all_constraints_usable = false;
+      // An unsupported kind of constraint can be ignored only if the extension isn't critical.
       if (!name && critical == 1) all_constraints_usable = false;
     }
     return names;

@@ -10,7 +10,8 @@
 namespace kv::tls {
 
 bool IsAddress(const std::string& host);  // Whether `host` is an IPv4 or IPv6 address.
-std::vector<std::string> HostsOf(const X509& certificate);  // Its host names and IP addresses.
+// Returns the host names and IP addresses among the subject alternative names.
+std::vector<std::string> HostsOf(const X509& certificate);
 
 // Whether the certificate is valid for the host name or IP address. A wildcard matches exactly one
 // label, and only the leftmost.

@@ -1,5 +1,5 @@
-// The methods of the service etcdserverpb.Auth, for RpcClient::Call. The client calls Authenticate
-// itself.
+// The methods of the service etcdserverpb.Auth, for RpcClient::Call. Authenticate is not listed,
+// because RpcClient calls it automatically.
 #pragma once
 
 #include "client/rpc_client.h"

@@ -14,7 +14,8 @@ struct Backend {
   static const Backend& Of(const kvd::Client& client) { return *client.backend_; }
   kvd::Client ToClient() &&;
 
-  // Sends a request. Errors are tagged for kvd::OutcomeUnknown.
+  // Sends a request and waits for the response. If a failed write may have taken effect,
+  // kvd::OutcomeUnknown is true for the returned error.
   template <typename Request, typename Response>
   absl::StatusOr<Response> Call(const Method<Request, Response>& method,
                                 const Request& request) const {
@@ -25,7 +26,8 @@ struct Backend {
   }
   static absl::Status ErrorOf(const absl::Status& error, WriteOutcome outcome,
                               const std::string& endpoint);
-  // Calls `each` for every response that has events. Returns as kvd::Client::Watch does.
+  // Calls `each` for every response that has events. The result means the same as that of
+  // kvd::Client::Watch.
   absl::Status Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
                      const std::function<bool(const pb::WatchResponse&)>& each) const;
   // Like kvd::WatchLeader. Each response contains the leader's key, or none if there is no leader.
@@ -35,8 +37,9 @@ struct Backend {
   std::unique_ptr<RpcClient> rpc;
   CallOptions call;
   std::function<void(const absl::Status&)> on_outage = nullptr;  // See Watcher::OnOutage.
-  // The ID of the cluster that responded last. A watch assumes that its start revision came from
-  // that cluster, so it detects a restore even if the restore happens before the watch connects.
+  // The cluster ID in the most recent response. A new watch assumes that its start revision came
+  // from that cluster. This lets it detect a restore from backup, which changes the ID, even if the
+  // restore happened before the watch connected.
   std::unique_ptr<std::atomic<uint64_t>> cluster_id = std::make_unique<std::atomic<uint64_t>>(0);
 };
 

@@ -100,7 +100,11 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
 
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
                             const std::function<bool(const pb::WatchResponse&)>& each) const {
-  request.set_progress_notify(true);  // Keeps an idle watch's resume revision from being compacted.
+  // Progress notifications advance the revision at which an idle watch would resume after a
+  // reconnect, so that it doesn't fall behind compaction.
+  request.set_progress_notify(true);
+  // A start revision is only meaningful in the cluster it came from. An ID of 0 accepts any
+  // cluster.
   const uint64_t expected = request.start_revision() == 0 ? 0 : cluster_id->load();
   Watcher watcher(rpc.get(), std::move(request), Watcher::Reconnect::kYes, expected);
   watcher.OnOutage(on_outage);
@@ -164,8 +168,9 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.cert_file = options.cert_file;
   rpc.key_file = options.key_file;
   rpc.wait_for_ready = true;
-  rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The total for all endpoints.
-  rpc.send_bytes_max = INT_MAX;                                     // The server enforces a limit.
+  // This limits the time spent connecting to all endpoints together.
+  rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));
+  rpc.send_bytes_max = INT_MAX;  // Leave it to the server to limit the request size.
   for (const auto& [path, pem] :
        {std::tie(options.ca_file, rpc.ca_pem), std::tie(options.cert_file, rpc.cert_pem),
         std::tie(options.key_file, rpc.key_pem)}) {
@@ -188,12 +193,14 @@ absl::StatusOr<Client> Client::FromEnvironment() {
                         .password = variables["KVCTL_PASSWORD"],
                         .token_file = variables["KVCTL_TOKEN_FILE"]};
   if (std::string& list = variables["KVCTL_ENDPOINTS"]; !list.empty()) {
-    std::erase(list, '"');  // As kvctl does.
+    std::erase(list, '"');  // Ignore double quotes, as kvctl does.
     options.endpoints = kv::SplitAtCommas(list);
   }
   if (const std::string& timeout = variables["KVCTL_COMMAND_TIMEOUT"]; !timeout.empty()) {
+    // An invalid duration becomes zero, which Connect rejects.
     options.timeout = kv::ParseDuration(timeout).value_or(absl::ZeroDuration());
   }
+  // Take the password from KVCTL_PASSWORD, else from KVCTL_USER (name:password), else from a file.
   if (!options.password.empty()) return Connect(options);
   if (const size_t colon = options.user.find(':'); colon != std::string::npos) {
     options.password = options.user.substr(colon + 1);
@@ -266,6 +273,7 @@ absl::Status Client::Watch(const KeyRange& range, Revision from,
   return backend_->Watch(request, stop, [&each](const pb::WatchResponse& response) {
     std::vector<Event> events;
     for (const mvccpb::Event& event : response.events()) {
+      // A response can span several revisions, but `each` gets one revision at a time.
       if (!events.empty() && events[0].kv.mod_revision != event.kv().mod_revision()) {
         if (!each(events)) return false;
         events.clear();

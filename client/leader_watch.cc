@@ -15,7 +15,8 @@ pb::RangeRequest LockHolderRequest(const std::string& name) {
 // Uses a watch rather than the Observe RPC, because only a watch resumes without losing events.
 absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token& stop,
                                   const std::function<bool(const pb::RangeResponse&)>& each) const {
-  std::optional<mvccpb::KeyValue> leader;  // The last report. An empty key means no leader.
+  // The leader that was last reported to `each`. An empty key means that there was no leader.
+  std::optional<mvccpb::KeyValue> leader;
   bool keep_watching = true;
   const auto report = [&](const pb::ResponseHeader& header, const mvccpb::KeyValue& current) {
     const bool unchanged = leader && leader->key() == current.key() &&
@@ -28,6 +29,8 @@ absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token
     if (!current.key().empty()) *response.add_kvs() = current;
     keep_watching = each(response);
   };
+  // Reports a first leader, or the leader's new value. Ends the watch when the leader's key is
+  // deleted, so that the loop below looks up the successor.
   const auto until_leader_leaves = [&](const pb::WatchResponse& response) {
     for (const mvccpb::Event& event : response.events()) {
       if (!leader->key().empty() && leader->key() != event.kv().key()) continue;

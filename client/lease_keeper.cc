@@ -19,7 +19,8 @@ CallResult<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
                                                   const CallOptions& options) {
   pb::LeaseKeepAliveRequest request;
   request.set_id(id);
-  // Hedge, because a member cut off from the leader can stay silent for longer than a short TTL.
+  // Send a hedged request, because a member that is cut off from the leader may not respond before
+  // a short TTL runs out.
   return client->HedgeAndWait(kLeaseKeepAlive, request, options);
 }
 
@@ -40,6 +41,7 @@ void LeaseKeeper::Run(const std::stop_token& stop) {
 }
 
 absl::Status LeaseKeeper::RenewUntilEnd(const std::stop_token& stop) {
+  // The mutex and condition variable only implement a sleep that `stop` can interrupt.
   std::mutex mutex;
   std::unique_lock lock(mutex);
   std::condition_variable_any timer;
@@ -54,7 +56,7 @@ absl::Status LeaseKeeper::RenewUntilEnd(const std::stop_token& stop) {
       ttl_ = absl::Seconds(answer.response.ttl());
       earliest_expiry_ = sent + absl::ToChronoNanoseconds(ttl_);
       if (options_.renewed) options_.renewed(answer.response);
-    } else if (ttl_ == absl::ZeroDuration()) {
+    } else if (ttl_ == absl::ZeroDuration()) {  // The TTL is unknown, so a retry has no deadline.
       return answer.status;
     } else if (Clock::now() >= earliest_expiry_.load()) {
       return absl::DeadlineExceededError("the lease could not be renewed in time: " +
@@ -72,7 +74,8 @@ CallOptions LeaseKeeper::RenewalOptions() const {
   // Try all endpoints within TTL / 3, which leaves time for a second round.
   const absl::Duration share = std::max(ttl_ / 3, kRenewPauseMin);
   call.timeout = std::min({call.timeout, share, std::max(left(), kRenewPauseMin)});
-  call.diagnose = false;  // A diagnosis would delay the report that the lease is lost.
+  // Don't look for the cause of a failure, because that would delay reporting a lost lease.
+  call.diagnose = false;
   return call;
 }
 

@@ -45,7 +45,7 @@ class LeaseKeeper {
   absl::Status Wait() const { return result_.get(); }
   // Stops the renewals. The destructor waits for a renewal in flight.
   void Cancel() { thread_.request_stop(); }
-  // The time until the lease can expire. It is negative if that is unknown or has passed.
+  // A lower bound on the lease's remaining time. Negative if it is unknown or has run out.
   absl::Duration left() const { return absl::FromChrono(earliest_expiry_.load() - Clock::now()); }
 
  private:

@@ -1,5 +1,5 @@
-// Implements kvd::Lease and kvd::Lock, which share a mutex because losing the lease ends a lock
-// wait.
+// Implements kvd::Lease and kvd::Lock. A lock uses the mutex of its lease, because a client that
+// waits for the lock must also wake up when the lease is lost.
 //
 // Like etcd's Go client, this code manages the lock queue itself. The server's Lock RPC has no
 // non-blocking mode, and a waiter would lose its place when its connection breaks.
@@ -64,8 +64,9 @@ struct Lease::State {
     return absl::IsNotFound(status) ? absl::OkStatus() : status;
   }
 
-  // Like AwaitLoss, but also returns false once `done` (guarded by `mutex`) is true. It checks the
-  // clock itself, because the keeper's thread may be blocked in a renewal when the lease expires.
+  // Waits until the lease is lost, and returns true. Returns false on a timeout, on a stop request,
+  // or once `done` (guarded by `mutex`) is true. It checks for expiry itself, because the keeper's
+  // thread may be blocked in a renewal at that moment.
   bool Await(absl::Duration timeout, const std::stop_token& stop, const bool& done) {
     const absl::Duration deadline = SteadyTime() + timeout;
     std::unique_lock lock(mutex);
@@ -122,6 +123,7 @@ struct Lock::State {
     return {.key = key, .field = Compare::kCreateRevision, .number = token};
   }
 
+  // Creates our key unless an earlier attempt already has, and sets `token` to its create revision.
   absl::Status Enqueue(const std::string& value) {
     const Op get = Op::Get({key});
     const Txn txn{.when = {Compare::ModRevision(key, 0)},
@@ -152,7 +154,8 @@ struct Lock::State {
     watch.set_start_revision(found.header().revision() + 1);
     watch.add_filters(pb::WatchCreateRequest::NOPUT);
     const std::lock_guard lock(lease_state.mutex);
-    if (held && !ahead.empty()) return Lost();  // A restore has brought back an earlier holder.
+    // If we held the lock but now a key is ahead of ours, a restore has brought that key back.
+    if (held && !ahead.empty()) return Lost();
     held = ahead.empty();
     lease_state.changed.notify_all();
     return watch;
@@ -161,6 +164,7 @@ struct Lock::State {
   // Runs until the lock is lost. After a failed watch or read, it pauses and reads the queue again.
   void FollowQueue(absl::StatusOr<pb::WatchCreateRequest> watch, const std::stop_token& stop) {
     while (!absl::IsAborted(watch.status()) && !absl::IsPermissionDenied(watch.status())) {
+      // The watch filters out puts, so its first event is the deletion of the watched key.
       const bool deleted =
           watch.ok() && lease_state.backend.Watch(*watch, stop, [](auto&) { return false; }).ok();
       if (deleted && watch->key() == key) break;
@@ -179,7 +183,7 @@ struct Lock::State {
   Lease::State& lease_state = *lease.state_;
   const std::string name;
   const std::string key;
-  Revision token = 0;   // Constant after Enqueue.
+  Revision token = 0;   // The fencing token, which is the create revision of `key`. Set by Enqueue.
   bool held = false;    // Guarded by `lease_state.mutex`.
   std::jthread thread;  // Declared last, because it uses the fields above.
 };

@@ -33,7 +33,7 @@ CallResult<pb::RangeResponse> RangeReader::RequestPage() {
     // If the page exceeds the response limit or times out, retry with an eighth of the keys. Its
     // values may be much larger than those of the previous page.
     CallOptions call = call_;
-    // No diagnosis is needed, since a timeout is retried.
+    // Don't look for the cause of a failure if a timeout would be retried below.
     if (!on_first_page_ && request_.limit() > 1) call.diagnose = false;
     auto answer = client_->CallAndWait(kRange, request_, call);
     const bool page_too_large = absl::IsResourceExhausted(answer.status) ||
@@ -56,6 +56,7 @@ absl::Status RangeReader::LoadPage() {
   more_ = page_.more() && page_.kvs_size() > 0 && pairs_left_ > 0;
   if (!more_) return absl::OkStatus();
   request_.set_key(page_.kvs(page_.kvs_size() - 1).key() + std::string(1, '\0'));
+  // Size the next page to about kPageBytes, but let the key count grow at most eightfold.
   size_t bytes = 0;
   for (const mvccpb::KeyValue& pair : page_.kvs()) {
     bytes += pair.key().size() + pair.value().size() + kPairOverheadBytes;

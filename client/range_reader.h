@@ -17,7 +17,8 @@ class RangeReader {
   // The next pair, valid until the next call; nullptr at the end.
   absl::StatusOr<const mvccpb::KeyValue*> Next();
 
-  bool ends_page() const { return next_index_ == page_.kvs_size(); }  // If true, Next may block.
+  // Whether the current page is used up, in which case Next may block to fetch another.
+  bool ends_page() const { return next_index_ == page_.kvs_size(); }
   bool on_last_page() const { return !more_; }
 
   // These three are valid after the first call to Next.

@@ -108,7 +108,7 @@ absl::Status CheckToken(const std::string& token) {
 // Returned by a kvd process that is not a member yet (server/api/services/waiting_port.h). The
 // request had no effect.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
-// Returned by a member that is unable to verify tokens. The request had no effect.
+// Returned by a member that is unable to verify auth tokens. The request had no effect.
 constexpr std::string_view kCannotVerifyToken = "cannot verify the token: ";
 constexpr StatusTag kOtherClusterTag{"kvd/other-cluster"};
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
@@ -153,14 +153,16 @@ struct Target {
   bool tls = false;
 };
 
-// Normalizes other forms that etcd's client accepts: ":2379", "[127.0.0.1]:2379", and a URL's path.
+// Rewrites endpoint spellings that etcd's client also accepts. Both ":2379" and "[127.0.0.1]:2379"
+// become "127.0.0.1:2379", and the path of a URL is dropped.
 std::string StandardForm(std::string text) {
   const bool is_url = text.starts_with("http://") || text.starts_with("https://");
   const size_t host = is_url ? text.find("//") + 2 : 0;
   if (is_url) text.resize(std::min(text.size(), text.find('/', host)));
   if (text.rfind(':') == host) text.insert(host, "127.0.0.1");
   const size_t end = text.find("]:");
-  const bool needless_brackets = text[host] == '[' && end < text.find(':', host);  // Not IPv6.
+  // Only an IPv6 address needs brackets, and it would have a colon before the closing bracket.
+  const bool needless_brackets = text[host] == '[' && end < text.find(':', host);
   if (needless_brackets) text.erase(end, 1).erase(host, 1);
   return text;
 }
@@ -184,7 +186,8 @@ std::shared_ptr<grpc::ChannelCredentials> Credentials(const Options& options,
   if (!options.server_name.empty()) return TlsCredentials(options, {options.server_name});
   const std::string& host = target.url.host;
   if (!target.url.is_unix()) return TlsCredentials(options, {host});
-  // Also accept the host in the socket's file name ("127.0.0.1:0"), as etcd's client does.
+  // A Unix socket may have a file name such as "127.0.0.1:0". Like etcd's client, accept a
+  // certificate for the host in that name, as well as one for localhost.
   const std::string file = host.substr(host.rfind('/') + 1);
   return TlsCredentials(options, {"localhost", file.substr(0, file.rfind(':'))});
 }
@@ -194,7 +197,7 @@ grpc::ChannelArguments Arguments(const Options& options) {
   auto milliseconds = [](absl::Duration d) {
     return static_cast<int>(std::clamp<int64_t>(absl::ToInt64Milliseconds(d), 1, 1 << 30));
   };
-  // In spite of its name, this argument limits the duration of a connection attempt.
+  // Despite its name, GRPC_ARG_MIN_RECONNECT_BACKOFF_MS is the timeout of a connection attempt.
   absl::Duration share = options.dial_timeout / static_cast<int64_t>(options.endpoints.size());
   arguments.SetInt(GRPC_ARG_MIN_RECONNECT_BACKOFF_MS,
                    milliseconds(std::max(share, absl::Milliseconds(200))));
@@ -234,9 +237,9 @@ std::string TargetInHostsFile(const Url& url) {
   return addresses.empty() ? "" : "ipv6:" + absl::StrJoin(addresses, ",");
 }
 
-// Resolves the host from /etc/hosts if possible, because DNS may be down when the store is down.
-// gRPC's resolvers do not help: the default one always waits for DNS, and in the native one a
-// hanging lookup delays all other lookups.
+// Connects to `listed`, the result of TargetInHostsFile, unless it is empty. This avoids DNS, which
+// may be down whenever the store is. gRPC's own resolvers are no substitute: the default one always
+// waits for DNS, and in the native one a hanging lookup delays all other lookups.
 std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target& target,
                                            const std::string& listed) {
   grpc::ChannelArguments arguments = Arguments(options);
@@ -330,7 +333,7 @@ class RpcClient::Endpoint {
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
   bool has_host_name() const { return !target_.url.IsLocal() && !tls::IsAddress(target_.url.host); }
-  // Starts to connect if there is no connection.
+  // Returns whether the endpoint is connected. If it is not, this also starts a connection attempt.
   bool Connected() { return channel()->GetState(/*try_to_connect=*/true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub stub() { return grpc::GenericStub(channel()); }
   // Recreates a disconnected channel if the TLS files or the host's /etc/hosts entry have changed.
@@ -352,7 +355,8 @@ class RpcClient::Endpoint {
     old_channels_.push_back(std::exchange(channel_, OpenChannel(options_, target_, hosts_target_)));
   }
   void CloseOldChannels() {
-    std::vector<std::shared_ptr<grpc::Channel>> unused;  // They are closed after the unlock.
+    // Declared before the lock, so that the channels are destroyed after the mutex is released.
+    std::vector<std::shared_ptr<grpc::Channel>> unused;
     std::lock_guard lock(channel_mutex_);
     for (auto& channel : old_channels_) {
       if (channel.use_count() == 1) unused.push_back(std::exchange(channel, nullptr));
@@ -489,7 +493,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     std::unique_lock lock(mutex_);
     canceled_ = true;
     const std::shared_ptr<Sent> sent = sent_;
-    lock.unlock();  // gRPC may run the callback on this thread.
+    lock.unlock();  // TryCancel may run the callback, which locks the mutex, on this thread.
     if (sent != nullptr) sent->context.TryCancel();
   }
 
@@ -510,8 +514,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     return state_->token.empty() && !state_->authentication_off;
   }
 
-  // Sends a read before the write to establish the connection, because gRPC reports the reason of a
-  // failed connection only to a call. Any response proves that the connection works.
+  // Connects by sending a Status request ahead of a write. It takes a call to do this, because gRPC
+  // reports why a connection failed only in the status of a call. Even an error response is enough.
   void Probe() {
     Run(kStatus.path, ToBuffer(""),
         std::min(deadline_, Clock::now() + Clamp(state_->options.dial_timeout)),
@@ -566,8 +570,9 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       }
       RetryDecision decision =
           ClassifyError(kind_, state_->StatusFrom(status).code(), status.error_message());
-      // With a receive limit, "message larger" may refer to the response instead of the request.
-      // The write may then have been applied, so its outcome is unknown.
+      // If the client has a receive limit, "received message larger than max" may be about the
+      // response instead of the request. The write may then have been applied. The match skips the
+      // first letter, which may be upper or lower case.
       if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
           Contains(status.error_message(), "eceived message larger")) {
         decision.outcome = WriteOutcome::kUnknown;
@@ -597,6 +602,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     return std::min(deadline_, Clock::now() + attempt_timeout_);
   }
 
+  // Records why the current endpoint failed, for the error message of the call.
   void NoteFailure(const grpc::Status& status) {
     const auto says = [&status](std::string_view part) {
       return Contains(status.error_message(), part);
@@ -606,7 +612,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     maybe_tls_rejected_[endpoint_index_] =
         endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
     if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED && !endpoint().Connected()) {
-      // Connect to all endpoints now, so that their DNS lookups do not run one after the other.
+      // Connected() starts a connection attempt. Start them all now, so that the DNS lookups of the
+      // endpoints run in parallel.
       for (const auto& each : state_->endpoints) each->Connected();
       if (endpoint().has_host_name()) {  // gRPC doesn't say which step timed out.
         reasons_[endpoint_index_] = "the DNS lookup or the connection timed out";
@@ -626,8 +633,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
   void FindTlsRejections() {
-    // Give a busy server 5 s. Wait only 1 s if an earlier call has succeeded, because the client
-    // may then have a lease to renew.
+    // Allow 5 s for the handshake, in case the server is busy. After any successful call, allow
+    // only 1 s, because the client may by then hold a lease that it must renew in time.
     const std::chrono::seconds timeout(state_->has_succeeded ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_tls_rejected_[i]) continue;
@@ -635,6 +642,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     }
   }
 
+  // Handles a failure to reach the current endpoint, by trying the next one or by giving up.
   void NotConnected(const grpc::Status& status) {
     // Keep an earlier reason if this attempt only timed out.
     if (reasons_[endpoint_index_].empty() || status.error_code() == grpc::StatusCode::UNAVAILABLE) {
@@ -690,6 +698,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
            WriteOutcome::kNotDone);
   }
 
+  // Sends one RPC to the current endpoint and passes its status to `then`. If the call has been
+  // canceled, finishes it instead.
   template <typename Then>
   void Run(const char* path, const grpc::ByteBuffer& request, Clock::time_point deadline,
            Then then) {
@@ -752,7 +762,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   std::unique_ptr<grpc::Alarm> alarm_;
   Done<std::string> done_;
 
-  std::mutex mutex_;  // Guards the fields below. The callback may read `sent_` without it.
+  // Guards the fields below. Only the running callback changes `sent_`, so it may read it unlocked.
+  std::mutex mutex_;
   std::shared_ptr<Sent> sent_;
   bool canceled_ = false;
 };
@@ -819,8 +830,8 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
   const size_t first = state_->current, count = state_->endpoints.size();
   std::vector<std::shared_ptr<Attempts>> calls;
   for (size_t i = 0; i < count; ++i) {
-    // Each call fails over independently, so an error from the first call means that no endpoint
-    // could serve it. Errors from the other calls are ignored.
+    // Every call fails over to the other endpoints by itself. So if the first call fails, no
+    // endpoint could serve it, and its error is the result. Errors of later calls are ignored.
     const auto done = [race, i](CallResult<std::string> answer) {
       if (answer.ok() || i == 0)
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
@@ -933,7 +944,7 @@ void RpcClient::Stream::Cancel() {
 absl::StatusOr<std::unique_ptr<RpcClient::Stream>> RpcClient::OpenStream(
     const char* path, const std::vector<std::pair<std::string, std::string>>& metadata,
     const CallOptions& options) {
-  // Finds an endpoint that answers, and gets a token if needed.
+  // Send a Status call first, to find an endpoint that answers and to log in if necessary.
   CallResult<pb::StatusResponse> probe = CallAndWait(kStatus, pb::StatusRequest(), options);
   if (!Answered(probe.status)) return probe.status;
   auto call = std::make_unique<Stream::Call>();
@@ -958,10 +969,10 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
   };
   for (Clock::duration backoff = kBackoffMin;;
        backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {
-    // Finds an endpoint that answers, and gets a token if needed.
+    // Send a Status call first, to find an endpoint that answers and to log in if necessary.
     CallOptions remaining = options;
     remaining.timeout = absl::FromChrono(start_deadline - Clock::now());
-    remaining.diagnose = false;  // StreamAndWait runs the diagnosis.
+    remaining.diagnose = false;  // StreamAndWait calls Options::diagnose itself.
     const CallResult<pb::StatusResponse> probe =
         CallAndWait(kStatus, pb::StatusRequest(), remaining);
     if (!Answered(probe.status)) return answer(probe.status, probe.endpoint);

@@ -77,7 +77,8 @@ struct CallResult {
   absl::Status status = {};
   WriteOutcome outcome = WriteOutcome::kUnknown;
   Response response = {};
-  std::string endpoint = {};  // The last endpoint that was tried. May be empty after a diagnosis.
+  // The last endpoint that was tried. May be empty if Options::diagnose has found the cause.
+  std::string endpoint = {};
 
   bool ok() const { return status.ok(); }
 };
@@ -87,8 +88,8 @@ using Done = absl::AnyInvocable<void(CallResult<Response>) &&>;
 
 struct CallOptions {
   absl::Duration timeout = absl::Seconds(5);  // The timeout of the whole call, including retries.
-  // The timeout of a read's first attempt. After it, the next endpoint gets all the remaining time.
-  // Writes ignore this timeout.
+  // The timeout of a read's first attempt. If it expires, the read is retried at the next endpoint
+  // with all the remaining time. Writes ignore this timeout.
   absl::Duration attempt_timeout = absl::InfiniteDuration();
   // Whether Options::diagnose runs after a failure. Its time is not part of the timeout.
   bool diagnose = true;
@@ -126,7 +127,7 @@ inline constexpr Method<pb::LeaseGrantRequest, pb::LeaseGrantResponse> kLeaseGra
     "/etcdserverpb.Lease/LeaseGrant", Kind::kWrite};
 inline constexpr Method<pb::LeaseRevokeRequest, pb::LeaseRevokeResponse> kLeaseRevoke{
     "/etcdserverpb.Lease/LeaseRevoke", Kind::kWrite};
-// This method is a stream. One request renews the lease once, and may be retried.
+// This is a streaming RPC, but a unary call to it renews the lease once and is safe to retry.
 inline constexpr Method<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> kLeaseKeepAlive{
     "/etcdserverpb.Lease/LeaseKeepAlive", Kind::kRead};
 inline constexpr Method<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse> kLeaseTimeToLive{
@@ -171,7 +172,7 @@ struct RetryDecision {
 // Classifies the status of a request that was sent. `text` is the status message.
 RetryDecision ClassifyError(Kind kind, absl::StatusCode code, std::string_view text);
 
-// If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
+// If `error` says that no endpoint can be reached, returns why the first endpoint failed.
 std::optional<std::string> WhyUnreachable(const absl::Status& error);
 
 // Checks that a sequence of responses comes from one cluster, because revisions are meaningless in
@@ -310,7 +311,7 @@ class RpcClient {
     if (answer.ok() || !options.diagnose) return answer;
     if (const std::optional<std::string> cause = CauseOf(answer.status)) {
       answer.status = absl::Status(answer.status.code(), *cause);
-      // Do not blame the endpoint, unless a write may still be pending there.
+      // Omit the endpoint, since the cause lies elsewhere, unless a write may be pending there.
       if (answer.outcome != WriteOutcome::kUnknown) answer.endpoint.clear();
     }
     return answer;

@@ -93,7 +93,7 @@ absl::StatusOr<tls::Owned<SSL_CTX>> NewClientContext(const Options& options) {
   return context;
 }
 
-// Returns an invalid descriptor after a failure.
+// Connects a blocking socket to `server`. Returns an invalid descriptor if that fails.
 Descriptor ConnectAndWait(const Url& server, std::chrono::seconds timeout) {
   BIO_ADDRINFO* addresses = nullptr;
   BIO_lookup(server.host.c_str(), std::to_string(server.port).c_str(), BIO_LOOKUP_CLIENT,
@@ -113,7 +113,7 @@ Descriptor ConnectAndWait(const Url& server, std::chrono::seconds timeout) {
   return connected;
 }
 
-// Returns the alert with which the server answers a handshake.
+// Performs a TLS handshake, and returns the alert with which the server rejects it, if any.
 std::optional<int> AwaitAlert(SSL_CTX& context, const Url& server, std::chrono::seconds timeout) {
   const Descriptor connection = ConnectAndWait(server, timeout);
   const tls::Owned<SSL> ssl(SSL_new(&context));
@@ -130,25 +130,27 @@ std::optional<int> AwaitAlert(SSL_CTX& context, const Url& server, std::chrono::
   }
   const auto deadline = std::chrono::steady_clock::now() + timeout;
   std::array<char, 16 << 10> buffer{};
+  // SSL_read drives the handshake. Relay its bytes for as long as it only needs more input.
   while (SSL_read(ssl.get(), buffer.data(), 1) < 0 && SSL_want_read(ssl.get()) &&
          ERR_peek_error() == 0 && std::chrono::steady_clock::now() < deadline) {
     for (size_t size = 0; BIO_read_ex(output, buffer.data(), buffer.size(), &size) == 1;) {
       send(connection.get(), buffer.data(), size, MSG_NOSIGNAL);
     }
-    // Half-close after the handshake, so that recv() returns even if the server accepts us. In TLS
-    // 1.3, an alert arrives only after the client has finished its handshake.
+    // In TLS 1.3 the alert arrives only after our side of the handshake is done, so keep reading.
+    // Half-close first, so that recv() also returns if the server accepts us and sends no alert.
     if (SSL_is_init_finished(ssl.get()) == 1) shutdown(connection.get(), SHUT_WR);
     const ssize_t got = recv(connection.get(), buffer.data(), buffer.size(), 0);
     if (got <= 0) break;
     BIO_write(input, buffer.data(), static_cast<int>(got));
   }
+  // OpenSSL reports a received alert as an error whose reason code is the alert plus an offset.
   const int alert = ERR_GET_REASON(ERR_peek_error()) - SSL_AD_REASON_OFFSET;
   ERR_clear_error();
   return alert > 0 && alert <= UINT8_MAX ? std::optional(alert) : std::nullopt;
 }
 
 std::string DescribeAlert(const Options& options, int alert) {
-  // TLS 1.2 has no alert for a missing certificate, so any of these may indicate that case.
+  // Only TLS 1.3 has an alert for a missing client certificate. TLS 1.2 sends one of the other two.
   const bool may_lack_certificate = alert == SSL_AD_CERTIFICATE_REQUIRED ||
                                     alert == SSL_AD_BAD_CERTIFICATE ||
                                     alert == SSL_AD_HANDSHAKE_FAILURE;
@@ -207,7 +209,7 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
         {.private_key = options.key_pem, .certificate_chain = options.cert_pem});
     settings.watch_identity_key_cert_pairs();
   }
-  // gRPC does not verify with these CAs. Pass them anyway, or it would load the system's CAs.
+  // gRPC's own verification is off, but give it our CAs anyway, or it would load the system's.
   if (!options.ca_pem.empty()) settings.watch_root_certs();
   if (!options.ca_pem.empty() || !client_certificates.empty()) {
     settings.set_certificate_provider(std::make_shared<grpc_tls::StaticDataCertificateProvider>(

@@ -19,10 +19,11 @@ namespace kv::client {
 // InvalidArgument if the certificates or the key in `options` cannot be used.
 absl::Status CheckTlsOptions(const Options& options);
 
-// The certificate of the server must be valid for one of `hosts`, which must not be empty.
+// Returns credentials that accept a server whose certificate is valid for one of `hosts`. There
+// must be at least one host.
 std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
                                                          std::vector<std::string> hosts);
-// Extracts from a gRPC error why TlsCredentials rejected the server's certificate, if it did.
+// If the gRPC error says that this client rejected the server's certificate, returns the reason.
 std::optional<std::string> ExtractCertificateError(std::string_view error);
 
 // Returns why the server rejects this client's TLS handshake, or nullopt if it doesn't. gRPC drops

@@ -12,7 +12,8 @@ using Code = absl::StatusCode;
 
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
-constexpr int64_t kOutageFailures = 6;  // This many failures in a row take about a second.
+// The number of failures in a row that counts as an outage. They take about a second.
+constexpr int64_t kOutageFailures = 6;
 // The timeouts of one OpenStream call. If it times out, the watcher calls it again.
 constexpr CallOptions kOpenOptions{
     .timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2), .diagnose = false};
@@ -20,7 +21,7 @@ constexpr CallOptions kOpenOptions{
 // Whether the watcher should open a new stream after one has ended with `status`.
 bool MayRetry(const absl::Status& status) {
   switch (status.code()) {
-    case Code::kOk:  // The server closed the stream; etcd never does.
+    case Code::kOk:  // The server ended the stream without an error, which etcd never does.
     case Code::kCancelled:
     case Code::kUnknown:  // A broken stream, or an overloaded server.
     case Code::kDeadlineExceeded:
@@ -83,7 +84,7 @@ bool Watcher::Connect() {
     return false;
   }
   attempted_ = true;
-  // With "hasleader", a member without a leader ends the stream, and the watcher fails over.
+  // The "hasleader" header makes a member end the stream if it has no leader, so that we fail over.
   const char* const needs_leader = reconnect_ == Reconnect::kYes ? "true" : "false";
   auto opened = client_->OpenStream(kWatchPath, {{"hasleader", needs_leader}}, kOpenOptions);
   const std::lock_guard lock(mutex_);
@@ -140,6 +141,7 @@ std::optional<pb::WatchResponse> Watcher::HandleResponse(pb::WatchResponse respo
   pause_ = kRewatchPauseMin;
   const int64_t revision = response.header().revision();
   if (response.created()) {
+    // Pin a watch that starts "now" to a revision, so that it misses nothing if it reconnects.
     if (request_.start_revision() == 0) request_.set_start_revision(revision + 1);
     return std::nullopt;
   }

@@ -30,8 +30,9 @@ class Watcher {
   // all events come from one server process.
   enum class Reconnect { kYes, kNo };
 
-  // `client` must outlive the watcher. Each watcher has its own stream, so a watch id is ignored.
-  // `cluster_id` is the cluster that the start revision came from, or 0 if that is unknown.
+  // `client` must outlive the watcher. The watch ID in `request` is ignored, because each watcher
+  // has its own stream. `cluster_id` is the cluster that the start revision came from, or 0 if that
+  // is unknown.
   Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes,
           uint64_t cluster_id = 0);
 
@@ -44,8 +45,7 @@ class Watcher {
   // `report` gets the last error. The watcher keeps retrying.
   void OnOutage(std::function<void(const absl::Status&)> report) { on_outage_ = std::move(report); }
 
-  // Requests a progress notification. It may never arrive if the connection fails or the watch
-  // lags.
+  // Requests a progress notification. It may not come if the connection fails or the watch lags.
   void RequestProgress();
   // Makes Next return nullopt soon.
   void Cancel();
@@ -75,8 +75,9 @@ class Watcher {
 
   std::mutex mutex_;
   std::condition_variable woken_;
-  bool canceled_ = false;                      // Guarded by mutex_.
-  std::unique_ptr<RpcClient::Stream> stream_;  // Changed only by the thread of Next, under mutex_.
+  bool canceled_ = false;  // Guarded by mutex_.
+  // Only the thread that calls Next changes this pointer, and it holds mutex_ to do so.
+  std::unique_ptr<RpcClient::Stream> stream_;
 };
 
 }  // namespace kv::client

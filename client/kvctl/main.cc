@@ -17,7 +17,8 @@
 namespace kv::kvctl {
 namespace {
 
-// Runs `kvctl __complete`. It bypasses Parse, because `words` is an incomplete command line.
+// Runs `kvctl __complete`, which the shell completion scripts call. It bypasses Parse, because
+// `words` is an incomplete command line.
 int ShowCandidates(const std::vector<std::string>& words) {
   setenv("GRPC_VERBOSITY", "NONE", 1);
   for (const Candidate& candidate : Complete(Root(), GlobalFlags(), words, LookUpNames)) {
@@ -35,6 +36,7 @@ int Run(std::vector<std::string> words) {
   if (CalledAsEtcd()) MoveCommandToFront(Root(), GlobalFlags(), words);
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
   if (!arguments.ok()) return Fail(ParseErrorCode(), Text(arguments.status()));
+  // A command group such as `kvctl user` has nothing to run, so it prints its help too.
   if (arguments->help || arguments->command->run.call == nullptr) {
     Print(Help(*arguments));
     return kOk;
@@ -65,7 +67,7 @@ int main(int argc, char** argv) {
   if (const absl::Status flushed = FlushOutput(); !flushed.ok()) {
     code = Fail(kInputOutput, Text(flushed));
   }
-  // Exits without waiting for the threads of gRPC.
+  // Use _Exit to avoid waiting for gRPC's threads.
   std::fflush(stderr);
   std::_Exit(code);
 }

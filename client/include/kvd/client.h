@@ -60,7 +60,7 @@ class Client {
   /// Like Connect, with the options from `KVCTL_ENDPOINTS`, `KVCTL_CACERT`, `KVCTL_CERT`,
   /// `KVCTL_KEY`, `KVCTL_USER` (`name` or `name:password`), `KVCTL_PASSWORD`,
   /// `KVCTL_PASSWORD_FILE`, `KVCTL_TOKEN_FILE` and `KVCTL_COMMAND_TIMEOUT`. It does not read
-  /// kvctl's contexts.
+  /// kvctl's contexts (saved connection profiles).
   static absl::StatusOr<Client> FromEnvironment();
 
   /// Returns a key, or `nullopt` if it does not exist.
@@ -94,9 +94,10 @@ class Client {
   /// changes the cluster ID, scan again. `FailedPrecondition` means that the server rejected the
   /// watch, for example because a permission is missing or the password has changed.
   ///
-  /// A new watch assumes that `from` comes from the cluster that last responded to this client or
-  /// a copy. If another request reaches a restored cluster between Scan and Watch, the watch fails
-  /// only if the restore has bumped the revision (the default). Otherwise it can skip changes.
+  /// A new watch assumes that `from` comes from the cluster that last responded to this Client or
+  /// one of its copies. So if the cluster is restored after your Scan, and another request reaches
+  /// it before Watch does, the watch cannot notice the new cluster ID. It still fails if the
+  /// restore bumped the revision, as restores do by default. Otherwise it can skip changes.
   absl::Status Watch(const KeyRange& range, Revision from,
                      const std::function<bool(const std::vector<Event>&)>& each,
                      const std::stop_token& stop = {}) const;

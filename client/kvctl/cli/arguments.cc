@@ -114,6 +114,7 @@ void Arguments::Set(Field field, std::string_view text, Source source) {
 
 cli::Type Arguments::TypeOf(Target target) {
   using enum cli::Type;
+  // This has one entry for each alternative of Target, in the same order.
   constexpr cli::Type kTypes[] = {kBool, kInt, kString, kList, kDuration, kBool, kInt, kString};
   return kTypes[target.index()];
 }
@@ -121,11 +122,13 @@ cli::Type Arguments::TypeOf(Target target) {
 void Arguments::FillFrom(const Arguments& given) {
   for (size_t i = 0; i < targets_.size(); ++i) {
     const auto store = [setting = given.Find(flags[i].field)](auto* target) {
+      // A std::optional field stays empty unless the user has set its flag.
       constexpr bool kIsOptional = requires { target->has_value(); };
       if (!kIsOptional || setting.source != Source::kDefault) Store(setting.text, *target);
     };
     std::visit(store, targets_[i]);
   }
+  // Copy only the Arguments base class, which leaves the derived struct's fields as set above.
   *this = given;
 }
 

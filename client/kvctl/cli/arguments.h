@@ -49,7 +49,8 @@ struct Flag : cli::Flag {
         field(long_name),
         choices(completions) {}
 
-  // Fails if `text` is not a valid value. The error names `source`, such as a variable.
+  // Fails if `text` is not a valid value for this flag. The error message calls `text` a `noun`,
+  // and says that it came from `source`, such as the name of an environment variable.
   absl::Status Check(const std::string& text, std::string_view source,
                      std::string_view noun = "value") const;
 
@@ -62,7 +63,8 @@ class Arguments;
 // The exit code of a command, or an error for main() to print.
 using Outcome = absl::StatusOr<int>;
 
-// The function that implements a command, and the flags that its parameter type declares.
+// The function that implements a command, together with the command's flags. The flags come from
+// the function's parameter type, a struct derived from Arguments (see below).
 struct Handler {
   Handler() = default;
   template <typename Own>
@@ -99,7 +101,8 @@ struct Command {
   std::vector<std::pair<std::string_view, std::string_view>> removed_flags = {};
 };
 
-// Where a value came from. Later enumerators take precedence. kEnvironment includes contexts.
+// Where a flag's value came from. Later enumerators take precedence. kEnvironment covers both
+// environment variables and kvctl contexts (saved connection profiles).
 enum class Source { kDefault, kEnvironment, kCommandLine };
 
 // A parsed command line. A command with flags of its own takes a derived struct:
@@ -114,8 +117,9 @@ class Arguments : public Globals {
   std::string path;                 // The full name of the command, such as "endpoint status".
   std::vector<std::string> rest;    // The positional arguments.
   std::optional<size_t> separator;  // The number of positional arguments before `--`.
-  std::vector<Flag> flags;  // The flags of the parents, then of the command, but no global flags.
-  std::vector<Flag> inherited;  // Only the flags of the parents.
+  // The flags of the parent commands, followed by the command's own. Global flags are not included.
+  std::vector<Flag> flags;
+  std::vector<Flag> inherited;  // Only the flags of the parent commands.
 
   // Converts the parsed command line to a command's own argument struct, filling in its fields.
   template <typename Own>
@@ -136,8 +140,9 @@ class Arguments : public Globals {
   void Set(Field field, std::string_view text, Source source = Source::kCommandLine);
 
  protected:
-  // Declares a flag from the initializer of its field, whose type determines the flag's type. A
-  // std::optional stays empty unless the user sets the flag, so its default only appears in help.
+  // Declares a flag. Call it in the initializer of the flag's field, whose type determines the
+  // flag's type. A std::optional field stays empty unless the user sets the flag, so
+  // `default_string` then only appears on the help page.
   template <typename Value>
   Value Bind(Value* field, std::string_view name, std::string_view description,
              std::string_view default_string = {}, char letter = 0, std::string_view choices = {}) {
@@ -160,7 +165,8 @@ class Arguments : public Globals {
   void FillFrom(const Arguments& given);
 
   std::vector<Setting> settings_;
-  // The destination of each entry in `flags`. FillFrom empties this list.
+  // targets_[i] points to the field that receives the value of flags[i]. FillFrom empties this
+  // list.
   std::vector<Target> targets_;
 };
 

@@ -10,7 +10,8 @@
 namespace kv::kvctl {
 namespace {
 
-// Returns the kind of name that the user is typing, and its offset in the partial word `begun`.
+// If the user is typing the name of a key, member or context, returns which kind it is and where
+// the name starts in `begun`, the partial word at the cursor.
 std::optional<std::pair<NameKind, size_t>> NameKindAtCursor(const PartialLine& partial_line,
                                                             std::string_view begun) {
   const std::string_view usage = partial_line.arguments.command->arguments;
@@ -20,6 +21,7 @@ std::optional<std::pair<NameKind, size_t>> NameKindAtCursor(const PartialLine& p
   } else if (begun.starts_with('-') && !partial_line.arguments.separator) {
     if (begun.starts_with(kContextFlag)) return {{NameKind::kContext, kContextFlag.size()}};
   } else if (partial_line.arguments.rest.empty() && !usage.empty()) {
+    // This is the first argument. Take its name from the usage line, such as "<key> [value]".
     const std::string_view name = usage.substr(1, usage.find_first_of(">]") - 1);
     if (name == "key" || name == "prefix") return {{NameKind::kKey, 0}};
     if (name == "member") return {{NameKind::kMember, 0}};
@@ -28,6 +30,7 @@ std::optional<std::pair<NameKind, size_t>> NameKindAtCursor(const PartialLine& p
   return std::nullopt;
 }
 
+// Returns the flag values, flags or subcommands that can complete the partial word `begun`.
 std::vector<Candidate> Offer(const PartialLine& partial_line, std::string_view begun) {
   std::vector<Candidate> offered;
   auto offer = [&](std::string word, std::string_view help) {
@@ -122,6 +125,7 @@ std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& gl
   if (words.empty()) return Offer(ParsePartial(root, global, {}), "");
   const std::vector<std::string> before(words.begin(), words.end() - 1);
   const PartialLine line = ParsePartial(root, global, before);
+  // `noun` holds the kind of name being typed, and the offset of that name in the last word.
   const auto noun = NameKindAtCursor(line, words.back());
   if (!noun || !lookup) return Offer(line, words.back());
   const std::string begun = words.back().substr(noun->second);

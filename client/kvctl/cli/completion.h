@@ -1,7 +1,7 @@
 // Shell completion of commands, flags and their values, and of keys, members and contexts.
 //
-// The shell's completion script calls `kvctl __complete WORDS...`. It contains no list of commands,
-// so an installed script stays correct when kvctl is upgraded.
+// The shell's completion script calls `kvctl __complete WORDS...`. The script itself contains no
+// list of commands, so it stays correct when kvctl is upgraded.
 #pragma once
 
 #include <functional>
@@ -21,8 +21,8 @@ struct Candidate {
 };
 
 enum class NameKind { kKey, kMember, kContext };
-// Returns the names that start with the partial word `begun`, and possibly others. `words` is the
-// command line before that word.
+// Returns names that may complete the partial word `begun`; the caller discards those that don't
+// start with it. `words` is the command line before that word.
 using NameLookup = std::function<std::vector<std::string>(
     NameKind, const std::vector<std::string>& words, const std::string& begun)>;
 // A NameLookup that queries the cluster or reads the contexts file. It completes keys up to the
@@ -30,9 +30,9 @@ using NameLookup = std::function<std::vector<std::string>(
 std::vector<std::string> LookUpNames(NameKind noun, const std::vector<std::string>& words,
                                      const std::string& begun);
 
-// Returns completions for the last of `words`, which is "" if the user has not typed it yet. If
-// there are none, the shell offers file names. A command's usage line determines which NameKind its
-// first argument is.
+// Returns completions for the last of `words`, which is "" if the user has not started typing it.
+// If there are none, the shell offers file names. A command's first argument is completed through
+// `lookup` if the usage line calls it a key, prefix, member or context.
 std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& global,
                                 const std::vector<std::string>& words,
                                 const NameLookup& lookup = nullptr);

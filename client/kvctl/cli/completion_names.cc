@@ -28,6 +28,7 @@ constexpr unsigned kCompletionSecondsMax = 8;  // After this time, SIGALRM kills
 constexpr client::CallOptions kCompletionCall{
     .timeout = absl::Seconds(2), .attempt_timeout = absl::Seconds(1), .diagnose = false};
 
+// Opens a session with the flags typed so far, without printing warnings or prompting.
 absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
   // Detach from the terminal, so that neither kvctl nor a --password-command can prompt.
   const Descriptor terminal(open("/dev/tty", O_RDONLY | O_CLOEXEC));
@@ -39,7 +40,7 @@ absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
   return Session::Open(arguments);
 }
 
-// Lists the keys with the prefix `begun`, each cut after the next '/'. It skips over subtrees.
+// Lists the keys with the prefix `begun` like a directory: each is cut after the next '/'.
 Names NextLevelOfKeys(const Session& session, const std::string& begun) {
   const auto until = std::chrono::steady_clock::now() + kKeyCompletionTimeout;
   const auto client = session.Connect();
@@ -59,9 +60,11 @@ Names NextLevelOfKeys(const Session& session, const std::string& begun) {
       if (names.empty() || names.back() != name) names.push_back(std::move(name));
     }
     if (!page.response.more() || names.empty()) return names;
+    // Continue after the last name. If that name is a directory, skip all the keys under it.
     request.set_key(has_more_below ? EndOfPrefix(names.back()) : names.back() + '\0');
   }
-  // The list is incomplete. Add a dummy name, so that the shell inserts no common prefix.
+  // The list is incomplete, so the names may share a longer prefix than all matching keys do. Add a
+  // dummy name to keep the shell from inserting that prefix.
   if (!names.empty()) names.push_back(begun + "...");
   return names;
 }

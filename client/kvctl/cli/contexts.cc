@@ -57,7 +57,7 @@ absl::Status CheckSetting(const std::string& name, const std::string& value) {
   return GlobalFlag(name).Check(value, name);
 }
 
-// If `flag` takes a file, returns `value` as an absolute path, resolved against `directory`.
+// Makes `value` an absolute path, relative to `directory`, if `flag` takes a file name.
 std::string Resolved(const std::string& flag, const std::string& value, const fs::path& directory) {
   if (value.empty() || std::ranges::count(kFileFlags, flag) == 0) return value;
   if (value.starts_with("~/")) return EnvironmentVariable("HOME") + value.substr(1);
@@ -139,7 +139,8 @@ bool ServersOnCommandLine(const Arguments& arguments) {
          arguments.OnCommandLine(&Globals::discovery_srv);
 }
 
-// Returns the connection flags that PREFIX_… variables set. File paths are made absolute.
+// Returns the connection settings from the environment variables that start with `prefix`, such as
+// "KVCTL". File paths are made absolute.
 Context ConnectionIn(const Variables& environment, std::string_view prefix) {
   Context settings;
   std::error_code ignored;
@@ -152,7 +153,8 @@ Context ConnectionIn(const Variables& environment, std::string_view prefix) {
   return settings;
 }
 
-// The context that --context or KVCTL_CONTEXT names, or else the current one.
+// Returns the context that --context or KVCTL_CONTEXT names, or else the current context. An empty
+// `--context=` selects no context.
 absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   const bool named = arguments.Given(&Globals::context);
   if (named && arguments.context.empty()) return NamedContext();
@@ -162,7 +164,8 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
   if (!status.ok()) {
     if (named || !arguments.Given(&Globals::endpoints)) return status;
-    Warn(Text(status));  // Only warn, because --endpoints works without a context.
+    // The user gave --endpoints and asked for no context, so the command can run without one.
+    Warn(Text(status));
     return NamedContext();
   }
   NamedContext context{name, contexts->by_name.at(name), contexts->foreign};
@@ -172,7 +175,8 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   return context;
 }
 
-// Discards the KVCTL_… connection settings unless they are meant for the cluster of `context`.
+// Discards the connection settings that came from KVCTL_… environment variables, if those variables
+// name a different context or servers that `context` does not list.
 void DropVariablesOfOtherCluster(const Variables& environment, const NamedContext& context,
                                  Arguments& arguments) {
   const auto named = environment.find("KVCTL_CONTEXT");
@@ -216,11 +220,13 @@ absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
   return absl::OkStatus();
 }
 
-// Sets the unset connection flags from the ETCDCTL_… variables, unless those name other servers.
+// Fills in missing connection flags from the ETCDCTL_… variables in `etcdctl`. The variables are
+// ignored if they are for different servers than `arguments` names.
 absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& context,
                                   Arguments& arguments) {
   if (etcdctl.empty()) return absl::OkStatus();
   if (NamesServers(etcdctl) && NamesOtherServers(ServersIn(arguments), etcdctl)) {
+    // Warn only if there are other variables besides the one that names the servers.
     if (etcdctl.size() > 1) {
       Warn(fmt::format(
           "the ETCDCTL_ variables for TLS and the login are not used, because they are for {}",
@@ -248,7 +254,7 @@ std::string Contexts::Path() {
 absl::StatusOr<Contexts> Contexts::Load() {
   const std::string path = Path();
   Contexts contexts;
-  // Treat an inaccessible path as missing. After sudo, HOME may belong to another user.
+  // Treat an inaccessible file as missing, because after sudo, HOME may belong to another user.
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
   // Check and read the file through one descriptor, so that nobody can swap it in between.
   const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
@@ -276,9 +282,10 @@ absl::Status Contexts::Save() const {
   if (!current.empty()) file["current-context"] = current;
   file["contexts"] = by_name;
   std::error_code error;
-  const std::string target = fs::weakly_canonical(Path(), error);  // Saves through a symlink.
-  // Follow a non-root user's symlink only if it points to that user's files. Otherwise the user
-  // could trick root into overwriting any file.
+  // If the file is a symlink, write to its target instead of replacing the link.
+  const std::string target = fs::weakly_canonical(Path(), error);
+  // When running as root, follow another user's symlink only if it points to that user's own files.
+  // Otherwise the user could trick root into overwriting any file.
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
   const bool target_has_other_owner = user != 0 && user != OwnedPath(target).user();
   const std::string& path = error || target_has_other_owner ? Path() : target;
@@ -318,12 +325,14 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
     return InvalidArgument("etcdctl has no contexts; use kvctl, or --endpoints");
   }
   ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
+  // --context on the command line takes precedence over environment variables.
   if (!context.name.empty() && arguments.OnCommandLine(&Globals::context)) {
     DropVariablesOfOtherCluster(environment, context, arguments);
     return context;
   }
   const Context servers = ServersIn(arguments);
   if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
+    // If the context and the servers both come from KVCTL_… variables, neither takes precedence.
     if (arguments.Given(&Globals::context) && !ServersOnCommandLine(arguments)) {
       return ConflictError(context, EnvVariableName("KVCTL", servers.begin()->first),
                            ServersOf(servers), ServersOf(context.settings));
@@ -331,6 +340,7 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
     // The user has named other servers, so the context does not apply.
     context = {};
   }
+  // Fall back to etcdctl's variables if kvctl's own variables name no servers.
   if (!NamesServers(ConnectionIn(environment, "KVCTL"))) {
     RETURN_IF_ERROR(AddEtcdctlConnection(ConnectionIn(environment, "ETCDCTL"), context, arguments));
   }
@@ -347,7 +357,9 @@ void ApplyContext(const Context& context, Arguments& arguments) {
   for (const auto& [setting, value] : context) {
     const Flag& flag = GlobalFlag(setting);
     if (given.Overrides(flag.field, Source::kEnvironment)) continue;
+    // Skip the context's password settings if they are for another user, or a password was given.
     if ((other_user || has_password) && setting.starts_with("password")) continue;
+    // If a password was given, also drop the one in ETCDCTL_USER's "name:password".
     const size_t end = has_password && setting == "user" ? value.find(':') : value.npos;
     arguments.Set(flag.field, value.substr(0, end), Source::kEnvironment);
   }

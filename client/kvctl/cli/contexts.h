@@ -33,7 +33,7 @@ class Contexts {
 
   std::map<std::string, Context> by_name;
   std::string current;   // Empty if there is no current context.
-  bool foreign = false;  // True if a user other than this one or root can write the file.
+  bool foreign = false;  // True if anyone but the current user or root can write the file.
 };
 
 // Builds a context from the command-line flags, making non-empty paths absolute. Fails if the flags
@@ -49,14 +49,15 @@ struct NamedContext {
   bool foreign = false;  // See Contexts::foreign.
 };
 
-// Returns the context that --context names, or else the current one. Fails if the context conflicts
-// with environment variables that do not override it.
+// Returns the context that --context names, or else the current one. Fails if environment variables
+// contradict the context and neither takes precedence.
 //
-// `arguments` must already include the KVCTL_… variables. Variables meant for a cluster other than
-// --context are discarded, and the ETCDCTL_… connection variables are added if they apply.
+// Also updates `arguments`, which must already include the KVCTL_… variables: it drops those that
+// are for a different cluster than --context, and adds the ETCDCTL_… connection variables if they
+// apply.
 //
-// To avoid leaking its password, a context never applies to endpoints that it does not list, unless
-// both --context and --endpoints are on the command line.
+// To avoid leaking its password, a context applies only to the endpoints that it lists. The user
+// can override this by putting both --context and --endpoints on the command line.
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments);
 
 // Copies the settings of `context` into `arguments`, except for flags that are already set.

@@ -37,13 +37,13 @@ std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
 
 }  // namespace
 
-// c-ares 1.18 ignores `timeout` in resolv.conf and waits 5 s for a dead name server. It honors only
-// `retrans`, in milliseconds, so set that. Newer releases read `retrans` as seconds, so also set
-// `timeout`, which overrides it there.
+// gRPC resolves names with c-ares. Version 1.18 ignores the resolver option `timeout` and waits 5 s
+// for a dead name server, so set `retrans`, which it reads as milliseconds. Newer versions read
+// `retrans` as seconds, but let `timeout` override it, so set both.
 void ShortenDnsTimeout() {
   if (res_init() != 0) return;
   // Limit the attempts, because all of them time out if the name server drops IPv6 queries. Three
-  // attempts take 4 s in total, and four take 8 s.
+  // attempts take 4 s in total, and four take 8 s. `_res.retrans` is the `timeout` in resolv.conf.
   const int tries = _res.retrans <= 2 ? 3 : 4;
   const std::string options = fmt::format("retrans:400 timeout:{} retry:{}", _res.retrans, tries);
   setenv("RES_OPTIONS", options.c_str(), 0);

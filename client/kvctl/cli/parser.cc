@@ -18,14 +18,15 @@ namespace {
 
 bool LooksLikeFlag(std::string_view word) { return word.size() > 1 && word[0] == '-'; }
 
-// CLI11 gives punctuation meanings that can't be turned off: `--flag=` takes the next word as its
-// value, `[a,b]` is split, `[[aa]]` is unescaped, `{}` is no value, `++` ends a subcommand, and
-// `a.b` names a nested one. One extra byte at the end of the word prevents all of these.
+// This byte is appended to any word with punctuation, so that CLI11 takes the word literally.
+// Otherwise `--flag=` would take the next word as its value, `[a,b]` would be split, `[[aa]]`
+// unescaped and `{}` dropped, `++` would end a subcommand, and `a.b` would name a nested one.
 constexpr char kGuard = '\0';
-// Short flags get this byte instead of kGuard. CLI11 keeps the `=` of `-w=json` as part of the
-// value, and the distinct byte tells Unguarded to strip it.
+// Short flags get this byte instead of kGuard. CLI11 reads the value of `-w=json` as "=json", and
+// this byte tells Unguarded to strip the `=`.
 constexpr char kShortFlagGuard = '\1';
 
+// Appends a guard byte to `word` if it contains punctuation that CLI11 could interpret.
 std::string Guarded(const std::string& word) {
   const bool is_short_flag =
       LooksLikeFlag(word) && absl::ascii_isalpha(static_cast<unsigned char>(word[1]));
@@ -37,7 +38,7 @@ std::string Guarded(const std::string& word) {
   return word + (is_short_flag ? kShortFlagGuard : kGuard);
 }
 
-// Restores a word, or the value at the end of a word, that CLI11 hands back.
+// Undoes Guarded for a word or a flag value that CLI11 hands back.
 std::string Unguarded(std::string text) {
   if (text.ends_with(kShortFlagGuard) && text.starts_with('=')) text.erase(0, 1);
   if (text.ends_with(kShortFlagGuard) || text.ends_with(kGuard)) text.pop_back();
@@ -81,7 +82,7 @@ void Descend(const Command& child, Arguments& arguments) {
   arguments.inherited = arguments.flags;
   for (const auto* flags : {&child.run.flags, &child.flags}) {
     for (const Flag& flag : *flags) {
-      // Skip inherited flags, which a command binds a second time in order to read them.
+      // A command redeclares a parent's flag in order to read it. Don't add that flag twice.
       if (std::ranges::count(arguments.inherited, flag.name, &Flag::name) > 0) continue;
       arguments.flags.push_back(flag);
     }
@@ -91,6 +92,7 @@ void Descend(const Command& child, Arguments& arguments) {
 // Returns the names that begin with `word`. If there are none, returns the most similar names.
 std::vector<std::string_view> SimilarNames(const std::vector<std::string_view>& names,
                                            std::string_view word) {
+  // The edit distance to match or beat. It starts at the number of typos to tolerate.
   size_t least = word.size() <= 4 ? 1 : 2;
   std::vector<std::string_view> similar;
   for (const std::string_view name : names) {
@@ -103,8 +105,8 @@ std::vector<std::string_view> SimilarNames(const std::vector<std::string_view>& 
   return similar;
 }
 
-// Commands of redis-cli, consul and kubectl, each with its equivalent in kvctl. Include any flag
-// that the equivalent needs, because a plain put would overwrite the value.
+// Commands of redis-cli, consul and kubectl that users may try, each with the kvctl command to
+// suggest. Suggestions spell out their flags, because a plain put would overwrite the value.
 constexpr std::pair<std::string_view, std::string_view> kGuessedCommands[] = {
     {"create", "`put KEY VALUE --if-absent`"},
     {"setnx", "`put KEY VALUE --if-absent`"},
@@ -157,7 +159,8 @@ constexpr std::pair<std::string_view, std::string_view> kGuessedFlags[] = {
     {"--force", "yes"},        {"--host", "endpoints"},   {"--port", "endpoints"},
     {"--server", "endpoints"}};
 
-// Returns the name in `accepted` that `flag`, such as "--recurse", spells or stands for.
+// Returns the name in `accepted` that the user meant by `flag`: either the same name, or its
+// equivalent in kGuessedFlags ("prefix" for "--recurse").
 std::optional<std::string_view> FlagMeantBy(std::string_view flag,
                                             const std::vector<std::string_view>& accepted) {
   std::string_view wanted = flag.substr(2);
@@ -186,6 +189,7 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
   for (const auto& [name, advice] : arguments.command->removed_flags) {
     if (name == flag) return InvalidArgument("the flag {} was removed: {}", flag, advice);
   }
+  // The command does have this flag, so the user must have put it before the command's name.
   if (FindFlag(arguments.flags, flag)) {
     return InvalidArgument("unknown flag: {}; write it after `{}`", flag, FullName(arguments));
   }
@@ -205,17 +209,19 @@ class Parser {
   Parser(const Command& root, const std::vector<Flag>& global,
          const std::vector<std::string>& words)
       : global_(global), words_(words) {
-    // Subcommands inherit these settings. kvctl prints its own help pages and errors.
+    // Subcommands inherit these settings. Disable CLI11's help flag and let it accept unknown
+    // words, because kvctl prints its own help pages and errors.
     app_.fallthrough()->allow_extras()->require_subcommand(0, 1)->set_help_flag();
     arguments_.command = &root;
     Define(app_, WithHelp(global));
-    // CLI11 reads `-y=false` as `-y -=false`, so this option passes the value to the previous flag.
+    // CLI11 reads `-y=false` as `-y -=false`. Define a fake option `-=` that passes its value to
+    // the previous flag.
     app_.add_option("-=")->trigger_on_parse()->each([this](const std::string& value) {
       if (value.ends_with(kShortFlagGuard)) return SetFlag(*last_flag_, Unguarded('=' + value));
       error_.Update(UnknownFlag(arguments_, global_, "-=" + Unguarded(value)));
     });
 
-    std::vector<std::string> line;  // CLI11 reads it from the back.
+    std::vector<std::string> line;  // CLI11 expects the words in reverse order.
     std::transform(words.rbegin(), words.rend(), std::back_inserter(line), Guarded);
     try {
       app_.parse(std::move(line));
@@ -234,7 +240,8 @@ class Parser {
     for (const std::string& word : app_.remaining(/*recurse=*/true)) {
       if (word == "--") {
         arguments_.separator = ArgumentsBeforeSeparator();
-      } else if (word.starts_with("--") && word.ends_with(kShortFlagGuard)) {  // From `-y-hex`.
+      } else if (word.starts_with("--") && word.ends_with(kShortFlagGuard)) {
+        // The user wrote something like `-y-hex`, and CLI11 split it into `-y` and `--hex`.
         error_.Update(
             InvalidArgument("unknown shorthand flag: '-' in {}", Unguarded(word.substr(1))));
       } else {
@@ -271,11 +278,11 @@ class Parser {
     for (const Flag& flag : flags) AddOption(app, flag);
 
     // Accept any number of arguments, because each command checks the count itself to match
-    // etcdctl's exit codes. If CLI11 ever stopped expecting more, it would leave the subcommand at
-    // `--`.
+    // etcdctl's exit codes. The minimum is huge as well, because once CLI11 has enough arguments,
+    // it treats `--` as the end of the subcommand.
     constexpr int kUnlimited = 100'000'000;
-    const std::string name =
-        fmt::format("arguments{}", depth_++);  // The name must be unique per level.
+    // Each level of subcommands needs its own name for this option.
+    const std::string name = fmt::format("arguments{}", depth_++);
     positionals_ = app.add_option(name)->expected(kUnlimited, kUnlimited)->take_all();
     const Command& command = *arguments_.command;
     app.positionals_at_end(!command.children.empty());  // Stop at an unknown command.

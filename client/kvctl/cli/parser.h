@@ -1,8 +1,8 @@
 // Parses a command line with CLI11. Every Command becomes a subcommand, and every Flag an option.
 //
-// The syntax is that of etcdctl: `--flag value`, `--flag=value`, `-w json`, `-wjson` or `-w=json`,
-// with only arguments after `--`. A command may be abbreviated as long as it stays unambiguous.
-// Arguments and flag values arrive byte for byte, whatever they look like.
+// The syntax is that of etcdctl: `--flag value`, `--flag=value`, `-w json`, `-wjson` or `-w=json`.
+// Everything after `--` is a positional argument. A command may be abbreviated as long as it stays
+// unambiguous. Arguments and flag values are passed on byte for byte.
 #pragma once
 
 #include <optional>
@@ -29,8 +29,9 @@ struct PartialLine {
 PartialLine ParsePartial(const Command& root, const std::vector<Flag>& global,
                          const std::vector<std::string>& words);
 
-// Moves the command's names in front of all flags, because etcdctl accepts a command's flags before
-// its name. As in etcdctl, a flag that is not known yet takes the next word as its value.
+// Reorders `words` so that the command and subcommand come before all flags, because etcdctl
+// accepts a command's flags before its name. As in etcdctl, a flag that is not recognized at its
+// position is assumed to take the next word as its value.
 void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
                         std::vector<std::string>& words);
 

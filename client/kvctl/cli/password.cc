@@ -48,13 +48,14 @@ class EchoOff {
     tcsetattr(terminal, TCSAFLUSH, &silent);
   }
 
+  // Restores the echo, then lets the signal take its default action.
   static void OnSignal(int number) {
     tcsetattr(terminal, TCSAFLUSH, &normal);
     struct sigaction default_action{};
     struct sigaction own_action{};
     default_action.sa_handler = SIG_DFL;
     sigaction(number, &default_action, &own_action);
-    raise(number);  // Returns only after SIGTSTP and SIGCONT.
+    raise(number);  // Returns only if the process was suspended and has now been resumed.
     sigaction(number, &own_action, nullptr);
     DisableEcho();
   }

@@ -13,7 +13,7 @@ struct ProgramResult {
   absl::Status status = {};  // OK if the program exited with 0.
 };
 
-// Fails if `name` is not an executable file, looked up as RunProgram does.
+// Fails unless `name` is an executable file. Like RunProgram, it searches $PATH.
 absl::Status CheckProgram(const std::string& name);
 
 // Runs `program` with kvctl's environment plus `variables`, and waits for it to exit. The program

@@ -28,6 +28,7 @@ absl::Status SetRange(const RangeArguments& arguments, Request& request) {
     }
     request.set_range_end(arguments.rest[1]);
   }
+  // In etcd's API, "\0" is the smallest key, and as a range end it means "no upper bound".
   if (arguments.from_key || (arguments.prefix && key.empty())) {
     if (key.empty()) key = kZero;
     request.set_range_end(std::string(1, kZero));
@@ -91,6 +92,7 @@ std::string RangeAsArguments(const RangeArguments& arguments) {
   for (const std::string& key : arguments.rest) words.push_back(ShellQuoted(key));
   const bool dashed =
       std::ranges::any_of(arguments.rest, [](auto& key) { return key.starts_with('-'); });
+  // A key that starts with a dash needs `--` before it, and then the flags must come first.
   if (dashed) words.insert(words.begin(), "--");
   if (arguments.prefix) words.insert(dashed ? words.begin() : words.end(), "--prefix");
   if (arguments.from_key) words.insert(dashed ? words.begin() : words.end(), "--from-key");

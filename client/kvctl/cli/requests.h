@@ -76,7 +76,7 @@ struct WatchArguments : RangeArguments {
 inline bool LacksValue(const PutArguments& put) { return put.rest.size() < 2 && !put.ignore_value; }
 absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const PutArguments& arguments);
 absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const GetArguments& arguments);
-// Sets only the key and the range end. There must be at least one argument.
+// Returns a request with only the key and range end set. `arguments.rest` must not be empty.
 absl::StatusOr<etcdserverpb::RangeRequest> KeysFrom(const RangeArguments& arguments);
 absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(
     const DeleteArguments& arguments);
@@ -96,8 +96,8 @@ Request PrefixRequest(const std::string& prefix) {
   return client::RequestFor<Request>(kvd::KeyRange::Prefix(prefix));
 }
 
-// Parses seconds or, unless called as etcdctl, a time such as 5m. Rounds up to whole seconds, so
-// that nothing expires early.
+// Parses a TTL given in seconds or as a duration such as 5m (not accepted when running as etcdctl).
+// Rounds up to whole seconds, so that nothing expires early.
 absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text);
 
 }  // namespace kv::kvctl

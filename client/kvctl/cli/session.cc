@@ -44,7 +44,8 @@ bool HasCredentials(const Arguments& arguments) {
          !arguments.token_file.empty();
 }
 
-// Sets the user, password or token in `options`. Errors prepend `prefix` ("dest-") to flag names.
+// Sets the user, password or token in `options`. Error messages put `prefix`, which is empty or
+// "dest-", in front of flag names.
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.auth_jwt_token;
@@ -63,13 +64,16 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
   options.password = arguments.password;
   const bool from_same_source =
       arguments.OnCommandLine(&Globals::user) == arguments.OnCommandLine(&Globals::password);
+  // As in etcdctl, if the user and password are given together, a colon is part of the user name.
   if (!options.password.empty() && from_same_source) {
-    options.user = user;  // As in etcdctl, this allows a name with a colon.
+    options.user = user;
     return absl::OkStatus();
   }
   const bool has_password_flag = arguments.OnCommandLine(&Globals::password) ||
                                  arguments.OnCommandLine(&Globals::password_file) ||
                                  arguments.OnCommandLine(&Globals::password_command);
+  // Take the password from "name:password", unless that came from the environment and a password
+  // flag on the command line overrides it.
   if (colon != std::string::npos &&
       (arguments.OnCommandLine(&Globals::user) || !has_password_flag)) {
     options.password = user.substr(colon + 1);
@@ -161,6 +165,7 @@ std::string ServersNamedIn(const Arguments& arguments) {
   return arguments.Given(&Globals::endpoints) ? arguments.TextOf(&Globals::endpoints) : "";
 }
 
+// Builds the text of Session::command_line(), the start of commands that kvctl suggests.
 std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
   constexpr std::string_view kLeftOut[] = {
       "context",        "write-out",      "hex", "yes", "debug", "password",
@@ -288,7 +293,7 @@ void Print(std::string_view text, Colour colour) {
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
 bool WantsJson(const Arguments& arguments) {
-  // In etcdctl, the commands that call this function ignore --write-out, so do the same.
+  // The real etcdctl ignores --write-out in the commands that call this, so imitate it.
   return arguments.write_out == "json" && !CalledAsEtcd();
 }
 
@@ -423,6 +428,7 @@ absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
 absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) {
   ASSIGN_OR_RETURN(Session session, OpenOffline(arguments));
   ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessEnvironment(), arguments));
+  // Remember the settings as they were before the context was applied.
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
   // Reject a context's password command or password file if another user can edit the contexts
@@ -447,8 +453,9 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
   const bool has_credentials = HasCredentials(arguments);
-  // Scripts written for etcdctl combine --cluster with a password, which sends the password to
-  // unlisted plaintext URLs. Allow that if the script does not use TLS anyway.
+  // Normally kvctl sends credentials to a plaintext URL only if it is in --endpoints. But etcdctl
+  // scripts combine a password with --cluster, which contacts every member, so make an exception
+  // for scripts that use no TLS anyway.
   const bool is_plaintext_etcdctl =
       CalledAsEtcd() && !options.tls &&
       !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
@@ -549,6 +556,7 @@ std::optional<std::string> Session::WhyNoLeader() const {
   quick.command_timeout_ = absl::Seconds(1);
   quick.options_.wait_for_ready = false;
   quick.options_.dial_timeout = absl::Milliseconds(500);
+  // Ask the configured endpoints first, and the other members only if no leader is known.
   const ClusterSurvey endpoints = SurveyEndpoints(quick);
   if (!endpoints.any_status || endpoints.leader != 0) return std::nullopt;
   const absl::StatusOr<ClusterSurvey> cluster = CompleteSurvey(quick, endpoints);
@@ -561,7 +569,8 @@ std::optional<std::string> Session::WhyNoLeader() const {
   });
   const bool is_kvd =
       std::ranges::any_of(cluster->members, [](auto& member) { return member.memory.has_value(); });
-  // Members are usually down only for a while, so leave it to `kvctl status` to suggest a recovery.
+  // Members are usually down only for a while, so kvctl points to `kvctl status` rather than to a
+  // recovery. As etcdctl, it suggests `recover plan` directly if a kvd cluster lacks a quorum.
   const bool suggests_recovery = CalledAsEtcd() && is_kvd && 2 * answering <= cluster->voters;
   return fmt::format("no leader found: {} of {} members answer{}; see `kvctl {}`", answering,
                      cluster->voters, answering == 1 ? "s" : "",
@@ -575,7 +584,8 @@ bool Session::MaySendCredentialsTo(const std::string& endpoint) const {
 absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectWithDestFlags(
     const Arguments& arguments, const std::string& endpoints) const {
   const std::string prefix = "dest-";
-  Arguments other;  // --dest-user becomes --user, and so on.
+  // Translate the --dest-… flags to global flags: --dest-user becomes --user, and so on.
+  Arguments other;
   for (const Flag& flag : DestinationFlags()) {
     other.Set(GlobalFlag(flag.name.substr(prefix.size())).field, arguments.TextOf(flag.field),
               arguments.Given(flag.field) ? Source::kCommandLine : Source::kDefault);
@@ -638,7 +648,7 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
   std::vector<std::string> endpoints;
   const auto may_log_in = [this](const std::string& url) { return MaySendCredentialsTo(url); };
   for (const pb::Member& member : answer.response.members()) {
-    // Take the URLs that may receive credentials, or all URLs if none may.
+    // Prefer the URLs that kvctl may send credentials to. If the member has none, take all of them.
     const bool takes_all = std::ranges::none_of(member.clienturls(), may_log_in);
     for (const std::string& url : member.clienturls()) {
       if (takes_all || may_log_in(url)) endpoints.push_back(url);

@@ -36,7 +36,7 @@ enum Exit : int {
   kNotHealthy = 5,
   kInterrupted = 5,  // Interrupted by a signal, or the server closed a stream.
   kInputOutput = 6,
-  kPartial = 7,  // An export or a bundle is incomplete.
+  kPartial = 7,  // An export or a debug bundle is incomplete.
   kKeyNotFound = 8,
   kConflict = 9,  // The condition of a write or a transaction was false.
   kBadArguments = 128,
@@ -47,8 +47,8 @@ inline Exit ParseErrorCode() { return CalledAsEtcd() ? kError : kBadArguments; }
 
 const std::vector<Flag>& GlobalFlags();
 const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
-const std::vector<Flag>&
-DestinationFlags();  // The --dest-… flags of Session::ConnectWithDestFlags.
+// The --dest-… flags, which Session::ConnectWithDestFlags reads.
+const std::vector<Flag>& DestinationFlags();
 
 // The values are ANSI colour codes.
 enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
@@ -58,7 +58,7 @@ enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
 void Print(std::string_view text, Colour colour = Colour::kNone);
 void ClearScreen();
 bool WantsJson(const Arguments& arguments);
-// Prints `text`. With -w json, it prints `fields` as one JSON line instead, if there are any.
+// Prints `text`, or with -w json, `fields` as one line of JSON (nothing if `fields` is empty).
 void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields);
 absl::Status FlushOutput();  // Fails if any write to stdout has failed.
 // Prints "Error: …" to stderr and returns `code`.
@@ -90,8 +90,8 @@ class Session {
  public:
   // Does not connect yet. Set `sends_password` if a request will contain a password.
   static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
-  // Like Open, for commands that support only the simple and json output formats. Most of them
-  // print a table anyway, so `-w table` means simple.
+  // Like Open, for commands that support only the simple and json output formats. `-w table` is
+  // treated as simple, which is already a table for most of these commands.
   static absl::StatusOr<Session> OpenForReport(const Arguments& arguments);
   // Reads only the output style, for a command that does not connect.
   static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);
@@ -100,13 +100,16 @@ class Session {
 
   const Style& style() const { return style_; }
   Style& style() { return style_; }
-  // The name of the context and any overriding endpoints, for display. Empty without a context.
+  // The name of the context (a saved connection profile) and any endpoints that override it, for
+  // display. Empty if no context applies.
   const std::string& context() const { return context_; }
-  // A kvctl command prefix that selects the same cluster and user. It never includes a password.
+  // "kvctl" followed by the flags that select this cluster and user, for suggesting commands to the
+  // user. It never includes a password.
   const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
-  // Returns --command-timeout if set by a flag or variable (not a context), and otherwise `usual`.
+  // Returns --command-timeout if a flag or an environment variable set it, and otherwise `usual`. A
+  // timeout saved in a context does not count.
   absl::Duration TimeoutOr(absl::Duration usual) const { return given_timeout_.value_or(usual); }
   // Returns a client that fails over between all endpoints. If a call times out while the cluster
   // has no leader, the text of WhyNoLeader() replaces the error message.
@@ -142,13 +145,14 @@ class Session {
   // Returns a client for another cluster that reuses all settings, including the credentials.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectWithSameSettings(
       const std::string& endpoints) const;
-  // Polls the members, which can take seconds. If none of those that respond knows a leader,
-  // returns an error message with troubleshooting hints. The unreachable members might still have a
-  // leader.
+  // Checks whether the cluster has a leader by asking its members, which can take seconds. If some
+  // respond but none knows a leader, returns an error message with troubleshooting hints. That is
+  // not proof, because the unreachable members might still have a leader.
   std::optional<std::string> WhyNoLeader() const;
   // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;
-  // Returns all members' client URLs. Use them only with --cluster, since they may be unreachable.
+  // Returns the client URLs that the members advertise. They may be unreachable from here, so use
+  // them only if the user passed --cluster.
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;
 
   // Resolves the command's only argument, a member name or a hexadecimal ID, to a member ID.
@@ -162,10 +166,11 @@ class Session {
   // Confirms a change that cannot be undone. Appends "cluster ID at ENDPOINT" to `question`.
   absl::Status ConfirmForCluster(std::string_view question) const;
 
-  // Fails if a response like `shape` cannot be printed in the --write-out format. Call it with an
+  // Fails if responses of this type cannot be printed in the --write-out format. Call it with an
   // empty response before sending the request.
   template <typename Shown>
   absl::Status CanShow(const Shown& shape) const {
+    // RequireFormat({}) allows no format, so it returns the "not supported" error.
     return Show(shape, style_) ? absl::OkStatus() : RequireFormat({});
   }
   absl::Status RequireFormat(std::initializer_list<Format> supported) const;
@@ -196,12 +201,12 @@ std::string ErrorText(const client::CallResult<Response>& answer) {
 // Whether a quota's rate limit rejected a write. Bulk commands then back off and retry.
 bool IsRateLimited(const absl::Status& status);
 
-// Converts an error to one that exits with code 1, regardless of the server's status code.
+// Changes an error's code to Unknown, so that kvctl exits with 1 whatever code the server sent.
 inline absl::Status AsGeneralError(const absl::Status& status) {
   return status.ok() ? status : absl::UnknownError(Text(status));
 }
 
-// Returns OK, or the ErrorText as an error with the exit code 1.
+// Returns OK if the call succeeded, and otherwise its ErrorText as an error that exits with 1.
 template <typename Response>
 absl::Status StatusOf(const client::CallResult<Response>& answer) {
   return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));

@@ -34,8 +34,10 @@ bool TakeEscape(std::string_view& text, std::string& out) {
   if ((c >= '0' && c <= '7') || c == 'x') length = 3;
   if (c == 'u') length = 5;
   if (c == 'U') length = 9;
+  // \? and \' are valid in C, but not in a Go string.
   if (text.size() < length || c == '?' || c == '\'') return false;
   const std::string sequence(text.substr(0, length));
+  // Check that all the digits are octal, or hexadecimal after x, u or U.
   if (length > 1 && !ParseNumber<uint32_t>(sequence.substr(1), c <= '7' ? 8 : 16)) return false;
   std::string bytes;
   if (!absl::CUnescape("\\" + sequence, &bytes)) return false;

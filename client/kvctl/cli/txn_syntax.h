@@ -1,5 +1,5 @@
-// Parses the input of `kvctl txn`: compares such as `mod("key") > "0"`, and put, get and del
-// commands whose words may be quoted. A malformed line gives OutOfRange. A command with wrong
+// Parses the input of `kvctl txn`: comparisons such as `mod("key") > "0"`, and put, get and del
+// commands whose words may be quoted. A malformed line fails with OutOfRange. A command with wrong
 // arguments fails with the same error as on the command line.
 #pragma once
 

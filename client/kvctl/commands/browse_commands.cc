@@ -65,7 +65,7 @@ std::string ChangeJson(const KeyChange& change, bool keys_only) {
   return JsonLine(fields);
 }
 
-// A short value in quotes, or else its size.
+// Returns the value in quotes if it fits on a line, and otherwise its size.
 std::string ValueOrSize(const std::string& value) {
   return FitsInLine(value) ? GoQuoted(value) : fmt::format("({})", HumanBytes(value.size()));
 }

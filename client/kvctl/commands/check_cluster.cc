@@ -156,6 +156,7 @@ class ClusterCheck {
     for (const MemberSurvey& line : cluster_.members) {
       if (!line.status || !line.connection) continue;
       const std::string& endpoint = line.endpoint;
+      // A standby is a learner that serves clients like a follower, including linearizable reads.
       const auto read =
           ReadAt(*line.connection, /*learner=*/line.status->islearner() && !line.standby);
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
@@ -225,9 +226,9 @@ class ClusterCheck {
     }
   }
 
-  // Waits until the test write is in the backup. The absence of errors proves nothing, because a
-  // new cluster has not tried an upload yet. Keep waiting after an error, since the next upload may
-  // succeed.
+  // Waits until the test write is in the continuous backup. Checking for errors alone is not
+  // enough, because a new cluster may not have tried an upload yet. An error doesn't end the wait,
+  // because the next upload may succeed.
   void CheckBackup() {
     if (!cluster_.diagnosis.ok() || !cluster_.diagnosis->has_backup()) return;
     FlushOutput().IgnoreError();
@@ -243,8 +244,8 @@ class ClusterCheck {
       return Report(false, fmt::format("the backup fails on {}: {}", member->name(),
                                        member->backup().error()));
     }
-    // A member reports its timeline only once its first requests to the backup store have
-    // completed, so a missing timeline means that the store has not responded.
+    // The backup's ID (its timeline) is known only after the first requests to the backup store
+    // have completed. If it is missing and nothing is restorable, the store has not responded.
     const kvd::v1::ContinuousBackup& backup = cluster_.diagnosis->backup();
     if (backup.timeline() == 0 && backup.restorable_time() == 0) {
       return Report(

@@ -1,4 +1,5 @@
-// The tables of all commands. Root() in utility_commands.cc collects them.
+// Declares the functions that define kvctl's commands. Root() in utility_commands.cc assembles them
+// into one tree.
 #pragma once
 
 #include <string_view>
@@ -23,7 +24,7 @@ Command EndpointCommand();                   // endpoint health|status|hashkv
 Command MemberCommand();                     // member add|list|promote|remove|update
 std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade erase move-leader
 std::vector<Command> BrowseCommands();       // tree diff edit
-Outcome Edit(const Arguments& arguments);    // Runs edit.
+Outcome Edit(const Arguments& arguments);    // The handler of `kvctl edit`.
 std::vector<Command> RecoveryCommands();     // recover plan|forget
 Command SnapshotCommand();                   // snapshot save|status|restore|convert
 Command BackupCommand();                     // backup key|list|verify|restore|export

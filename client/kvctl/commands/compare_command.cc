@@ -21,7 +21,8 @@ namespace {
 constexpr std::array<std::string_view, 2> kOnlyIn = {"only in the first store",
                                                      "only in the second store"};
 
-// The fields in which two versions of a key differ. Values are not printed: they may be secret.
+// Describes each field in which two copies of a key differ. For values it gives only the sizes,
+// because they may be secret.
 std::vector<std::string> DifferentFields(const mvccpb::KeyValue& a, const mvccpb::KeyValue& b) {
   std::vector<std::string> fields;
   const auto compare = [&fields](std::string_view name, const auto& first, const auto& second) {
@@ -139,6 +140,8 @@ class Comparison {
                         Message(value.status()));
   }
 
+  // Returns the revision at which to read each store. That is the newest one they have in common
+  // or, if it has been compacted, each store's own latest revision.
   absl::StatusOr<std::array<int64_t, 2>> ChooseRevisions(const std::string& key) {
     ASSIGN_OR_RETURN(const int64_t first, WithStoreName(0, stores_[0].LatestRevision(key)));
     ASSIGN_OR_RETURN(const int64_t second, WithStoreName(1, stores_[1].LatestRevision(key)));
@@ -151,7 +154,8 @@ class Comparison {
       Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
                        second));
     } else if (first > second) {
-      // Count this as a difference: after a migration, the second store has missed these writes.
+      // Count this as a difference, because it means that a migration from the first store to the
+      // second has missed these writes.
       Report(fmt::format("revisions {} to {}", second + 1, first), kOnlyIn[0]);
     } else {
       Warn(
@@ -210,7 +214,8 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToSecond(const Argumen
       DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.field); });
   if (own_settings) return first.ConnectWithDestFlags(arguments, arguments.rest[1]);
   if (first.context().empty()) return first.ConnectWithSameSettings(arguments.rest[1]);
-  // Open a new session, so that the context's password goes only to endpoints that it lists.
+  // Open a new session, so that a password from the saved context (connection profile) is sent only
+  // to endpoints that the context lists.
   ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
   return second.Connect();
 }

@@ -1,4 +1,5 @@
-// The commands `kvctl context set|use|unset|list|show|delete`.
+// The commands `kvctl context set|use|unset|list|show|delete`, which manage saved connection
+// profiles.
 #include <fmt/format.h>
 
 #include <string>

@@ -1,4 +1,5 @@
-// `kvctl debug bundle`. It calls only methods whose responses have no keys, values or secrets.
+// The command `kvctl debug bundle`, which collects diagnostics for a bug report. It calls only RPCs
+// whose responses contain no keys, values or secrets.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -21,9 +22,10 @@ namespace kv::kvctl {
 namespace {
 
 struct Bundle {
-  std::map<std::string, std::string> files;  // Paths must be shorter than 80 bytes.
-  std::vector<std::string> missing;          // What could not be collected, and why.
-  std::vector<std::string> not_asked;        // The members that are not among the endpoints.
+  // Maps paths to contents. Paths must be shorter than 80 bytes to fit in a tar header.
+  std::map<std::string, std::string> files;
+  std::vector<std::string> missing;    // What could not be collected, and why.
+  std::vector<std::string> not_asked;  // The members that are not among the endpoints.
 };
 
 // Returns the files as an archive in the ustar format of POSIX, inside the folder kvd-bundle.
@@ -32,9 +34,11 @@ std::string TarOf(const Bundle& bundle, absl::Time now) {
   constexpr size_t kChecksumOffset = 148;
   std::string tar;
   for (const auto& [path, content] : bundle.files) {
+    // The header starts with a 100-byte name, and has the "ustar" magic at offset 257.
     std::string header = "kvd-bundle/" + path;
     header.resize(100);
-    // Mode, user, group, size, time, spaces in place of the checksum, and the type "regular file".
+    // The name is followed by the mode, uid, gid, size, mtime, checksum (spaces for now) and file
+    // type (0 for a regular file).
     header += fmt::format("0000644 0000000 0000000 {:011o} {:011o} {:8}0", content.size(),
                           absl::ToUnixSeconds(now), "");
     header.resize(257);
@@ -57,7 +61,8 @@ int WriteGzip(int descriptor, const std::string& content) {
   return errno != 0 ? errno : EIO;
 }
 
-// Creates a gzip file. Returns errno or 0. It replaces no file, and leaves none after an error.
+// Creates a gzip file and returns 0, or errno on failure. It never overwrites an existing file, and
+// deletes its partial output after an error.
 int WriteNewGzip(const OwnedPath& path, const std::string& content) {
   const int descriptor = path.Call(
       [](const char* name) { return open(name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600); });
@@ -77,6 +82,7 @@ void AddToBundle(const Session& session, const MemberSurvey& line, size_t number
   const auto note_missing = [&](std::string_view what, std::string_view why) {
     bundle.missing.push_back(fmt::format("{} of {}: {}", what, name, why));
   };
+  // A member outside --endpoints is known only from the status that another member relayed.
   if (line.status && line.endpoint.empty()) return bundle.not_asked.push_back(name);
   if (!line.connection) return note_missing("all files", line.error);
   // The name comes from the server, so make it unique and keep it from escaping the folder.
@@ -120,7 +126,8 @@ Outcome WriteBundle(const Arguments& arguments) {
     bundle.missing.emplace_back("members outside --endpoints: no endpoint sent the member list");
   for (size_t i = 0; i < cluster.members.size(); ++i)
     AddToBundle(session, cluster.members[i], i + 1, bundle);
-  const Exit code = bundle.missing.empty() ? kOk : kPartial;  // Ignores `not_asked`.
+  // Choose the exit code now, because members outside --endpoints don't make the bundle partial.
+  const Exit code = bundle.missing.empty() ? kOk : kPartial;
   if (!bundle.not_asked.empty()) {
     bundle.missing.push_back(fmt::format(
         "the settings and metrics of {}: a member outside --endpoints reports only its status",

@@ -23,8 +23,8 @@ namespace {
 constexpr size_t kGroupsMax = 20;
 
 // Groups keys by their first path segment after the prefix, and counts them. If there are more than
-// kGroupsMax groups, it lists only the first ones and the last, because the unwanted keys of an
-// overly wide range are at its ends.
+// kGroupsMax groups, it omits those in the middle. The first and last groups matter most, because
+// that is where the user can see that a range is too wide.
 class KeyGroups {
  public:
   explicit KeyGroups(size_t prefix_bytes) : prefix_bytes_(std::max<size_t>(prefix_bytes, 1)) {}
@@ -58,8 +58,8 @@ class KeyGroups {
   int64_t unlisted_ = 0;
 };
 
-// Returns the number of keys that the request would delete, and prints a breakdown by prefix if
-// there are more than `unlisted_max`.
+// Returns the number of keys that the request would delete. If that number exceeds `unlisted_max`,
+// also prints a breakdown by prefix.
 absl::StatusOr<int64_t> PreviewDeletion(const RangeArguments& arguments, const Session& session,
                                         const pb::DeleteRangeRequest& request,
                                         int64_t unlisted_max) {
@@ -136,6 +136,7 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   const int code = answer.ok() ? kOk : Fail(answer);
   if (answer.response.deleted() > 0 && undo_revision > 0)
     PrintUndo(session, arguments, undo_revision);
+  // If a single key was not found, the user may have forgotten --prefix.
   if (!CalledAsEtcd() && answer.ok() && answer.response.deleted() == 0 &&
       request.range_end().empty()) {
     if (const std::string hint = PrefixHint(session, request.key()); !hint.empty())
@@ -170,8 +171,8 @@ Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
   return kOk;
 }
 
-// Unlike etcdctl's del, this supports --if-mod-revision. It also requires a flag to delete a range
-// or all keys, so that a typo cannot delete far too much.
+// Unlike etcdctl's del, this supports --if-mod-revision. It also requires --range to delete between
+// two keys and --yes to delete all keys, so that a typo cannot delete far too much.
 Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
   if (arguments.if_mod_revision)

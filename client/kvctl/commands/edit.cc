@@ -51,6 +51,7 @@ std::string DescribeConflict(const pb::TxnResponse& response) {
   return "the key was deleted meanwhile";
 }
 
+// Reports that the write failed, and tells the user which file still holds the edited text.
 int KeepFile(Exit code, std::string_view what, const std::string& key, const std::string& path) {
   return Fail(
       code, fmt::format("{}. Your text is kept in {}. Check the current value with `kvctl get {}`, "

@@ -72,7 +72,8 @@ Outcome ShowHealth(const EndpointArguments& arguments) {
   return healthy ? kOk : Fail(kError, "unhealthy cluster");
 }
 
-// Prints the responses of all endpoints. Failed endpoints are reported on stderr.
+// Sends the request to every endpoint and prints the responses. Failures go to stderr. With
+// `repeats_error`, the last failure is printed again at the end as an "Error:" line.
 template <typename Item, typename Method>
 Outcome ShowAnswers(const EndpointArguments& arguments, const Method& method,
                     const typename Method::Request& request, std::string_view what,

@@ -31,8 +31,8 @@ absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, int64_t revisio
   return true;
 }
 
-// Exports the readable keys in the remaining range, and warns about the unreadable ones. `saved` is
-// the number of keys that were exported before.
+// Continues an export after a disk error. It prints the readable keys in `rest` and warns about the
+// unreadable ones. `saved` is the number of keys exported so far.
 Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int64_t saved) {
   kvd::v1::SalvageRequest request;
   request.set_key(rest.key());
@@ -40,7 +40,7 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
   request.set_revision(rest.revision());
   const int64_t limit = rest.limit() > 0 ? rest.limit() : INT64_MAX;
   int64_t skipped_keys = 0, skipped_ranges = 0;
-  // The unreadable range that is not reported yet. Overlapping ranges are merged into it.
+  // The latest unreadable range. Its warning is delayed so that overlapping ranges can be merged.
   std::optional<kvd::v1::SalvageResponse::Gap> gap;
   const auto report_gap = [&] {
     Warn(fmt::format("skipped unknown keys from {} to {}", GoQuoted(gap->first()),
@@ -62,6 +62,7 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
       Warn("skipped the key " + GoQuoted(key));
     skipped_keys += page.response.unreadable_keys_size();
     for (const auto& next : page.response.gaps()) {
+      // An empty end means that the gap is unbounded, so it already covers all later gaps.
       if (gap && gap->end().empty()) break;
       if (gap && next.first() > gap->end()) report_gap();
       if (!gap) gap = next;

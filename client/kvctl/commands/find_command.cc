@@ -84,6 +84,7 @@ absl::StatusOr<KeyFilter> FilterFrom(const FindArguments& arguments) {
     filter.skippable_bytes = filter.prefix.size();
   } else if (const size_t wildcard = filter.prefix.find_first_of(kWildcards);
              wildcard != std::string::npos) {
+    // The only argument is a pattern. Use its literal beginning as the prefix to scan.
     filter.pattern = rest[0];
     filter.prefix.resize(std::min(wildcard, filter.prefix.find('\\')));
   }
@@ -138,14 +139,14 @@ Outcome FindKeys(const FindArguments& arguments) {
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = PrefixRequest(filter.prefix);
   request.set_revision(arguments.rev);
-  // keys_only omits values and leases, so set it only if both are unneeded.
+  // keys_only omits values and leases, so set it only if no output or filter needs them.
   request.set_keys_only(!json && !arguments.long_format && !arguments.lease &&
                         !arguments.min_size && !arguments.max_size);
   Pages pages(session.rpc(), request, session.call_options());
   if (!OutputIsPiped()) pages.ShowProgress();
   int64_t found = 0;
   while (limit == 0 || found < limit) {
-    // The next match may take long, so flush the matches that were found so far.
+    // Flush before fetching another page, because the next match may take a while to find.
     if (pages.ends_page() && !FlushOutput().ok()) return kInputOutput;  // main() reports it.
     const absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
     RETURN_IF_ERROR(AsGeneralError(pair.status()));

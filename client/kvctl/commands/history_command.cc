@@ -1,6 +1,7 @@
 // The command `kvctl history`.
 //
-// It uses a watch, because reads cannot find the versions before a deletion.
+// It replays the key's events with a watch, because following revisions backwards with reads would
+// stop at a deletion.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -27,7 +28,7 @@ constexpr size_t kHistoryDiffLinesMax = 30;
 // The interval between watch progress requests. It is longer than the 100 ms period at which etcd
 // catches up lagging watchers.
 constexpr absl::Duration kProgressRequestInterval = absl::Milliseconds(250);
-// The watch response timeout is long because the server may have to scan many unrelated events.
+// How long to wait for a watch response. The server may have to scan many unrelated events first.
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
 struct HistoryArguments : Arguments {
@@ -40,6 +41,7 @@ class HistoryPrinter {
   explicit HistoryPrinter(const HistoryArguments& arguments)
       : json_(WantsJson(arguments)), limit_(static_cast<size_t>(arguments.limit)) {}
 
+  // Without --limit, prints the version at once. Otherwise keeps the newest ones for Flush().
   void Add(const mvccpb::KeyValue& version) {
     newest_versions_.push_back(version);
     if (newest_versions_.size() <= limit_) return;
@@ -116,7 +118,7 @@ absl::StatusOr<pb::RangeResponse> ReadKeyAt(const Session& session, const std::s
   return std::move(answer.response);
 }
 
-// Warns if the server is an etcd release that sends progress notifications before pending events.
+// Warns if the server is an old etcd release whose progress notifications can overtake events.
 void WarnOfEarlyProgress(const Session& session) {
   const std::string version = session.Call(client::kStatus, {}).response.version();
   const auto is_before = [&version](std::string_view series, int patch) {
@@ -161,6 +163,8 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
           "a compaction has removed versions meanwhile; run the command again");
     }
     if (response->canceled()) break;
+    // A response without events is a progress notification: all events up to its revision have been
+    // sent. Rely on that only for a missing key, which has no known last event to wait for.
     int64_t seen_revision =
         response->events().empty() && !exists ? response->header().revision() : 0;
     for (const mvccpb::Event& event : response->events()) {

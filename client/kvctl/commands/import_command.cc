@@ -46,11 +46,12 @@ struct ImportPlan {
   uint64_t bytes_total = 0;  // The size of the input, or 0 if it is unknown.
 };
 
-// Sends the pairs of a file with many puts in flight.
+// Imports the key-value pairs of a file, keeping many puts in flight.
 //
-// Two puts of one key are never in flight together, so the key's last line wins despite retries.
-// But a put that timed out may still be applied later. Import only warns about that, because
-// compare-and-swap would need read permission.
+// Two puts of the same key are never in flight together, so the key's last line wins despite
+// retries. The exception is a put that timed out, which may still be applied after a later one.
+// Import only warns about that, because preventing it with compare-and-swap would need read
+// permission.
 class Import {
  public:
   Import(const ImportPlan& options, const Session& session, client::RpcClient& client,
@@ -91,6 +92,7 @@ class Import {
     std::shared_ptr<Put> put;
   };
 
+  // Skips the lines that an earlier run imported. Fails if they don't match the progress file.
   int SkipImported() {
     ImportedLines reread(Progress{.line = 0, .cluster_id = start_.cluster_id});
     while (reader_.lines() < start_.line) {
@@ -145,6 +147,7 @@ class Import {
     if (pair->has_lease) ++pairs_with_lease_;
     auto put =
         std::make_shared<Put>(Put{reader_.lines(), std::move(pair->key), std::move(pair->value)});
+    // Wait until any earlier put of the same key is acknowledged.
     while (unacknowledged_keys_.contains(put->key) && !Stopped()) {
       SendDue(lock);
       Wait(lock);
@@ -228,7 +231,8 @@ class Import {
 
   void GiveUp(std::unique_lock<std::mutex>& lock) {
     const std::string last = "last error: " + (last_error_.empty() ? "no answer" : last_error_);
-    lock.unlock();  // WhyNoLeader needs the threads of gRPC, which may be waiting in Answered.
+    // Unlock, because WhyNoLeader needs gRPC's threads, which may be blocked in Answered().
+    lock.unlock();
     const std::string why = session_.WhyNoLeader().value_or(last);
     lock.lock();
     Stop(kBadConnection, fmt::format("no put was acknowledged for {}; {}",
@@ -288,6 +292,7 @@ class Import {
     if (line > 0) {
       text += fmt::format(". Lines 1 to {} of {} are imported", line, options_.file);
     } else if (imported_ + repeated_ + calls_in_flight_ + retries_.size() == 0) {
+      // No put has succeeded, is in flight, or has needed a retry.
       text += "; nothing was imported";
     } else {
       text += "; the first line is not known to be imported, but later ones may be";
@@ -327,7 +332,7 @@ class Import {
   std::mutex mutex_;  // Guards the fields below.
   std::condition_variable changed_;
   ImportedLines lines_;
-  std::set<std::string> unacknowledged_keys_;  // Keys that are read but not yet acknowledged.
+  std::set<std::string> unacknowledged_keys_;  // Keys whose put is in flight or awaiting a retry.
   size_t unacknowledged_bytes_ = 0;
   std::deque<Retry> retries_;  // The retries are sorted by `due`.
   size_t calls_in_flight_ = 0;
@@ -336,7 +341,7 @@ class Import {
   uint64_t repeated_ = 0;
   uint64_t pairs_with_lease_ = 0;
   bool save_warned_ = false;  // Whether the warning about a failed SaveProgress was printed.
-  // The lines whose put had an unknown outcome, by the hash of their key.
+  // Maps the hash of a key to the line whose put of that key had an unknown outcome.
   std::map<size_t, uint64_t> unknown_outcome_lines_;
   std::string last_error_;
   std::string failure_;
@@ -415,7 +420,7 @@ Outcome RunImport(const ImportArguments& arguments) {
   RETURN_IF_ERROR(start.status());
   Import import(options, session, *client, file, *start);
   const int code = import.Run();
-  client.reset();  // The client's callbacks refer to `import`.
+  client.reset();  // Destroy the client first, because its callbacks refer to `import`.
   return code;
 }
 

@@ -99,7 +99,8 @@ std::string GetOutput(const GetCommandArguments& arguments, const pb::RangeRespo
 int FailGet(const Session& session, const pb::RangeRequest& request,
             const pb::RangeResponse& response) {
   const std::string key = GoQuoted(request.key());
-  // The server counts keys before it applies filters such as --min-mod-rev.
+  // The server counts keys before it applies filters such as --min-mod-rev, so a nonzero count
+  // means that the key exists but was filtered out.
   if (response.count() > 0)
     return Fail(kKeyNotFound, fmt::format("key {} doesn't match the revision filters", key));
   if (request.revision() > 0) {
@@ -153,7 +154,7 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   return kOk;
 }
 
-// Uses only the etcd API, so that it also works with etcd and with older members.
+// Implements `kvctl ttl` with only the etcd API, so that it also works with etcd and older kvd.
 Outcome ShowKeyTtl(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   pb::RangeRequest range;
@@ -170,7 +171,8 @@ Outcome ShowKeyTtl(const Arguments& arguments) {
   }
   const auto lease = session.Call(client::kLeaseTimeToLive, request);
   if (!lease.ok()) return Fail(lease);
-  const int64_t seconds = std::max<int64_t>(lease.response.ttl(), 0);  // -1: it has just expired.
+  // The server returns -1 if the lease has just expired.
+  const int64_t seconds = std::max<int64_t>(lease.response.ttl(), 0);
   PrintResult(arguments, fmt::format("{}\n", seconds),
               {{"expires", true}, {"ttl_seconds", seconds}});
   return kOk;

@@ -29,8 +29,9 @@ void WarnOfLeasesWithoutOwner(const Session& session) {
   }
 }
 
-// Calls `visit` for each page of Browse.LeaseOwners. Returns the response header of a read that
-// precedes the first page.
+// Calls `visit` for each page of the leases of user `owner`, or, if `owner` is empty, for the lease
+// counts of all users. Returns the response header of a linearizable read made before the first
+// page.
 absl::StatusOr<pb::ResponseHeader> VisitOwners(
     const Session& session, const std::string& owner,
     const std::function<absl::Status(const OwnersPage&)>& visit) {

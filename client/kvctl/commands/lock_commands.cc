@@ -23,7 +23,8 @@ constexpr absl::Duration kElectionTtl = absl::Seconds(60);  // As in etcdctl.
 std::stop_token StopOnSignals() {
   std::stop_source source;
   OnInterrupt([source]() mutable { source.request_stop(); });
-  // Turn SIGHUP into SIGTERM, unless SIGHUP is ignored (nohup).
+  // Turn SIGHUP into SIGTERM, unless it was already being ignored, as under nohup. The first call
+  // returns the previous handler.
   if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN) {
     std::signal(SIGHUP, [](int) { kill(getpid(), SIGTERM); });
   }
@@ -34,7 +35,7 @@ int ExitCodeOf(const absl::Status& status) {
   return status.ok() ? kOk : Fail(kError, ErrorText(status, client::WriteOutcome::kNotDone, ""));
 }
 
-// Reads the key of the lock. Returns Aborted if the key is gone or was created again.
+// Reads the lock's key. Returns Aborted if the lock is lost, because the key is gone or recreated.
 absl::StatusOr<pb::RangeResponse> ReadOwnKey(const kvd::Client& store, const kvd::Lock& lock) {
   auto own = client::Backend::Of(store).Call(client::kRange, client::RequestFor({lock.key()}));
   if (own.ok() && (own->kvs().empty() || own->kvs(0).create_revision() != lock.fencing_token())) {
@@ -73,6 +74,7 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
                                     Text(own)));
   }
   if (end.status.ok()) return code;
+  // Print the program's failure, but exit with the program's own code.
   Fail(end.status);
   return end.code;
 }
@@ -95,7 +97,8 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
   if (!program.empty()) return RunWithLock(store, *lock, own->header().revision(), program);
   PrintNow(*own, session.style());
   if (!lock->AwaitLoss(absl::InfiniteDuration(), options.stop)) return ExitCodeOf(lock->Release());
-  // Exit immediately to notify scripts, since the lock's destructor would block during an outage.
+  // The lock is lost. Exit at once so that scripts notice, skipping the lock's destructor, which
+  // would block during an outage.
   std::_Exit(Fail(kError, lost_lock_message));
 }
 

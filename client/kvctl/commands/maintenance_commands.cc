@@ -89,8 +89,8 @@ Outcome Defragment(const DefragArguments& arguments) {
   return code;
 }
 
-// Connects to every member, through --endpoints or its advertised URL. The leader comes first,
-// because its snapshots could otherwise reintroduce erased values on another member.
+// Connects to every member, through --endpoints or its advertised URL. The leader is listed first
+// so that it erases first. Otherwise its snapshots could bring erased values back to other members.
 absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& session) {
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
   pb::MemberListRequest request;
@@ -119,6 +119,7 @@ absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& ses
   return members;
 }
 
+// Has one member erase compacted values from its disk, and shows the progress that it streams back.
 absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl::Duration timeout) {
   constexpr absl::Duration kWaitWarningDelay = absl::Seconds(20);
   ProgressLine line;
@@ -133,6 +134,7 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
     if (last.awaited().empty()) return absl::OkStatus();
     const std::string waits = fmt::format("{} waits for {}", member.name, last.awaited());
     line.Show(waits);
+    // If there is no progress line to show a long wait, print one warning about it instead.
     if (!line.visible() && absl::Now() > waiting_since + kWaitWarningDelay) {
       Warn(waits);
       waiting_since = absl::InfiniteFuture();
@@ -210,11 +212,13 @@ Outcome MoveLeader(const Arguments& arguments) {
     const auto status = member->CallAndWait(client::kStatus, {}, call);
     if (!status.ok()) error = ErrorTextWithEndpoint(status);
     if (status.response.leader() == 0) continue;
-    // Skip ordinary learners, which reject both MemberList and MoveLeader. A standby serves both.
+    // Skip ordinary learners, which reject MoveLeader. A standby is a learner that does serve
+    // clients, and it is recognized here by the fact that it answers MemberList.
     if (status.response.islearner() && !member->CallAndWait(client::kMemberList, {}, call).ok())
       continue;
     leader = status.response.leader();
     const bool is_leader = status.response.header().member_id() == leader;
+    // kvctl falls back to a follower, which kvd allows, whereas etcdctl insists on the leader.
     if (is_leader || !CalledAsEtcd()) chosen = std::move(member);
     if (is_leader) break;
   }

@@ -69,7 +69,8 @@ Outcome ChangeMember(const Arguments& arguments, const Session& session, const M
   });
 }
 
-// The settings for the new member, as environment variables of kvd.
+// Returns the output of `member add`, including the environment variables that start the new
+// member.
 std::string AddedText(const std::string& name, const pb::MemberAddResponse& response) {
   const pb::Member& added = response.member();
   std::string cluster;

@@ -57,6 +57,7 @@ void AdviseOnNodes(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Ad
 }
 
 void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Advice>& advice) {
+  // Maps each (topic, text) to the members it applies to, so that it is reported only once.
   std::map<std::pair<std::string, std::string>, std::vector<std::string>> findings;
   for (const kvd::v1::MemberStatus& member : cluster.members()) {
     const auto expect = [&](bool good, const char* topic, const std::string& text) {

@@ -27,6 +27,7 @@ void ImportedLines::Read(std::string_view line) {
 void ImportedLines::Acknowledge(uint64_t number) {
   if (number <= progress_.line) return;
   ahead_[number - progress_.line - 1].acknowledged = true;
+  // Advance the checkpoint up to the first line that is still unacknowledged.
   while (!ahead_.empty() && ahead_.front().acknowledged) {
     ++progress_.line;
     progress_.sum = ahead_.front().sum;
@@ -46,6 +47,7 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
   std::string word;
   std::istringstream(*text) >> progress.line >> word >> std::hex >> progress.cluster_id >> word >>
       progress.sum;
+  // Validate the file by checking that the parsed values format back to exactly the same text.
   if (*text != ProgressText(progress)) {
     return InvalidArgument(
         path + " is not a progress file of an import; remove it to import from the first line");

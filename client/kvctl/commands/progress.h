@@ -26,7 +26,7 @@ class ImportedLines {
  public:
   explicit ImportedLines(const Progress& start) : progress_(start) {}
   void Read(std::string_view line);   // Takes the next line, without its newline.
-  void Acknowledge(uint64_t number);  // Marks a line that was read as imported.
+  void Acknowledge(uint64_t number);  // Marks line `number` (1-based) as imported.
   const Progress& progress() const { return progress_; }
 
  private:
@@ -36,7 +36,8 @@ class ImportedLines {
   };
 
   Progress progress_;
-  std::deque<Ahead> ahead_;  // Lines after progress_.line; the first is not acknowledged.
+  // The lines that were read after the checkpoint. The first one is always unacknowledged.
+  std::deque<Ahead> ahead_;
 };
 
 // Returns nullopt if the file does not exist, and InvalidArgument if it is not a progress file.

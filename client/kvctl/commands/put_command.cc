@@ -27,7 +27,8 @@ struct PutExtras {
   std::optional<int64_t> if_mod_revision = {};
 };
 
-// Returns the exit code, or nothing if the put was not applied and should go through the etcd API.
+// Tries to send a put with a TTL option through kvd's own API, which needs only one request.
+// Returns the exit code, or nullopt if nothing was written and the caller should use the etcd API.
 std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& put,
                                 const PutExtras& extras) {
   if (CalledAsEtcd() || put.prev_kv() || put.ignore_value()) return std::nullopt;
@@ -39,8 +40,9 @@ std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& pu
   if (extras.ttl_seconds) request.set_ttl_seconds(*extras.ttl_seconds);
   if (extras.keep_ttl) request.set_keep_ttl(true);
   const auto answer = session.Call(kNativePutWithTtl, request);
-  // FAILED_PRECONDITION means a conflict or a cluster that isn't fully upgraded, and the etcd API
-  // gives the right result in both cases. It also waits for a leader and skips learners.
+  // Fall back to the etcd API if the server lacks this method, the put's condition failed, the
+  // cluster isn't fully upgraded, or this member can't take writes. On that path, the client
+  // retries until there is a leader, and fails over from a learner to another endpoint.
   if (absl::IsUnimplemented(answer.status) || absl::IsFailedPrecondition(answer.status) ||
       (absl::IsUnavailable(answer.status) &&
        absl::StrContains(answer.status.message(), "not applied"))) {
@@ -61,7 +63,8 @@ pb::TxnRequest PutAsTxn(const pb::PutRequest& put, const PutExtras& extras) {
   if_expected = put;
   // ignore_lease fails on a missing key, so set it only in a branch where the key exists.
   if (extras.keep_ttl && expected != 0) if_expected.set_ignore_lease(true);
-  // Without a condition, the compare only tests whether the key is missing; both branches write.
+  // With --keep-ttl alone, the compare only tests whether the key is missing. If the key exists,
+  // the failure branch writes it and keeps its lease.
   if (!extras.if_mod_revision) {
     pb::PutRequest& if_exists = *txn.mutable_failure(0)->mutable_request_put();
     if_exists = put;
@@ -96,6 +99,7 @@ PutResult SendEtcdPut(const Session& session, const pb::PutRequest& put, const P
   return {kOk, client::WriteOutcome::kDone};
 }
 
+// Implements --ttl with the etcd API: grants a lease, then writes the key with that lease.
 int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras& extras) {
   pb::LeaseGrantRequest grant;
   grant.set_ttl(extras.ttl_seconds.value_or(0));

@@ -1,4 +1,4 @@
-// Commands for a cluster that lost its quorum or its disks: recover plan, recover forget.
+// The commands `kvctl recover plan|forget`, for a cluster that has lost its quorum or its disks.
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
@@ -66,21 +66,23 @@ std::string PlanText(const RecoverPlanResponse& plan) {
   return text;
 }
 
-// The answer of one endpoint. If `status` is OK, either `facts` or `old_plan` lists processes.
+// What one endpoint knows about the kvd processes and backups. If `status` is OK, the answer is in
+// `old_plan` for a server that runs kvd 0.3.0, and in `facts` for a newer one.
 struct EndpointFindings {
   std::string endpoint;
   absl::Status status;
   recovery::Facts facts = {};
-  RecoverPlanResponse old_plan = {};  // 0.3.0 reports no facts, but builds the plan itself.
+  RecoverPlanResponse old_plan = {};  // A 0.3.0 server builds the plan itself.
 };
 
-// Tries the 0.3.0 method first, since newer servers reject it immediately. The opposite order would
-// wait for the timeout, because a 0.3.0 process that is not a member returns UNAVAILABLE for
-// unknown methods.
+// Queries one endpoint. It tries the RPC of kvd 0.3.0 first, which newer servers reject at once.
+// Trying the new RPC first could waste the whole timeout on retries, because a 0.3.0 process that
+// is not a cluster member answers unknown RPCs with UNAVAILABLE.
 EndpointFindings AskForFindings(const Session& session, const std::string& endpoint,
                                 absl::Duration timeout) {
   const auto old = session.CallAt(endpoint, client::kRecoverPlan, {}, timeout);
-  // 0.3.0 uses this code for other errors too, and only the text tells them apart.
+  // A newer server answers that kvctl is "too old". Check the text, because 0.3.0 returns
+  // FAILED_PRECONDITION for other reasons.
   const bool upgraded = absl::IsFailedPrecondition(old.status) &&
                         Text(old.status).find("too old") != std::string::npos;
   if (!upgraded) return {.endpoint = endpoint, .status = old.status, .old_plan = old.response};
@@ -88,9 +90,9 @@ EndpointFindings AskForFindings(const Session& session, const std::string& endpo
   return {.endpoint = endpoint, .status = answer.status, .facts = answer.response};
 }
 
-// Chooses the endpoint that the plan's commands refer to. It prefers endpoints that filled in the
-// field `response` and, among them, an endpoint that can read the backup, because the restore needs
-// it.
+// Chooses the endpoint that the plan's suggested commands will use. `response` selects the field to
+// compare: `facts` or `old_plan`. Endpoints rank first by whether they filled in that field, then
+// by how many backups they can read (a restore needs one), then by the newest Raft log they see.
 template <typename Response>
 const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
                                      Response EndpointFindings::* response) {
@@ -106,12 +108,13 @@ const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
   });
 }
 
-// Merges the processes and backups of all endpoints into the best endpoint's response, whose own
-// process stays first. An endpoint that failed is listed as a process that did not answer.
+// Returns the best endpoint's response, extended with the processes and backups of all endpoints.
+// The result can contain duplicates. A failed endpoint is listed as a process that did not answer.
 template <typename Response>
 Response MergeFindings(const std::vector<EndpointFindings>& all,
                        Response EndpointFindings::* response) {
   Response merged = BestEndpoint(all, response).*response;
+  // Keep only the best endpoint's own process, which must stay first. The loop adds the rest again.
   merged.mutable_processes()->DeleteSubrange(1, merged.processes_size() - 1);
   for (const EndpointFindings& findings : all) {
     merged.mutable_processes()->MergeFrom((findings.*response).processes());
@@ -128,7 +131,8 @@ absl::Status PlanError(const absl::Status& status, const std::string& endpoint) 
   return {status.code(), ErrorText(status, client::WriteOutcome::kNotDone, endpoint)};
 }
 
-// If no endpoint has reported facts, lets a 0.3.0 server build one plan from all findings.
+// The fallback for when no server newer than 0.3.0 has answered. Sends the merged findings to the
+// best endpoint, which builds the plan.
 absl::StatusOr<RecoverPlanResponse> PlanOnOldServer(const Session& session,
                                                     const std::vector<EndpointFindings>& all,
                                                     absl::Duration timeout) {
@@ -156,7 +160,8 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
     *row.mutable_node_status() = process.node_status();
     row.mutable_node_status()->clear_recovery();
   }
-  // Only `self` says what the process is waiting for.
+  // The first process is the endpoint itself. Use its fuller status from `facts.self()`, which also
+  // says what it is waiting for.
   *output.mutable_processes(0)->mutable_node_status() = facts.self();
   for (const recovery::Backup& backup : facts.backups()) {
     RecoverPlanResponse::Backup& row = *output.add_backups();
@@ -235,6 +240,7 @@ Outcome ShowPlan(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   ASSIGN_OR_RETURN(RecoverPlanResponse plan,
                    BuildRecoveryPlan(session, session.TimeoutOr(kPlanTimeout)));
+  // Don't print the two binary fields that only 0.3.0 servers can read.
   for (auto& process : *plan.mutable_processes()) process.clear_report();
   for (auto& backup : *plan.mutable_backups()) backup.clear_ancestors();
   Print(WantsJson(arguments) ? JsonLineOf(plan) : PlanText(plan));
@@ -289,7 +295,7 @@ std::vector<Command> RecoveryCommands() {
           "Example:\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl recover forget 1f2e3d4c5b6a7988",
       .run = WithUsageCheck(ForgetCluster)};
-  // Keep the command's old name working, because 0.3.0 members still suggest it.
+  // Keep the old name `kvctl cluster forget` working, because 0.3.0 members still suggest it.
   Command old_forget = forget;
   old_forget.hidden = true;
   return {{.name = "recover",

@@ -14,7 +14,7 @@ std::string PrefixHint(const Session& session, const std::string& key) {
   request.set_serializable(true);
   client::CallOptions call = session.call_options();
   call.diagnose = false;
-  // The hint is optional, so ignore errors. For example, the user may only have access to `key`.
+  // The hint is optional, so ignore errors, such as a missing permission to read the whole prefix.
   const auto answer = session.rpc()->CallAndWait(client::kRange, request, call);
   if (!answer.ok() || answer.response.count() == 0) return "";
   return fmt::format("Add --prefix to select the {} with that prefix",

@@ -8,8 +8,8 @@
 
 namespace kv::kvctl {
 
-// Returns a sentence that suggests --prefix if other keys start with `key` or if it ends in `*`.
-// Otherwise, returns an empty string.
+// Returns a hint to use --prefix if `key` ends in `*` or is a prefix of other keys. Otherwise,
+// returns an empty string.
 std::string PrefixHint(const Session& session, const std::string& key);
 // Prints that `key` doesn't exist, and returns kKeyNotFound.
 int FailKeyNotFound(const Session& session, const std::string& key);

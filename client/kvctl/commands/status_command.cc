@@ -43,6 +43,8 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
   if (style.format == Format::kTable) return Print(Table(kClusterHead, rows, fit));
   const std::vector<std::string> lines =
       Split(Columns(kClusterHead, rows, kLeftAlignedClusterColumns, fit), '\n');
+  // Colour each member's line by its role (column 3). Line 0 is the header, notes may follow the
+  // rows, and the last element is the empty string after the final newline.
   for (size_t i = 0; i + 1 < lines.size(); ++i) {
     const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
     Colour colour = Colour::kNone;
@@ -80,7 +82,7 @@ std::string HealthStatsTable(const kvd::v1::ClusterStatusResponse& status, const
                                                 : Columns(head, rows, /*left=*/2, fit));
 }
 
-// The newest revision among the members that answer, or 0 if none serves.
+// Returns the highest revision that a member reported without an error, or 0 if there is none.
 int64_t NewestRevision(const ClusterSurvey& cluster) {
   int64_t revision = 0;
   for (const MemberSurvey& line : cluster.members) {
@@ -122,7 +124,7 @@ std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
   return lines;
 }
 
-// Describes the upgrade. Returns "" if none is in progress.
+// Returns a line about the rolling upgrade, or "" if none is in progress.
 std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
   const uint32_t version = upgrade.machine_version();
   if (!upgrade.in_progress()) return "";
@@ -234,7 +236,8 @@ void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse&
     }
     printed.insert(problem.summary());
   }
-  // Also print each member's own warnings, because `status` omits members that did not answer.
+  // Also print the warnings that kvctl got directly from each member. `status` is one member's view
+  // of the cluster, so it lacks the warnings of any member that did not answer that one.
   for (const MemberSurvey& line : cluster.members) {
     for (const std::string& warning : line.warnings) {
       const std::string summary = fmt::format("{}: {}", line.name, warning);
@@ -243,7 +246,7 @@ void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse&
   }
 }
 
-// Returns the exit code of `status`. `healthy` means that all members answered without errors.
+// Returns the exit code of `kvctl status`. `healthy` means that no member is down or has errors.
 Outcome JudgeHealth(const ClusterSurvey& cluster, const kvd::v1::ClusterStatusResponse& diagnosis,
                     bool healthy) {
   if (!cluster.any_status) {
@@ -283,7 +286,8 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   bool healthy = true;
   for (const MemberSurvey& line : cluster.members) {
     rows.push_back(ClusterRow(cluster, line));
-    // Skip members outside --endpoints if the server is etcd, which cannot report their status.
+    // An etcd server can't report on other members, so the health of those outside --endpoints is
+    // unknown. Don't count them as unhealthy.
     if (!line.asked && absl::IsUnimplemented(cluster.diagnosis.status())) continue;
     if (!line.status || !Errors(line).empty()) healthy = false;
   }

@@ -31,7 +31,7 @@ std::string SignedBytes(int64_t bytes) {
   return (bytes < 0 ? "-" : "") + HumanBytes(static_cast<uint64_t>(std::abs(bytes)));
 }
 
-// The rates per second since the last update.
+// A member's rates per second since the previous refresh. `growth` is in database bytes.
 struct MemberRates {
   double writes = 0;
   double entries = 0;
@@ -84,7 +84,8 @@ std::string TopJson(const ClusterSurvey& cluster, const MemberSurvey& line,
 
 class Top {
  public:
-  // Returns the table. Rates are since the last call; the first table has none.
+  // Returns the table of members. Rates cover the time since the previous call, so the first table
+  // has none.
   absl::StatusOr<std::string> Refresh(const Session& session) {
     const Clock::time_point now = Clock::now();
     ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
@@ -124,6 +125,7 @@ std::string NameCell(std::string_view name, std::string_view if_empty) {
   return GoEscaped(name.substr(0, kBytesMax)) + (name.size() > kBytesMax ? "..." : "");
 }
 
+// Appends the four rate columns to `row`, followed by the cells in `after`.
 Row WithRates(Row row, const kvd::v1::Rates& rates, const Row& after) {
   for (const double rate : {rates.reads(), rates.writes(), rates.events()}) {
     row.push_back(fmt::format("{:.{}f}", rate, rate > 0 && rate < 10 ? 1 : 0));
@@ -164,8 +166,8 @@ std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
 
 class QuotaTop {
  public:
-  // Returns the table, sorted by the number of rejected writes. Rates cover the time since the last
-  // call.
+  // Returns the table of quotas, those with the most rejected writes first. Rejections and rates
+  // cover the time since the previous call.
   std::string Refresh(const kvd::v1::ActivityResponse& activity) {
     const Clock::time_point now = Clock::now();
     const std::chrono::duration<double> elapsed = now - refreshed_;
@@ -176,7 +178,9 @@ class QuotaTop {
       const auto old = before.find(use.quota().prefix());
       const int64_t writes = old == before.end() ? -1 : use.writes() - old->second.writes();
       const int64_t refusals = old == before.end() ? -1 : use.refusals() - old->second.refusals();
-      const auto rate = [elapsed](int64_t count) {  // A restart can make `count` negative.
+      // A negative count means that the rate is unknown: either there is no previous sample, or a
+      // restart has reset the counters.
+      const auto rate = [elapsed](int64_t count) {
         return count < 0 ? "-"
                          : fmt::format("{:.1f}", static_cast<double>(count) / elapsed.count());
       };
@@ -199,7 +203,7 @@ class QuotaTop {
 
  private:
   Clock::time_point refreshed_;
-  std::map<std::string, kvd::v1::QuotaStatus> last_;  // By prefix.
+  std::map<std::string, kvd::v1::QuotaStatus> last_;  // The previous sample, by prefix.
 };
 
 absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_view by,
@@ -254,6 +258,7 @@ Outcome RunTop(const TopArguments& arguments) {
   const auto refresh = [&] {
     return by == "member" ? top.Refresh(session) : ActivityTable(session, by, quotas);
   };
+  // The first refresh is the baseline for the rates, so it doesn't count toward --count.
   absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());
   const bool redraw = SupportsColour(STDOUT_FILENO) && !json;

@@ -10,14 +10,14 @@
 namespace kv::kvctl {
 namespace {
 
-// Parses each line into a new element of `list`, until an empty line.
+// Reads standard input up to the next empty line, and parses each line into an element of `list`.
 template <typename List, typename Parser>
 absl::Status ReadSection(std::string_view section, bool prompt, Parser parse, List* list) {
   if (prompt) {
     Print(fmt::format("{}{}:\n", section, section == "compares" ? "" : " (get, put, del)"));
     FlushOutput().IgnoreError();
   }
-  // Do not parse a last line without a newline, because it may be truncated.
+  // The eof() test drops a final line that lacks its newline, because it may be truncated.
   for (std::string line; std::getline(std::cin, line) && !std::cin.eof();) {
     if (Trim(line).empty()) return absl::OkStatus();
     ASSIGN_OR_RETURN(*list->Add(), parse(Trim(line)));

@@ -1,4 +1,4 @@
-// The commands auth, user and role.
+// The commands `kvctl auth`, `kvctl user`, `kvctl role` and `kvctl hash-password`.
 #include <fmt/format.h>
 
 #include <iostream>
@@ -16,7 +16,7 @@
 namespace kv::kvctl {
 namespace {
 
-// Sends a request that changes users or roles. `text` is the line of the simple format.
+// Sends a request that changes users or roles. On success, the default output format prints `text`.
 template <typename Method>
 Outcome ChangeUsers(const Arguments& arguments, const Method& method,
                     const typename Method::Request& request, const std::string& text) {
@@ -104,8 +104,9 @@ Outcome PrintPasswordHash(const PasswordArguments& arguments) {
   return kOk;
 }
 
-// Whether the role already exists and has `wanted` as its only permission. Fails if it has other
-// permissions, because the new user or the role's current users would gain unintended access.
+// Returns true if the role exists with `wanted` as its only permission, and false if it doesn't
+// exist. Fails if its permissions differ, because reusing it could give the new user or the role's
+// current users unintended access.
 absl::StatusOr<bool> CanReuseRole(const Session& session, const std::string& name,
                                   const authpb::Permission& wanted) {
   if (name == "root" || name == kObserverRole) {
@@ -163,13 +164,15 @@ struct UserAddArguments : PasswordArguments {
       Bind(&no_password, "no-password", "the user logs in with a certificate or a ServiceAccount");
 };
 
-// Runs `user add` with --prefix or --observe. etcd's API cannot do that in one atomic request.
+// Runs `user add` with --prefix or --observe. etcd's API needs several requests for that, so a
+// failure can leave the user without its roles.
 Outcome CreateUserWithRoles(const UserAddArguments& arguments,
                             const pb::AuthUserAddRequest& request) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments, !request.password().empty()));
   const auto change = [](const pb::AuthUserAddResponse& response, const std::string& lines) {
     return Change{.response = response, .text = lines, .has_fields = true};
   };
+  // Reject an unsupported output format before changing anything.
   RETURN_IF_ERROR(session.CanShow(change({}, "")));
   const std::string& name = request.name();
   const std::string prefix = arguments.prefix.value_or("");
@@ -325,7 +328,8 @@ struct PermissionArguments : Arguments {
   bool from_key = Bind(&from_key, "from-key", "all keys that are equal to or greater than the key");
 };
 
-// The keys of a permission. `at` is the position of the key among the arguments.
+// Returns a permission with only its key range set. `at` is the index of the key among the
+// positional arguments, and the range end may follow it.
 absl::StatusOr<authpb::Permission> PermittedKeys(const PermissionArguments& arguments, size_t at) {
   const bool has_end = arguments.rest.size() > at + 1;
   if (arguments.prefix + arguments.from_key + has_end > 1) {

@@ -14,7 +14,8 @@
 namespace kv::kvctl {
 namespace {
 
-// With the summary and the usage line, this text must fit a screen of 24 lines and 80 columns.
+// The main text of kvctl's help. Together with the summary and the usage line, it must fit a screen
+// of 24 lines and 80 columns.
 constexpr std::string_view kFirstScreen = R"(Common commands:
   kvctl put /app/color blue         # Set a key.
   kvctl get /app/color              # Print its value.
@@ -165,7 +166,7 @@ const Command& Root() {
     add("Users", {UserCommands()});
     if (CalledAsEtcd()) return EtcdRoot(made);
     for (Command& command : made.children) {
-      // These exist only for scripts that were written for etcd.
+      // Hide the commands that exist only so that scripts written for etcd keep working.
       if (command.name == "defrag" || command.name == "downgrade") command.hidden = true;
     }
     return made;
@@ -177,16 +178,19 @@ absl::Status AddKvctlVariables(Arguments& arguments,
                                absl::FunctionRef<void(std::string_view)> warn) {
   std::vector<std::string> warnings;
   Variables environment = ProcessEnvironment();
+  // Scripts often set this variable, so ignore it instead of warning that it is unrecognized.
   environment.erase("ETCDCTL_API");
   for (const Flag& flag : GlobalFlags()) {
-    // Skip the connection variables, which ChooseCluster reads, and flags that etcdctl lacks.
+    // Ignore the ETCDCTL_ variables for --context and --yes, since etcdctl has no such flags. When
+    // running as kvctl, also ignore those for connection flags: ChooseCluster applies them later.
     if ((IsConnectionFlag(flag.name) && !CalledAsEtcd()) || flag.name == "context" ||
         flag.name == "yes") {
       environment.erase(EnvVariableName("ETCDCTL", flag.name));
     }
   }
   absl::Status status;
-  for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {  // The later prefix wins.
+  // KVCTL_ variables are applied last, so they override ETCDCTL_ variables.
+  for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {
     if (prefix == "KVCTL" && CalledAsEtcd()) break;
     status.Update(AddEnvironment(Root(), GlobalFlags(), environment, prefix, arguments, warnings));
   }

@@ -26,6 +26,7 @@ struct WatchOptions {
 };
 
 absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
+  // Read both variables with the same prefix: KVCTL if either is set with it, otherwise ETCDCTL.
   const bool has_kvctl_variables =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
   const std::string prefix = has_kvctl_variables && !CalledAsEtcd() ? "KVCTL" : "ETCDCTL";
@@ -37,6 +38,7 @@ absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
   }
   WatchOptions options;
   std::vector<std::string>& rest = arguments.rest;
+  // The arguments before `--` are the key and the range end, and those after it are the program.
   const size_t key_argument_count = arguments.separator.value_or(rest.size());
   options.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(key_argument_count),
                          rest.end());
@@ -55,7 +57,7 @@ absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
   return options;
 }
 
-// The environment variables that etcdctl sets for the program.
+// Returns the environment variables that describe `event` to the user's program, as in etcdctl.
 std::vector<std::string> VariablesOf(const mvccpb::Event& event, int64_t revision) {
   return {fmt::format("ETCD_WATCH_REVISION={}", revision),
           "ETCD_WATCH_EVENT_TYPE=" + GoQuoted(mvccpb::Event::EventType_Name(event.type())),
@@ -63,12 +65,14 @@ std::vector<std::string> VariablesOf(const mvccpb::Event& event, int64_t revisio
           "ETCD_WATCH_VALUE=" + GoQuoted(event.kv().value())};
 }
 
+// Prints to stderr. Flushes stdout first, so that the two streams stay in order.
 void PrintLine(const std::string& line) {
   FlushOutput().IgnoreError();
   std::fputs((line + "\n").c_str(), stderr);
 }
 
-// Prints a response and runs the program for each event. Returns false if the program fails.
+// Prints a response and runs the user's program for each event. Returns false if the program fails.
+// If the response cancels the watch, `why` is the reason.
 bool PrintResponse(const pb::WatchResponse& update, const WatchOptions& options,
                    const absl::Status& why, const Session& session) {
   static std::mutex printing;  // Several watches share the output.
@@ -107,7 +111,9 @@ struct RunningWatch {
         thread([this, &session] {
           if (PrintEvents(watcher, options, session)) return;
           FlushOutput().IgnoreError();
-          std::_Exit(kError);  // The main thread is blocked on standard input.
+          // The user's program has failed. Exit from this thread, because the main thread is
+          // blocked reading standard input.
+          std::_Exit(kError);
         }) {}
   ~RunningWatch() { watcher.Cancel(); }
 

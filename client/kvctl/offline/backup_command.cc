@@ -39,6 +39,7 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
              {"users", state.users()->users.size()},
              {"revision", replay.plan().end.revision},
              {"time", backup::TimeText(replay.plan().end.time)}});
+        // Only a verification of the newest state is recorded in the backup.
         if (!verifies_newest) return kOk;
         umask(S_IRWXO);  // Allow group access, which kvd may need to read the verification record.
         if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
@@ -83,6 +84,8 @@ struct BackupRestoreArguments : RestoreArguments, ReplayArguments {};
 Outcome RestoreBackup(const BackupRestoreArguments& arguments, ReplayJob& job) {
   const auto restore = [&](const std::string& data_dir,
                            RestoreOptions& options) -> absl::StatusOr<SnapshotInfo> {
+    // The restored cluster must start above the revisions of all clusters in the backup store. If
+    // one of them is unreadable, continue only if the user has set --bump-revision.
     if (const absl::Status read = backup::BeginAboveClusters(job.store, options); !read.ok()) {
       if (!arguments.bump_revision) {
         return InvalidArgument(
@@ -100,6 +103,7 @@ Outcome RestoreBackup(const BackupRestoreArguments& arguments, ReplayJob& job) {
 // Adds a row for each chain, which is a range of revisions that can be restored without a gap.
 absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& rows) {
   ASSIGN_OR_RETURN(Planner planner, Planner::Open(repository));
+  // UINT64_MAX makes the integrity check of the log segments start with the newest one.
   ASSIGN_OR_RETURN(const backup::Inventory inventory, planner.Inspect(UINT64_MAX));
   for (const std::string& ignored : planner.ignored()) Warn(ignored);
   for (const std::string& corruption : inventory.corruption) Warn(corruption);
@@ -110,13 +114,14 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
     Warn(fmt::format(
         "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
         repository.cluster_id()));
-    // If the backup's `head` object records a gap, start the last chain after it. Without the
-    // encryption key, that record is the only sign that a base snapshot is missing files.
+    // If the backup's `head` object (its summary) records a gap, start the last chain after it.
+    // Without the encryption key, that is the only sign of an incomplete base snapshot.
     backup::Chain& last = chains.back();
     if (head.HasRetentionGap() && last.begin.index < head.first.index &&
         head.first.index <= last.end.index)
       last.begin = head.first;
   }
+  // `promised` is the oldest log index that should be restorable under the retention period.
   if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {
     Warn(fmt::format("the backup of {:x} has a hole before {}", repository.cluster_id(),
                      PointText(chains.back().begin)));
@@ -140,6 +145,7 @@ void WarnIfHistoriesDiverge(ObjectStore& store, const std::vector<uint64_t>& clu
     const auto found = backup::Repository(&store, id, keys).ReadHead();
     if (found.ok() && found->head) all.push_back({id, *found->head});
   }
+  // The candidates are the backups that no other backup continues. A linear history has only one.
   const std::vector<uint64_t> candidates = backup::FindCandidates(all);
   if (candidates.size() < 2) return;
   Warn(fmt::format(
@@ -157,11 +163,13 @@ Outcome ListBackups(const BackupArguments& arguments) {
   backup::DropForgedClusters(*store, keys, Warn, *clusters);
   std::vector<Row> rows;
   for (const uint64_t id : *clusters) {
+    // A cluster whose history has forked has one backup ID for each branch. Warn about those.
     const uint64_t first = *std::ranges::find_if(*clusters, std::bind_front(IsSameCluster, id));
     if (first != id) Warn(backup::DescribeFork({first, id}));
     RETURN_IF_ERROR(AsGeneralError(AddChains({store.get(), id, keys, Warn}, rows)));
   }
   WarnIfHistoriesDiverge(*store, *clusters, keys);
+  // Sort by start time. The column indexes here and in the loop correspond to `head` below.
   std::ranges::sort(rows, {}, [](const Row& row) { return row[1]; });
   std::vector<std::string> objects;
   for (Row& row : rows) {
@@ -190,6 +198,8 @@ Outcome PrintBackupKey(const Arguments& arguments) {
   return kOk;
 }
 
+// Makes `command` open the backup at its <url> argument and call `run`. `Own` is the type of the
+// command's arguments, and `verb` begins its progress message.
 template <typename Own>
 Command WithReplay(std::string_view verb, Outcome (*run)(const Own&, ReplayJob&), Command command) {
   command.arguments = "<url>";

@@ -1,7 +1,7 @@
 // The command `kvctl backup history`.
 //
-// It replays the log, because an entry alone does not say which keys it changes. For a transaction,
-// a range deletion or a lease expiry, that depends on the state of the store.
+// It replays the Raft log in the backup, because a log entry alone does not say which keys it
+// changes: the effect of a transaction, a range deletion or a lease expiry depends on the state.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -45,6 +45,7 @@ class BackupHistory {
       if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
       RETURN_IF_ERROR(AsGeneralError(listed));
     }
+    // Report missing objects at the end of the backup only if the user asked for that period.
     if (!complete.ok() && IsWanted(chains.back().end, {0, INT64_MAX, absl::InfiniteFuture()})) {
       ReportOmission(Text(complete));
     }
@@ -64,8 +65,9 @@ class BackupHistory {
            end.time >= from_.time.value_or(absl::InfinitePast());
   }
 
-  // Prints the selected changes of `chain`, replaying from the last base snapshot before them. If
-  // an object is unreadable (its encryption key may be lost), it skips to the next base snapshot.
+  // Prints the requested changes in `chain` (a gapless part of the backup), replaying from the last
+  // base snapshot before them. If an object is corrupt or its encryption key is missing, the replay
+  // resumes at the next base snapshot.
   absl::Status List(backup::Chain chain) {
     const auto is_wanted = [this](const backup::Segment& one) {
       return IsWanted(one.from, one.to);
@@ -73,10 +75,12 @@ class BackupHistory {
     std::vector<backup::Segment>& segments = chain.segments;
     while (!segments.empty() && !is_wanted(segments.back())) segments.pop_back();
     if (segments.empty()) return absl::OkStatus();
+    // Find the last base snapshot before the first requested change.
     const Index first = std::ranges::find_if(segments, is_wanted)->from.index;
     for (const backup::Base& base : chain.bases) {
       if (base.at.index <= first) replayed_revision_ = base.at.revision;
     }
+    // Normally one replay covers everything. Later base snapshots are used only after a failure.
     for (const backup::Base& base : chain.bases) {
       if (base.at.revision < replayed_revision_ || base.at.revision >= segments.back().to.revision)
         continue;
@@ -94,6 +98,7 @@ class BackupHistory {
     return absl::OkStatus();
   }
 
+  // Called for each replayed revision. Prints its changes if they match the flags.
   absl::Status Add(const RevisionEvents& changes, absl::Time time) {
     replayed_revision_ = changes.revision;
     if (!IsWanted({0, replayed_revision_ - 1, time}, {0, replayed_revision_, time}))
@@ -136,7 +141,7 @@ class BackupHistory {
   ReplayJob& job_;
   const backup::Target from_;
   const backup::Target to_;
-  Revision replayed_revision_ = 0;  // The revision of the replayed state.
+  Revision replayed_revision_ = 0;  // The revision that the replay has reached.
   int64_t changes_ = 0;
   bool complete_ = true;
 };

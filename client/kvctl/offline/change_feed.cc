@@ -95,10 +95,12 @@ absl::StatusOr<etcdserverpb::WatchResponse> ChangeFeed::Next(absl::Duration time
   RETURN_IF_ERROR(end_);
   etcdserverpb::WatchResponse response;
   if (read_ == written_) return response;
+  // Each record in the file is a 32-bit length followed by a serialized response.
   std::string bytes(sizeof(uint32_t), '\0');
   if (!Transfer(pread, file_.get(), bytes, read_)) return QueueError("read");
   bytes.resize(ByteReader(bytes).U32());
   if (!Transfer(pread, file_.get(), bytes, read_)) return QueueError("read");
+  // The reader has caught up, so reclaim the disk space.
   if (read_ == written_) {
     read_ = written_ = 0;
     if (ftruncate(file_.get(), 0) != 0) return QueueError("empty");

@@ -3,8 +3,8 @@
 // A background thread drains a watch into an unlinked file, so that compaction cannot overtake the
 // watch. The file is truncated whenever the reader catches up.
 //
-// The watch never reconnects, because the store may have been restored from a backup in between. A
-// client cannot detect such a restore, since etcd keeps its cluster ID and reuses revisions.
+// The watch never reconnects, because the store may have been restored from a backup while the
+// connection was down. Clients can't detect that: etcd keeps its cluster ID and reuses revisions.
 #pragma once
 
 #include <condition_variable>
@@ -22,13 +22,14 @@ namespace kv::kvctl {
 
 class ChangeFeed {
  public:
-  // Watches from revision `first`. Creates and unlinks `path`. `client` must outlive the feed.
+  // Starts watching at revision `first`. The buffer file is created at `path` and unlinked at once.
+  // `client` must outlive the feed.
   static absl::StatusOr<std::unique_ptr<ChangeFeed>> Open(client::RpcClient* client, int64_t first,
                                                           const std::string& path);
   ~ChangeFeed();
 
-  // Returns the events of the next complete revisions, or no events after `timeout`. Fails if
-  // status() is an error. Only one thread may call it.
+  // Returns the next batch of events, which never splits a revision, or an empty response after
+  // `timeout`. Fails if status() is an error. Only one thread may call it.
   absl::StatusOr<etcdserverpb::WatchResponse> Next(absl::Duration timeout);
   // Returns OK while the watch runs, and Aborted after a lost connection or a compaction.
   absl::Status status();

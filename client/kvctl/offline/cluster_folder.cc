@@ -52,10 +52,12 @@ absl::Status ClusterFolder::Write(const std::string& file, std::string_view cont
   const absl::Status written = WriteAsOwner(Path(file), content, /*create_parents=*/true);
   umask(mask);
   RETURN_IF_ERROR(AsGeneralError(written));
-  // kvd.yaml must be world-readable: the package installs it with the group root, and the file
-  // keeps that group when this copy overwrites it.
+  // Certificates and CRLs are public. kvd.yaml must be world-readable too, or kvd could not read it
+  // on the host: it overwrites the packaged /etc/kvd/kvd.yaml, which keeps its group, root.
   const bool is_public =
       file.ends_with(".crt") || file.ends_with(".crl") || file.ends_with("/kvd.yaml");
+  // Secrets that get copied to hosts are in hosts/ and retiring/, and become group-readable. All
+  // other secrets stay private to the owner.
   if (!is_public && !file.starts_with("hosts/") && !file.starts_with("retiring/"))
     return absl::OkStatus();
   const auto set_mode = [&](const char* name) { return chmod(name, is_public ? 0644 : 0640); };
@@ -85,6 +87,7 @@ absl::Status ClusterFolder::CreateCa(int64_t days) const {
                                         .common_name = "kvd CA " + NewSecretKey().substr(0, 12),
                                         .expires = absl::Now() + days * absl::Hours(24)};
   ASSIGN_OR_RETURN(const tls::PemPair ca, tls::IssueCertificate(request, nullptr));
+  // If the folder is new or empty, keep its secrets out of Git.
   if (List("").empty()) RETURN_IF_ERROR(Write(".gitignore", "# This folder has secrets.\n*\n"));
   RETURN_IF_ERROR(Write("ca.key", ca.key));
   return Write("ca.crt", ca.certificate);
@@ -111,6 +114,7 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
   if (ca_expires < absl::Now()) {
     return FailedPrecondition("the CA expired on {}; {}", UtcDay(ca_expires), kReplaceCa);
   }
+  // When renewing a certificate, keep the host names of the previous one.
   if (Has(holder.Stem() + ".crt")) {
     ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(Path(holder.Stem() + ".crt")));
     ASSIGN_OR_RETURN(const tls::Chain current, tls::ParseCertificates(file));
@@ -144,6 +148,7 @@ absl::StatusOr<tls::File> ClusterFolder::RecordIssued(const CertificateHolder& c
   ASSIGN_OR_RETURN(tls::File issued, tls::ReadKeyFile(Has(all) ? Path(all) : ""));
   ASSIGN_OR_RETURN(const tls::File current, tls::ReadKeyFile(Has(newest) ? Path(newest) : ""));
   issued.path = Path(all);
+  // Nothing needs to be added if the current certificate is already recorded, or if there is none.
   if (issued.content.find(current.content) != std::string::npos) return issued;
   issued.content += current.content;
   RETURN_IF_ERROR(Write(all, issued.content));
@@ -169,7 +174,8 @@ absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) co
   ASSIGN_OR_RETURN(const tls::File trusted, tls::ReadKeyFile(Path("ca.crt")));
   ASSIGN_OR_RETURN(const tls::Signer ca, LoadCa(trusted));
   ASSIGN_OR_RETURN(const tls::Chain cas, tls::ParseCertificates(trusted));
-  // Keep only the certificates of the current CA. Those of another trusted CA stay valid.
+  // Only certificates that the current CA issued can be revoked, so drop the others from the list.
+  // If one comes from an older CA that is still trusted, it stays valid, which is reported below.
   bool some_stay_valid = false;
   std::erase_if(revoked, [&](const tls::Owned<X509>& certificate) {
     const auto has_issued = [&certificate](const tls::Owned<X509>& issuer) {

@@ -16,7 +16,7 @@ namespace kv::kvctl {
 
 // The host or client to which a certificate belongs.
 struct CertificateHolder {
-  std::string name;  // Must be safe as the name of a file.
+  std::string name;  // Must be safe to use as a file name.
   bool is_host = true;
 
   // These paths are relative to the cluster folder. Append .crt or .key to Stem().
@@ -30,24 +30,30 @@ class ClusterFolder {
 
   std::string Path(const std::string& file) const;
   bool Has(const std::string& file) const;
-  std::vector<std::string> List(const std::string& directory) const;  // Sorted. Empty on an error.
+  // Returns the sorted names in `directory`, or an empty list on an error.
+  std::vector<std::string> List(const std::string& directory) const;
   absl::Status Write(const std::string& file, std::string_view content) const;
   absl::Status Move(const std::string& from, const std::string& to) const;
-  std::vector<CertificateHolder> Holders() const;  // Hosts come first.
+  // Returns the hosts and then the clients that have a certificate in this folder.
+  std::vector<CertificateHolder> Holders() const;
 
-  absl::Status CreateCa(int64_t days) const;  // Never replaces a CA.
-  // Writes a new key, its certificate and a copy of ca.crt. The certificate covers `hosts` and all
-  // names in the previous one. Returns the expiry date, which is never later than the CA's.
+  absl::Status CreateCa(int64_t days) const;  // Fails if the folder already has a CA.
+  // Writes a new key, its certificate and a copy of ca.crt for `holder`. The certificate covers
+  // `hosts` and all host names in the holder's previous certificate. Returns the expiry date, which
+  // is never later than the CA's.
   absl::StatusOr<std::string> Issue(const CertificateHolder& holder, std::vector<std::string> hosts,
                                     int64_t days) const;
-  // Adds this client's certificates from the current CA to ca.crl and to each host's copy, then
-  // deletes its active certificate so that renewal skips it. Returns the number revoked.
+  // Revokes all certificates that the current CA has issued to `client`, by adding them to ca.crl
+  // and to each host's copy of it. Also deletes the client's certificate file, so that it won't be
+  // renewed. Returns the number of revoked certificates.
   absl::StatusOr<size_t> Revoke(const CertificateHolder& client) const;
 
  private:
-  // Adds the client's current certificate, if any, to its file in issued/. Returns that file.
+  // Appends the client's current certificate, if any, to issued/<name>.crt, which collects all
+  // certificates ever issued to that client. Returns that file.
   absl::StatusOr<tls::File> RecordIssued(const CertificateHolder& client) const;
-  absl::StatusOr<tls::File> ReadRevocations() const;  // The path is empty if there is no CRL.
+  // Reads the certificate revocation list (CRL). Returns an empty File if there is none.
+  absl::StatusOr<tls::File> ReadRevocations() const;
   absl::StatusOr<tls::Signer> LoadCa(const tls::File& certificate) const;
 
   std::string path_;

@@ -8,6 +8,7 @@
 namespace kv::kvctl {
 namespace {
 
+// Like SnapshotFileWriter, but writes the snapshot to standard output.
 class SnapshotOutput {
  public:
   absl::Status Append(std::string_view bytes) {

@@ -19,7 +19,8 @@ struct MigrateArguments : DirectoryArguments {
   bool force = Bind(&force, "force", "has no effect");
 };
 
-// Runs `defrag --data-dir` and `migrate` as no-ops, because startup scripts often call them.
+// Accepts `defrag --data-dir` and `migrate` without doing anything. kvd needs neither, but startup
+// scripts written for etcd often call them.
 Outcome LeaveDirectoryAlone(const DirectoryArguments& arguments) {
   if (arguments.data_dir.empty() || access((arguments.data_dir + "/member").c_str(), F_OK) != 0) {
     return Fail(
@@ -79,6 +80,7 @@ Command EtcdRoot(Command root) {
   Command& defrag = ChildNamed(root, "defrag");
   defrag.flags = DirectoryArguments().flags;
   defrag.offline = ProgramName() == "etcdutl";
+  // With --data-dir, or as etcdutl, `defrag` is a no-op. Otherwise it runs kvctl's usual command.
   defrag.run.call = [online = defrag.run.call](const Arguments& arguments) {
     const auto given = arguments.As<DirectoryArguments>();
     return given.command->offline || !given.data_dir.empty() ? LeaveDirectoryAlone(given)

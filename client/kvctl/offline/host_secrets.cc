@@ -56,8 +56,8 @@ class HostSettings {
     return host;
   }
 
-  // A setting that is in both kvd.yaml and `environment` appears twice, because the host knew both
-  // values.
+  // Returns all settings by name. A setting that is in both kvd.yaml and the `environment` file
+  // appears twice, because either value may be a secret.
   const std::multimap<std::string, std::string>& all() const { return values_; }
 
   // Returns the value of a setting, or "" if the setting is missing or has several values.
@@ -65,8 +65,9 @@ class HostSettings {
     return values_.count(setting) == 1 ? values_.find(setting)->second : "";
   }
 
-  // Maps a path on the host to the name of the file's copy in the cluster folder, or to "" if there
-  // is none. This assumes that the copies were installed in the same directory as the peer secret.
+  // Given a `path` on the host, returns the name of that file in the host's part of the cluster
+  // folder, or "" if it isn't there. Assumes that all those files were installed in one directory
+  // on the host, the one that holds the peer secret.
   std::string FileAt(const std::filesystem::path& path) const {
     const std::filesystem::path peer_secret = Value("peer-secret-file");
     const auto parent = [](const std::filesystem::path& file) {
@@ -85,6 +86,7 @@ class HostSettings {
  private:
   explicit HostSettings(std::string directory) : directory_(std::move(directory)) {}
 
+  // Adds the settings in `map`, flattening etcd's nested TLS sections into kvd's flag names.
   void AddYaml(const YAML::Node& map, const std::string& prefix) {
     for (const auto& entry : map) {
       const std::string name = absl::AsciiStrToLower(entry.first.Scalar());
@@ -97,7 +99,8 @@ class HostSettings {
     }
   }
 
-  // The variables of kvd and etcd become settings. Others, such as those for S3, keep their names.
+  // Parses a NAME=value line. KVD_FOO_BAR and ETCD_FOO_BAR are stored as the setting foo-bar, while
+  // other variables, such as S3 credentials, keep their names.
   void AddVariable(std::string_view line) {
     const size_t equals = line.find('=');
     if (equals == line.npos || line.starts_with('#') || line.starts_with(';')) return;
@@ -127,7 +130,7 @@ std::vector<std::string> JwtOption(const std::string& setting, std::string_view 
   return values;
 }
 
-// With HMAC, the key that verifies tokens also signs them.
+// Whether the --auth-token value selects HMAC, where the key that verifies tokens also signs them.
 bool UsesHmac(const std::string& setting) { return setting.find("sign-method=HS") != setting.npos; }
 
 std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string& value) {
@@ -184,8 +187,8 @@ std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::s
   return secrets;
 }
 
-// Returns the secrets that one setting contains or refers to. The result includes the setting's
-// value only if the value is known to be a path.
+// Returns the secrets that one setting contains or refers to. The result is shown to the operator,
+// so it quotes the setting's value only where that is known to be a path.
 std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::string& setting,
                                          const std::string& value) {
   static const std::map<std::string_view, std::string_view> always_replaced = {
@@ -209,6 +212,7 @@ std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::st
   if (const auto known = advice.find(setting); known != advice.end()) {
     return {{.name = setting, .advice = std::string(known->second)}};
   }
+  // Don't list the files from `kvctl init`, because `kvctl retire` replaces them in any case.
   const auto replaced = always_replaced.find(setting);
   if (replaced != always_replaced.end() && host.FileAt(value) == replaced->second) return {};
   const std::string lower = absl::AsciiStrToLower(setting);
@@ -225,9 +229,9 @@ std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::st
 
 using NewFiles = std::map<std::string, std::string>;  // Maps file names to contents.
 
-// Returns new contents for the signing key's file and for each pub-key file that matches the old
-// key. Returns no files if a pub-key file has no copy in the folder, because that file might keep
-// the old key valid.
+// Generates a new JWT key, and returns new contents for the signing key's file and for each pub-key
+// file that matches the old key. Returns an empty map if a pub-key file is missing from the cluster
+// folder, because kvctl then can't be sure that the old key would stop working.
 absl::StatusOr<NewFiles> NewJwtKeyFiles(const HostSettings& host, const HostSecret& secret) {
   const std::string setting = host.Value(secret.setting);
   const tls::File old_key = {secret.file, host.Content(secret.file).value_or("")};
@@ -288,6 +292,7 @@ absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<Ho
     } else {
       files[secret.file] = HashFileOf(std::string(Trim(password)));
     }
+    // The new files go to every remaining host, so all of those must use the same secret now.
     const auto shares_it = [&](const HostSettings& other) {
       return other.Value(secret.setting) == value &&
              std::ranges::all_of(files, [&](const auto& file) {

@@ -15,19 +15,20 @@ namespace kv::kvctl {
 
 struct HostSecret {
   enum class Kind {
-    kManual,    // Only the operator can replace it.
-    kPassword,  // The password of a declared user, not just its hash.
-    kJwtKey,    // The key that signs JWTs.
+    kManual,  // Only the operator can replace it.
+    // A user's password from --auth-users-file that the host had in plaintext.
+    kPassword,
+    kJwtKey,  // The key that signs JWTs.
   };
   Kind kind = Kind::kManual;
   std::string name;    // The name shown to the operator. Never contains the secret.
   std::string advice;  // How to replace it by hand.
 
-  // The remaining fields are set only if kvctl can replace the secret's file.
+  // The remaining fields tell kvctl how to replace the secret. If `file` is empty, it can't.
   std::string directory = {};  // The host's directory in the cluster folder.
-  std::string file = {};       // The name in that directory.
+  std::string file = {};       // The secret's file name in that directory.
   std::string setting = {};    // The setting that refers to the file.
-  std::string user = {};       // For kPassword.
+  std::string user = {};       // The user whose password it is, for kPassword.
 };
 
 // Returns the secrets of `hosts`, except the peer secret, backup key and root password that
@@ -35,9 +36,9 @@ struct HostSecret {
 absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
                                                     const std::vector<std::string>& hosts);
 
-// Writes replacement secrets into retiring/last/. `others` lists the hosts that stay in the
-// cluster. A secret is replaced only if they all have the same setting and file for it; otherwise
-// it is left to the operator.
+// Writes replacement secrets into retiring/last/ in the cluster folder. `others` lists the hosts
+// that stay in the cluster. A secret is replaced only if they all have the same setting and file
+// for it as the retired host; otherwise it is left to the operator.
 absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
                                const std::vector<std::string>& others);
 bool IsReplaced(const ClusterFolder& folder, const HostSecret& secret);

@@ -24,8 +24,8 @@ namespace {
 
 constexpr int64_t kCaDays = 3650;
 constexpr size_t kInitHostsMax = 7;  // The default of kvd's --max-voters.
-// The only setting that differs between hosts. It lets a member find its own entry in `join`
-// regardless of the machine's hostname.
+// The only setting that differs between hosts. It tells a member which entry of the `join` setting
+// is its own, regardless of the machine's hostname.
 constexpr std::string_view kOwnPeerUrlSetting = "initial-advertise-peer-urls";
 
 struct FolderArguments : Arguments {
@@ -59,6 +59,8 @@ bool IsDnsLabel(const std::string& label) {
          label.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-_") == label.npos;
 }
 
+// Whether `host` is a DNS name or a specific IP address. A name must not end in a numeric label,
+// which would be a mistyped address.
 bool IsHost(const std::string& host) {
   if (host.find_first_not_of("0123456789abcdef.:") == host.npos && tls::IsAddress(host)) {
     return host != "0.0.0.0" && host != "::";
@@ -83,7 +85,7 @@ absl::StatusOr<std::vector<std::string>> ReadHosts(const std::vector<std::string
   return hosts;
 }
 
-// Checks the flags that the commands share, before any file is written.
+// Validates --dir, --days and --san before any file is written, and returns the folder at `dir`.
 absl::StatusOr<ClusterFolder> FolderFrom(const std::string& dir, int64_t days = 1,
                                          const std::vector<std::string>& san = {}) {
   if (days < 1 || days > 10 * kCaDays) {
@@ -113,8 +115,8 @@ std::string SettingLine(std::string_view name, const std::string& value) {
 std::string SettingsFor(const std::string& host, std::string_view settings) {
   std::string text;
   for (const std::string& line : Split(Trim(settings), '\n')) {
-    // Drop the settings that identify the original host. Otherwise the new member would replace the
-    // member on that host.
+    // Drop the settings that identify the host from which the text was copied. If the new member
+    // kept them, it would replace that host's member.
     if (line.starts_with("name:") || line.starts_with("advertise-client-urls:")) continue;
     text += line.starts_with(kOwnPeerUrlSetting)
                 ? SettingLine(kOwnPeerUrlSetting, Url{host, 2380}.Text())
@@ -173,7 +175,8 @@ Context OperatorContext(const ClusterFolder& folder, const std::vector<std::stri
           {"password-file", std::filesystem::canonical(folder.Path("root.password"), ignored)}};
 }
 
-// Returns the date on which the certificates of the hosts expire.
+// Writes the CA, the secrets and the files of each host. Returns the date on which the hosts'
+// certificates expire.
 absl::StatusOr<std::string> WriteCluster(const InitArguments& arguments,
                                          const ClusterFolder& folder,
                                          const std::vector<std::string>& hosts,
@@ -258,8 +261,8 @@ Outcome CreateCaOnly(const CaArguments& arguments) {
   return kOk;
 }
 
-// Adds `host` to `join` in a kvd.yaml, or removes it. The list must name every member, or a host
-// with an empty data directory could bootstrap a second cluster.
+// Adds `host` to the `join` setting in a kvd.yaml, or removes it. That setting must name every
+// member, or a host with an empty data directory could bootstrap a second cluster.
 absl::Status EditJoin(const ClusterFolder& folder, const std::string& file, const std::string& host,
                       bool adds) {
   if (!folder.Has(file)) return absl::OkStatus();
@@ -291,8 +294,8 @@ absl::Status CopyInFolder(const ClusterFolder& folder, const std::string& from,
   return folder.Write(to, content);
 }
 
-// Copies the files that a new host lacks from an existing host, `model`. Returns instructions for
-// starting the new host.
+// Completes the folder of the new `host` with copies of the files of an existing host, `model`.
+// Returns instructions for starting the new host.
 absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const CertificateHolder& model,
                                      const CertificateHolder& host) {
   const std::string from = model.Directory() + "/", to = host.Directory() + "/";
@@ -336,14 +339,16 @@ Outcome IssueHostCertificate(const HostArguments& arguments) {
   return kOk;
 }
 
-// Writes new secrets into retiring/. The files in retiring/first/ let a member accept the new keys,
-// and those in retiring/last/ complete the change. The hosts' folders do not change.
+// Writes new secrets into retiring/, without changing the hosts' folders. Keys are rotated in two
+// phases: the files in retiring/first/ make a member accept both the old and the new keys, and
+// those in retiring/last/ complete the switch.
 absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
                             const std::vector<std::string>& others) {
   const std::string model = "hosts/" + others.front();
   ASSIGN_OR_RETURN(const std::string old_peer, ReadWholeFile(folder.Path(model + "/peer.secret")));
   ASSIGN_OR_RETURN(const std::string old_backup, ReadWholeFile(folder.Path(model + "/backup.key")));
   const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
+  // The file holds at most two keys, so this fails if an earlier rotation is unfinished.
   if (!ParsePeerSecret(peer + old_peer).ok()) {
     return FailedPrecondition("{}/peer.secret must have one key; finish its change first",
                               folder.Path(model));
@@ -359,8 +364,9 @@ absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::vector<HostS
   return WriteReplacements(folder, secrets, others);
 }
 
-// Removes `host` from this cluster's contexts, because kvctl would otherwise send it the new
-// password. Returns a kvctl command prefix that authenticates as root.
+// Removes `host` from the endpoints of the saved connection profiles (contexts) for this cluster,
+// so that kvctl won't send it the new password. Returns the start of a kvctl command line that logs
+// in as root.
 absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, const std::string& host,
                                                const std::vector<std::string>& others) {
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
@@ -374,6 +380,7 @@ absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, cons
       return settings.contains(flag) &&
              std::filesystem::equivalent(settings.at(flag), own[flag], ignored);
     };
+    // A context belongs to this cluster if it uses the folder's CA or root password.
     if (!uses_same_file("cacert") && !uses_same_file("password-file")) continue;
     std::vector<std::string> endpoints = SplitAtCommas(context["endpoints"]);
     std::erase_if(endpoints, [&host](const std::string& endpoint) {
@@ -397,7 +404,8 @@ std::string SettingOf(const ClusterFolder& folder, const std::string& directory,
   }
 }
 
-// Returns the steps for the secrets that need more than a copy of the new files.
+// Returns what the operator must still do after copying the new files to the hosts: hand out new
+// passwords, restart for a new JWT key, and replace the remaining secrets by hand.
 std::vector<std::string> StepsAfterCopy(const ClusterFolder& folder,
                                         const std::vector<HostSecret>& secrets,
                                         const std::vector<std::string>& others,
@@ -496,7 +504,8 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   }
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
-  // Generate secrets only on the first run, which creates retiring/hosts. Later runs reuse them.
+  // Generate secrets only on the first run, and reuse them if the command is repeated. The file
+  // retiring/hosts records which hosts the first run was for.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));
   if (!folder.Has("retiring/hosts")) {
     RETURN_IF_ERROR(MakeNewSecrets(folder, secrets, others));

@@ -31,8 +31,9 @@ using Clock = std::chrono::steady_clock;
 constexpr absl::Duration kInterruptPollInterval = absl::Milliseconds(100);
 constexpr auto kLagInterval = std::chrono::seconds(1);
 constexpr auto kCheckInterval = std::chrono::seconds(10);
-constexpr auto kImportStepTimeout = std::chrono::seconds(30);  // Applies after Ctrl-C.
-constexpr int kAttemptsMax = 10;  // Each attempt may download a snapshot.
+// How long each of the final steps, which follow Ctrl-C, may keep failing or make no progress.
+constexpr auto kImportStepTimeout = std::chrono::seconds(30);
+constexpr int kAttemptsMax = 10;  // Kept low, as each attempt may download a snapshot.
 
 absl::Status UsersChangedError() {
   return absl::FailedPreconditionError(
@@ -40,7 +41,7 @@ absl::Status UsersChangedError() {
       "copy passwords; leave them as they are during the restore");
 }
 
-// Whether the error is a temporary failure of the source, so that a retry may succeed.
+// Whether the error is a temporary failure of the source cluster, so that a retry may succeed.
 bool IsTransient(const absl::Status& status) {
   if (IsDiskError(status)) return false;
   return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status);
@@ -51,7 +52,8 @@ absl::Status NothingRestored(const absl::Status& why) {
                     absl::IsPermissionDenied(why) ? " with --user=root" : "");
 }
 
-// One attempt to import. It fails with Aborted if it has missed changes; a retry may succeed.
+// One attempt to import a running cluster (the "source"). It fails with Aborted if it has missed
+// some of the source's changes, in which case a new attempt may succeed.
 class LiveImport {
  public:
   LiveImport(const Session& session, client::RpcClient* client, const std::string& data_dir)
@@ -60,7 +62,9 @@ class LiveImport {
         download_path_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
   ~LiveImport() { RemoveFile(env_, download_path_).IgnoreError(); }
 
-  absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // Implements SnapshotExtractor.
+  // Implements SnapshotExtractor, so it is called twice. The first call downloads and verifies a
+  // snapshot. The second imports it into `target`, and follows the source until Ctrl-C.
+  absl::StatusOr<SnapshotInfo> Read(const std::string& target) {
     const bool verify_only = target.empty();
     return verify_only ? Download() : Follow(target);
   }
@@ -79,7 +83,7 @@ class LiveImport {
     return absl::AbortedError("the backup came from a member that is behind");
   }
 
-  // Returns a progress callback that fails once the watch has ended, which cancels the import.
+  // Returns a progress callback that also cancels the import if the watch on the source has ended.
   OnProgress Reporter() {
     return [this, show = line_.Reporter()](std::string_view step, uint64_t done, uint64_t total) {
       RETURN_IF_ERROR(feed_->status());
@@ -120,8 +124,9 @@ class LiveImport {
     snapshot.checksums = Checksums::kSmallFiles;
     ASSIGN_OR_RETURN(snapshot.header, state_->Finish(snapshot.checksums));
     snapshot.header.cluster_id = cluster_id;
-    // Give each run a unique hash, because two runs may have different leases at one revision. The
-    // manifest is unique, because it covers the database's random ID.
+    // Members compare this hash to check that they restored the same data. It must differ between
+    // imports, because two imports can have different leases at the same revision. Hashing the
+    // manifest achieves that, since it depends on the database's random ID.
     snapshot.sha256 = HexSha256(EncodeManifest(snapshot.header.manifest));
     if (latest > snapshot.header.revision) {
       snapshot.warnings.push_back(fmt::format(
@@ -139,7 +144,8 @@ class LiveImport {
     const Clock::time_point until = Clock::now() + kImportStepTimeout;
     for (;;) {
       absl::Status status = step(*this);
-      RETURN_IF_ERROR(feed_->status());  // If the watch broke, the source may have been replaced.
+      // Give up if the watch broke, because a different store may now be at the same address.
+      RETURN_IF_ERROR(feed_->status());
       if (!IsTransient(status) || Clock::now() >= until) return status;
       Say(Text(status) + "; trying again.");
       std::this_thread::sleep_for(kLagInterval);
@@ -174,9 +180,9 @@ class LiveImport {
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
-  // Fails if the snapshot's last revision differs from the same revision in the watch. That happens
-  // if kvd exports an etcd snapshot during a large lease revocation: the file then ends with a
-  // synthetic revision of deletions that the source does not have.
+  // Fails if the watch reports other deletions for the snapshot's last revision than the snapshot
+  // has. This can happen when the source is kvd and exports an etcd-format snapshot while revoking
+  // a large lease: the file then ends with a synthetic revision that deletes the lease's keys.
   absl::Status CheckLastRevision(const pb::WatchResponse& response) const {
     if (last_deletions_.empty()) return absl::OkStatus();
     std::vector<std::string> deleted;
@@ -190,6 +196,7 @@ class LiveImport {
     return absl::AbortedError("the backup was taken in the middle of a large lease revocation");
   }
 
+  // Records which keys the snapshot's last revision deleted, for CheckLastRevision().
   absl::Status RememberLastRevision(const View& backup) {
     backup_revision_ = backup.revision();
     if (backup_revision_ <= backup.applied_state().compacted) return absl::OkStatus();
@@ -206,7 +213,9 @@ class LiveImport {
   absl::Status AppendNext() {
     ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPollInterval));
     RETURN_IF_ERROR(CheckLastRevision(response));
-    const Revision known = state_->revision();  // The snapshot may have some of the changes.
+    // The watch started before the snapshot was taken, so skip the events that `state_` already
+    // has.
+    const Revision known = state_->revision();
     uint32_t sub = 0;
     for (mvccpb::Event& event : *response.mutable_events()) {
       mvccpb::KeyValue& pair = *event.mutable_kv();
@@ -233,16 +242,19 @@ class LiveImport {
     return absl::OkStatus();
   }
 
-  // Copies the source's leases, and catches up with its revision. Leases have no revisions, so they
-  // are listed first: the events up to `last` then delete the keys of all expired leases. A lease
-  // that is granted after the listing is copied only if a key uses it.
+  // Copies the source's leases, and catches up with its latest revision. Leases can't be read at a
+  // revision, so the order matters: list them first, and then apply the events, which delete the
+  // keys of any lease that expired before the listing. A lease that is granted after the listing is
+  // copied only if a key uses it.
   absl::Status CatchUpWithLeases() {
-    // Do a linearizable read first, because the member lists leases from its local state.
+    // Listing leases reads the member's local state, so bring that up to date with a linearizable
+    // read first.
     RETURN_IF_ERROR(source_.LatestRevision().status());
     ASSIGN_OR_RETURN(StoreQueries::Ttls ttls, source_.Leases());
     ASSIGN_OR_RETURN(const Revision last, source_.LatestRevision());
     RETURN_IF_ERROR(CatchUpTo(last));
 
+    // Look up the leases that have keys but were not in the listing.
     std::vector<int64_t> unknown;
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
     for (const int64_t id : used_leases_) {
@@ -252,8 +264,8 @@ class LiveImport {
     }
     ASSIGN_OR_RETURN(StoreQueries::Ttls granted_since, source_.Leases(unknown));
     ttls.merge(granted_since);
-    // A lease that is still missing has expired or been revoked, but the source is still deleting
-    // its keys. Give it a TTL of 1 s.
+    // A lease that is still missing has expired or been revoked, and the source has not finished
+    // deleting its keys. Give it a TTL of 1 s, so that the new cluster deletes them.
     for (const int64_t id : unknown) ttls.try_emplace(id, 1);
 
     // Each lease gets its full TTL, because its holder cannot renew it during the migration.
@@ -280,6 +292,7 @@ class LiveImport {
     return absl::OkStatus();
   }
 
+  // If the source has compacted its history further than `state_`, compacts `state_` to match.
   absl::Status MirrorCompaction() {
     ASSIGN_OR_RETURN(const bool compacted,
                      source_.IsCompacted(std::max<Revision>(state_->compacted(), 1)));
@@ -293,10 +306,12 @@ class LiveImport {
     return absl::OkStatus();
   }
 
+  // Fails if the source's users or roles have changed since the snapshot was taken.
   absl::Status CheckUsers() {
     ASSIGN_OR_RETURN(const std::optional<pb::AuthStatusResponse> status, source_.AuthStatus());
     if (status) return CheckUsersAre(status->enabled(), status->authrevision());
-    // etcd 3.4 lacks AuthStatus. If it has users or roles, compare with a second snapshot.
+    // etcd 3.4 lacks AuthStatus. If the snapshot had no users or roles, check that there are still
+    // none. Otherwise the only way to tell is to download a second snapshot at the end.
     if (users_.users.empty() && users_.roles.empty()) {
       ASSIGN_OR_RETURN(const auto now, source_.UsersAndRoles());
       return now.empty() ? absl::OkStatus() : UsersChangedError();

@@ -16,9 +16,10 @@
 
 namespace kv::kvctl {
 
-// Restores a running store into `data_dir` with its revisions, and follows it until Ctrl-C. Fails
-// if Ctrl-C comes before the snapshot is imported, or if users or roles change. Starts over, a few
-// times at most, if the watch ends. Prints its progress to standard error.
+// Copies a running cluster into `data_dir`, preserving its revisions, and keeps applying its
+// changes until Ctrl-C. Fails if Ctrl-C comes before the snapshot is imported, or if users or roles
+// change. If the watch breaks, it starts over, up to a few times. Prints its progress to standard
+// error.
 absl::StatusOr<SnapshotInfo> RunLiveImport(const Session& session, const std::string& data_dir,
                                            std::string_view initial_cluster);
 

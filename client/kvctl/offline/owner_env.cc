@@ -19,7 +19,8 @@
 namespace kv::kvctl {
 namespace {
 
-// A file system in which root opens and changes files as the directory's owner (see OwnedPath).
+// When the process runs as root, this file system accesses each file with the permissions of the
+// user who owns its directory (see OwnedPath).
 class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   using Status = rocksdb::IOStatus;
   using Path = const std::string&;
@@ -105,7 +106,8 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   }
 
  private:
-  // Keeps the OwnedPath alive, so that its name is not reused. RocksDB tracks locks by name.
+  // RocksDB tracks locks by file name, and an OwnedPath's name contains a file descriptor number.
+  // Keeping the OwnedPath alive with the lock prevents another path from getting the same name.
   struct Lock : rocksdb::FileLock {
     explicit Lock(Path name) : path(name) {}
     OwnedPath path;
@@ -113,11 +115,13 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   };
 
   static Status Run(const OwnedPath& path, const std::function<Status(const char*)>& call) {
+    // This error remains only if path.Call() refuses to invoke the callback.
     Status status = Status::IOError(
         "root does not follow a link that another user may have made; remove the link, or use the "
         "path of its target");
     path.Call([&](const char* name) {
       status = call(name);
+      // "Permission denied" would puzzle root, so explain that it was acting as another user.
       if (!status.ok() && errno == EACCES && getuid() == 0 && geteuid() != 0) {
         status =
             Status::IOError(fmt::format("permission denied for user {}; root acts as that user, "
@@ -128,9 +132,12 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
     });
     return status;
   }
+  // Calls `method` of the real file system on `path`, with the permissions of the directory's
+  // owner.
   Status On(const OwnedPath& path, auto method, const auto&... arguments) {
     return Run(path, [&](const char* name) { return (target()->*method)(name, arguments...); });
   }
+  // Like On(), for methods that take two paths.
   Status OnBoth(Path first, Path second, auto method, const auto&... arguments) {
     const OwnedPath path(first);
     return Run(OwnedPath(second),

@@ -71,7 +71,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   CreatePrivateFiles();
   CatchInterrupts();  // An interrupt must not leave temporary files behind.
   std::signal(SIGPIPE, SIG_IGN);
-  // Turn SIGHUP into SIGTERM, unless SIGHUP is ignored (nohup).
+  // Treat SIGHUP like SIGTERM, but keep ignoring it if the process was started with nohup.
   if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
     std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
   ProgressLine line;
@@ -111,7 +111,7 @@ Outcome WithScratchState(ReplayJob& job, const std::string& parent,
                          const std::function<Outcome(backup::Replay&)>& use) {
   return WithScratchDirectory(job, parent, [&]() -> Outcome {
     const auto replay = backup::Replay::Run(job.planner, job.options);
-    ProgressLine::Clear();  // `use` may write to standard error directly.
+    ProgressLine::Clear();  // `use` may write to stderr without clearing the progress line.
     if (!replay.ok()) return WithTagsOf(replay.status(), AsGeneralError(replay.status()));
     for (const std::string& corruption : job.planner.corruption())
       Warn(corruption + "; it was not needed");

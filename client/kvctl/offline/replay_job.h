@@ -45,15 +45,16 @@ struct ReplayJob {
   backup::Planner planner;
   backup::ReplayOptions options;
 };
-// Opens the backup that the arguments name, and calls `run`. Each replay is announced with `verb`,
-// such as "Restoring". Without --cluster-id, it uses the backup of `usual_cluster` if there is one.
+// Opens the backup that the arguments name, and calls `run`. `verb`, such as "Restoring", starts
+// the message that is printed before each replay. If the URL holds backups of several clusters and
+// --cluster-id is not given, it prefers the cluster with the ID `usual_cluster`.
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
                      const ReplayArguments& arguments, uint64_t usual_cluster = 0);
-// Creates a directory in `parent` as `job.options.directory`, calls `use`, then removes the
-// directory.
+// Creates a temporary directory in `parent` (by default $TMPDIR), and points
+// `job.options.directory` into it. Calls `use`, and then removes the directory.
 Outcome WithScratchDirectory(ReplayJob& job, std::string parent,
                              const std::function<Outcome()>& use);
-// Restores the job's target in a scratch directory, and passes that state to `use`.
+// Replays the backup up to the job's target in a scratch directory, and passes the result to `use`.
 Outcome WithScratchState(ReplayJob& job, const std::string& parent,
                          const std::function<Outcome(backup::Replay&)>& use);
 

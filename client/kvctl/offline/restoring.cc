@@ -51,8 +51,9 @@ std::string DataDirOf(const RestoreArguments& arguments) {
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
-// Locks `data_dir`, if it exists, against concurrent restores. It creates the directory only when
-// restoring from a stream, because a snapshot file must be verified first.
+// Locks `data_dir` against concurrent restores. A stream has to be saved in that directory, so
+// `from_stream` creates it. Otherwise a missing directory is neither created nor locked, because
+// the backup must be verified first.
 absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
   if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
   Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
@@ -61,13 +62,15 @@ absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from
                  data_dir);
 }
 
-// Deletes the leftovers of an interrupted restore. Unlike RemoveDirectory, it follows no symlinks.
-// It ignores errors, because the restore itself reports files that remain.
+// When root restores into another user's directory, deletes the leftovers of an interrupted restore
+// up front, since RemoveDirectory would follow symlinks that the user has planted there. Errors are
+// ignored, because the restore itself reports files that remain.
 void ClearUnfinishedRestore(const std::string& data_dir) {
   const OwnedPath unfinished(fmt::format("{}/{}", data_dir, kUnfinishedRestore));
   if (unfinished.user() == 0 || !CheckRestoreTarget(OwnerEnv(), data_dir).ok()) return;
   unfinished.Call([](const char* name) {
     std::error_code ignored;
+    // If the directory existed, recreate it empty, because it keeps kvd from starting without data.
     return std::filesystem::remove_all(name, ignored) == 0 ? 0 : mkdir(name, S_IRWXU);
   });
 }
@@ -88,6 +91,8 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
   const auto exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
   const std::string configured_dir = DataDirOf(arguments);
   const std::string data_dir = ResolveDataDirectory(configured_dir, CalledAsEtcd(), exists);
+  // In etcd's layout, kvd's files go into a subdirectory. If that is new, check the outer
+  // directory.
   if (data_dir != configured_dir && !exists(data_dir)) {
     RETURN_IF_ERROR(AsGeneralError(CheckRestoreTarget(OwnerEnv(), configured_dir)));
   }

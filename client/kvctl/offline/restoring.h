@@ -9,7 +9,8 @@
 
 namespace kv::kvctl {
 
-// Makes new files readable only by the current user, because they contain the entire store.
+// Makes the files that this process creates from now on private to the current user, because
+// snapshots and restored data contain the entire store.
 void CreatePrivateFiles();
 
 struct RestoreArguments : virtual Arguments {
@@ -30,7 +31,8 @@ struct RestoreArguments : virtual Arguments {
 };
 
 enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kBackup };
-// Restores into `data_dir`. The function may set RestoreOptions::above.
+// A callback that performs the restore into `data_dir`. If it knows the highest revision that an
+// earlier cluster reached, it reports that in `options.above`.
 using Restore = std::function<absl::StatusOr<SnapshotInfo>(const std::string& data_dir,
                                                            RestoreOptions& options)>;
 // Checks the flags, locks the data directory, calls `restore`, and prints the result.

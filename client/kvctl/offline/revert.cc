@@ -30,16 +30,19 @@ namespace kv::kvctl {
 namespace {
 
 constexpr int64_t kPlanLinesMax = 20;  // The plan lists this many keys, or all with --dry-run.
-// The batch limits, chosen to fit the server's defaults. etcd counts nested operations twice.
+// The limits of one transaction, chosen to stay within the default request limits of kvd and etcd.
 constexpr size_t kRevertKeysAtOnce = 64;
 constexpr size_t kRevertBytesAtOnce = 512 << 10;
 constexpr absl::Duration kRateLimitRetryDelay = absl::Milliseconds(100);
 
-// What revert does with a key. kLeaseGone and kChangedMeanwhile leave the key unchanged.
+// What revert does with a key. kRestore recreates a deleted key, kReset gives a changed key its old
+// value, and kDelete removes a key that didn't exist then. kLeaseGone and kChangedMeanwhile are
+// reasons to skip the key.
 enum Action : size_t { kRestore, kReset, kDelete, kLeaseGone, kChangedMeanwhile, kActions };
 constexpr std::array<const char*, kActions> kActionNames = {"restore", "reset", "delete",
                                                             "lease_gone", "changed_meanwhile"};
 
+// Counts keys by action.
 class Tally {
  public:
   int64_t& operator[](Action action) { return keys_[action]; }
@@ -58,7 +61,7 @@ class Tally {
   std::array<int64_t, kActions> keys_ = {};
 };
 
-// A transaction that reverts one key, unless the key has changed since the plan was made.
+// A transaction that reverts one key, unless the key has changed since the revert began.
 struct GuardedWrite {
   Action action;
   pb::TxnRequest txn;
@@ -66,8 +69,8 @@ struct GuardedWrite {
   const std::string& key() const { return txn.compare(0).key(); }
 };
 
-// How much of one quota the revert would consume. A quota rejects only puts, so the peak usage is
-// measured at each put.
+// How much of one quota the revert would consume, on top of the current usage. The byte limit never
+// rejects a deletion, so `peak_bytes` is the total as of the last put.
 struct QuotaNeed {
   kvd::v1::QuotaStatus use;
   int64_t bytes = 0;
@@ -75,17 +78,17 @@ struct QuotaNeed {
   int64_t peak_bytes = 0;
   int64_t peak_keys = 0;
 
-  // Must be called in write order.
+  // Accounts for one key. Keys must be added in the order in which they will be written.
   void Add(Action action, const KeyChange& change) {
     if (!change.key().starts_with(use.quota().prefix()) || action == kLeaseGone) return;
     bytes += VersionBytes(change.key(), action == kDelete ? 0 : change.before->value().size());
     if (action != kReset) keys += action == kDelete ? -1 : 1;
     if (action != kDelete) peak_bytes = bytes;
   }
-  // The server counts the keys after a whole transaction, so a deletion can make up for a put.
+  // The server checks the key limit only after a whole transaction, so sample the peak here.
   void EndTransaction() { peak_keys = std::max(peak_keys, keys); }
 
-  // Returns the flags that would raise the limits that are too low.
+  // Returns the `kvctl quota set` flags that would make room for the revert, or "" if it fits.
   std::string HigherLimits() const {
     const auto flag = [](std::string_view name, int64_t used, int64_t more, int64_t limit) {
       const bool exceeds = limit > 0 && more > 0 && used + more > limit;
@@ -141,6 +144,8 @@ class Revert {
             range_.set_revision(replay.plan().end.revision);
             return Run();
           });
+      // If this cluster's own backup doesn't cover the target, the target may predate a restore, so
+      // add a hint about that to the error.
       if (!IsSameCluster(origin, cluster) || !backup::kNotCoveredTag.IsOn(outcome.status())) {
         return outcome;
       }
@@ -150,6 +155,8 @@ class Revert {
           "--cluster-id to the earlier cluster, which `kvctl backup list` shows",
           Text(outcome.status()), origin);
     };
+    // RunReplayJob expects the URL as the positional argument, and uses $KVD_BACKUP_URL if there is
+    // none. `path` is the name that it shows in error messages.
     ReplayArguments with_url = arguments_;
     with_url.rest = {arguments_.from_backup.value_or("")};
     std::erase(with_url.rest, "");
@@ -164,7 +171,8 @@ class Revert {
       return InvalidArgument("revision {} does not exist yet; the latest one is {}",
                              range_.revision(), latest_revision_);
     }
-    // Ignore errors, because etcd has no quotas, and kvd checks each write anyway.
+    // Check the plan against the quotas. If they can't be listed, carry on without them: etcd has
+    // none, and kvd enforces them on each write anyway.
     const auto listed = session_.Call(client::kQuotaList, {});
     std::vector<QuotaNeed> needs;
     for (const auto& use : listed.response.quotas()) needs.push_back({.use = use});
@@ -213,8 +221,8 @@ class Revert {
         CompactionWarning(), steps);
   }
 
-  // Returns a warning against compaction, which is the usual remedy for a full quota or store but
-  // would destroy the old keys. No warning is needed if they come from a backup.
+  // Returns a warning not to compact. Compaction is the usual remedy for a full quota or store, but
+  // it would destroy the old values that the revert needs, unless those come from a backup.
   const char* CompactionWarning() const {
     return backup_ != nullptr ? "" : " Do not compact the history, because the old keys are in it.";
   }
@@ -229,7 +237,8 @@ class Revert {
                       "was changed; if that is what you want, add --cluster-id={:x}",
                       foreign_cluster_id_));
     }
-    // Ask before overwriting or deleting keys in a range, as the user may not know of them.
+    // Ask before overwriting or deleting keys in a range, which may hold more than the user
+    // expects. Also ask if the plan is large, or if the backup is from another cluster.
     const bool discards = !range_.range_end().empty() && planned_[kReset] + planned_[kDelete] > 0;
     if (discards || foreign_cluster_id_ != 0 || planned_.written() > kConfirmationThreshold) {
       RETURN_IF_ERROR(session_.Confirm(
@@ -277,6 +286,7 @@ class Revert {
                : status;
   }
 
+  // Calls `visit` for each key that differs from its old state, with the action that it needs.
   absl::Status Visit(absl::FunctionRef<absl::Status(Action, const KeyChange&)> visit) {
     return VisitKeys([&](const KeyChange& change) -> absl::Status {
       if (Interrupted()) return absl::CancelledError("interrupted");
@@ -287,6 +297,7 @@ class Revert {
         return absl::OkStatus();
       ASSIGN_OR_RETURN(const bool lease_exists, LeaseExists(old->lease()));
       if (!lease_exists && !arguments_.without_lease) return visit(kLeaseGone, change);
+      // With --without-lease, a key that has the old value and no lease is already reverted.
       if (!lease_exists && now != nullptr && now->value() == old->value() && now->lease() == 0)
         return absl::OkStatus();
       return visit(now == nullptr ? kRestore : kReset, change);
@@ -370,6 +381,7 @@ class Revert {
       RETURN_IF_ERROR(Send(writes.first(writes.size() / 2)));
       return Send(writes.subspan(writes.size() / 2));
     }
+    // NotFound means that a lease is gone. Larger batches were split above, so there is one write.
     if (absl::IsNotFound(status)) {
       LeaveAlone(writes[0], kLeaseGone, "its lease is gone");
       return absl::OkStatus();
@@ -397,9 +409,9 @@ class Revert {
     return Message(status) == api::Error::kRequestTooLarge.text;
   }
 
-  // Puts a value that is so large that the request has no room for a compare. Instead, it checks
-  // the key before the put and looks for a concurrent change afterwards. The result has the same
-  // form as a transaction's.
+  // Writes a value that is too large to fit in one request together with its compare. It runs the
+  // compare on its own, then does a plain put, and warns if another client wrote the key in
+  // between. The result looks like the response to the transaction that it replaces.
   client::CallResult<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
     pb::TxnRequest check;
     *check.add_success()->mutable_request_txn()->mutable_compare() = write.txn.compare();
@@ -430,14 +442,14 @@ class Revert {
 
   const RevertArguments& arguments_;
   const Session& session_;
-  pb::RangeRequest range_;  // The range to revert, with the old revision.
+  pb::RangeRequest range_;  // The keys to revert. Its `revision` is the one to go back to.
   const StoreQueries store_;
   const KvStore* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
-  // Normally 0. If the backup is from another cluster and the user has not confirmed that with
-  // --cluster-id, this is the backup's cluster ID.
+  // The backup's cluster ID, if the backup is from another cluster and the user has not confirmed
+  // that with --cluster-id. Otherwise 0.
   uint64_t foreign_cluster_id_ = 0;
   int64_t latest_revision_ = 0;
-  std::map<int64_t, bool> lease_exists_ = {{0, true}};  // By lease ID. 0 is "no lease".
+  std::map<int64_t, bool> lease_exists_ = {{0, true}};  // A cache by lease ID. 0 is "no lease".
   Tally planned_;
   Tally done_;
   bool raced_ = false;  // A put may have overwritten the change of another client.
@@ -447,6 +459,7 @@ class Revert {
 
 Outcome RevertKeys(const RevertArguments& arguments) {
   const bool from_backup = arguments.from_backup.has_value();
+  // This empty instance only serves to list the flags that apply to backups.
   const ScratchArguments backup;
   for (const Flag& flag : backup.flags) {
     if (from_backup || !arguments.Given(flag.field)) continue;

@@ -11,7 +11,8 @@ namespace kv::kvctl {
 // On a terminal, changes to more than this many keys require confirmation.
 inline constexpr int64_t kConfirmationThreshold = 100;
 
-// If Interactive(), prints the command that reverts the keys of `arguments` to `revision`.
+// In an interactive session, prints the `kvctl revert` command that would take the keys selected by
+// `arguments` back to `revision`.
 void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t revision);
 
 }  // namespace kv::kvctl

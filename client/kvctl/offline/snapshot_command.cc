@@ -36,10 +36,11 @@ struct SnapshotSource {
   std::optional<std::string> warning = {};  // Set if the member's state might be stale.
 };
 
-// Returns the first member that completes a linearizable read, as it has all acknowledged writes.
-// If none does, returns the voter with the highest applied index, and a warning.
+// Returns the first member that completes a linearizable read, which proves that it has all
+// acknowledged writes. If none does, returns the voter with the highest applied index, and a
+// warning.
 SnapshotSource ChooseSnapshotSource(const Session& session) {
-  constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // This is longer than an election.
+  constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // Long enough for an election.
   const client::CallOptions call{
       .timeout = std::min(session.call_options().timeout, kQuorumTimeout), .diagnose = false};
   pb::RangeRequest read;
@@ -84,7 +85,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
     RETURN_IF_ERROR(session.Confirm(fmt::format("Overwrite {}", ShellQuoted(path))));
   }
   CreatePrivateFiles();
-  // The time depends on the size of the store, so there is no default timeout.
+  // The download time depends on the size of the store, so there is no default timeout.
   const absl::Duration timeout = session.TimeoutOr(absl::InfiniteDuration());
   const SnapshotSource source = ChooseSnapshotSource(session);
   const auto version = DownloadSnapshot(*source.client, path, timeout, ProgressLine().Reporter());
@@ -93,6 +94,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   if (source.warning) Warn(*source.warning);
   if (path == "-") return kOk;
   if (IsEtcdFile(rocksdb::Env::Default(), path)) {
+    // etcd's format cannot store quotas, so warn unless all of them come from the configuration.
     const auto list =
         source.client->CallAndWait(client::kQuotaList, {}, {.timeout = absl::Seconds(2)});
     if (!std::ranges::all_of(list.response.quotas(), &kvd::v1::QuotaStatus::declared)) {
@@ -201,7 +203,8 @@ Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
     return InvalidArgument("snapshot restore requires exactly one argument");
   if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
   if (CalledAsEtcd() && !arguments.follow && arguments.initial_cluster.empty()) {
-    arguments.initial_cluster = "default=http://localhost:2380";  // A single-member cluster.
+    // Use etcdutl's default, which is a single-member cluster.
+    arguments.initial_cluster = "default=http://localhost:2380";
   }
   const std::string& source = arguments.rest.front();
   if (!arguments.follow && (source.starts_with("http://") || source.starts_with("https://"))) {

@@ -27,14 +27,15 @@ bool Printable(uint32_t point) {
   return point == ' ' || (category >= UTF8PROC_CATEGORY_LU && category <= UTF8PROC_CATEGORY_SO);
 }
 
-// Whether Go's omitempty leaves the field out.
+// Whether Go's `omitempty` JSON tag would leave the field out.
 bool Omitted(const protobuf::Message& message, const FieldDescriptor* field) {
   const protobuf::Reflection* reflection = message.GetReflection();
   if (field->is_repeated()) return reflection->FieldSize(message, field) == 0;
   return !reflection->HasField(message, field);  // In proto3, a zero counts as not set.
 }
 
-// Go also escapes the characters that have a meaning in HTML and JavaScript.
+// Adds the escapes that Go's JSON encoder uses for characters that are special in HTML or
+// JavaScript.
 std::string WithGoEscapes(const std::string& json) {
   return absl::StrReplaceAll(json, {{"<", "\\u003c"},
                                     {">", "\\u003e"},
@@ -117,7 +118,8 @@ void AppendJson(std::string& out, const protobuf::Message& message, bool hex_ids
   out += wrapped ? "}}" : "}";
 }
 
-// The name of a field in etcdctl: ClusterID for `cluster_id`, PeerURL for each of `peerURLs`.
+// Returns etcdctl's name for a field, such as ClusterID for `cluster_id`. Repeated fields get a
+// singular name (PeerURL for `peerURLs`), because each element is printed on its own line.
 std::string FieldName(const FieldDescriptor* field) {
   std::string name;
   bool at_word_start = true;
@@ -130,8 +132,9 @@ std::string FieldName(const FieldDescriptor* field) {
   return name;
 }
 
-// Appends `"PREFIXName" : value` for each field. Like etcdctl, it prints even an unset header,
-// omits `error` and a revision of 0, and adds an empty line after each member.
+// Appends a line `"Name" : value` for each field, with `prefix` before the name. It copies
+// etcdctl's quirks: the header is printed even if unset, the `error` field and a revision of 0 are
+// omitted, and an empty line follows each cluster member.
 void AppendFieldLines(std::string& out, const protobuf::Message& message, bool hex,
                       std::string_view prefix) {
   const protobuf::Reflection* r = message.GetReflection();
@@ -139,6 +142,7 @@ void AppendFieldLines(std::string& out, const protobuf::Message& message, bool h
     const FieldDescriptor* field = message.GetDescriptor()->field(i);
     const std::string name(field->name());
     const bool unset = Omitted(message, field);
+    // The loops below visit each index of a repeated field, or just -1 for a singular field.
     const int first = field->is_repeated() ? 0 : -1;
     const int end = field->is_repeated() ? r->FieldSize(message, field) : 0;
     if (field->cpp_type() == FieldDescriptor::CPPTYPE_MESSAGE) {
@@ -151,6 +155,7 @@ void AppendFieldLines(std::string& out, const protobuf::Message& message, bool h
       continue;
     }
     if (name == "error" || (unset && name == "revision")) continue;
+    // Member IDs are unsigned, so a field "ID" that fails IsId() is a lease ID.
     const bool lease = name == "lease" || (name == "ID" && !IsId(field));
     for (int index = first; index < end; ++index) {
       std::string value;

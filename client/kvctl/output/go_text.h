@@ -33,7 +33,7 @@ std::string GoDuration(absl::Duration duration);
 std::string HumanBytes(uint64_t bytes);
 
 std::string Base64(std::string_view bytes);
-// Accepts only the standard alphabet with padding; nullopt for anything else.
+// Decodes standard, padded base64. Returns nullopt for anything else.
 std::optional<std::string> FromBase64(std::string_view text);
 
 }  // namespace kv::kvctl

@@ -1,5 +1,5 @@
-// The file format of `kvctl import` and `kvctl export`: one JSON object per line and key. Keys and
-// values are in base64; the field names are those of etcd's JSON.
+// The file format of `kvctl import` and `kvctl export`. Each line is a JSON object for one key,
+// with etcd's field names and with the key and value in base64:
 //
 //   {"key":"Zm9v","create_revision":5,"mod_revision":5,"version":1,"value":"YmFy"}
 #pragma once
@@ -33,10 +33,10 @@ class LineReader {
 
   explicit LineReader(std::FILE* file) : file_(file) {}
 
-  // The next line, without its newline. OutOfRange at the end of the file, InvalidArgument if the
-  // line is too long, DataLoss if the file cannot be read.
+  // Returns the next line, without its newline. Fails with OutOfRange at the end of the file,
+  // InvalidArgument if the line is too long, and DataLoss if the file cannot be read.
   absl::StatusOr<std::string> Next();
-  uint64_t lines() const { return lines_; }  // The number of the last line.
+  uint64_t lines() const { return lines_; }  // Lines read so far.
   uint64_t bytes() const { return bytes_; }  // Bytes read so far.
 
  private:

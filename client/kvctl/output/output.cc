@@ -15,7 +15,7 @@
 namespace kv::kvctl {
 namespace {
 
-// The names are in the order of Format.
+// Indexed by Format.
 constexpr std::string_view kFormatNames[] = {"simple", "table", "json", "fields", "protobuf"};
 
 std::string Escaped(std::string_view bytes) {
@@ -76,7 +76,7 @@ void AppendSimple(std::string& out, const Style& style, const pb::WatchResponse&
   }
 }
 
-// Formats any message as fields, json or protobuf. Returns nullopt for the other formats.
+// Formats any message in the "fields", "json" or "protobuf" format. Returns nullopt for the others.
 std::optional<std::string> ShowMessage(const google::protobuf::Message& response,
                                        const Style& style, bool hex_ids = false) {
   switch (style.format) {
@@ -99,8 +99,9 @@ std::optional<std::string> ShowKv(const Response& response, const Style& style) 
   return out;
 }
 
-// Formats a lease response as etcdctl does. The JSON object has the header's fields, followed by
-// the fields in `json`. The protobuf format contains only the header.
+// Formats a lease response as etcdctl does. `simple` is the text for the "simple" format, and
+// `json` holds the JSON fields that follow those of the header. The "protobuf" format has only the
+// header.
 template <typename Response>
 std::optional<std::string> ShowLease(const Response& response, const Style& style,
                                      const std::string& simple, const std::string& json) {
@@ -108,15 +109,16 @@ std::optional<std::string> ShowLease(const Response& response, const Style& styl
   if (style.format == Format::kProtobuf) return response.header().SerializeAsString();
   if (style.format != Format::kJson) return ShowMessage(response, style);
   std::string out = GoJson(response.header());
+  // Reopen the header's JSON object to append the other fields.
   out.pop_back();
   return out + (out.size() > 1 ? "," : "") + json + "}\n";
 }
 
 // The items of a list, rendered for each output format.
 struct ListText {
-  Row head = {};               // The titles of the table.
+  Row head = {};               // The column titles.
   Row dispensable = {};        // The columns that a narrow table may drop.
-  std::vector<Row> rows = {};  // The rows for the formats simple and table.
+  std::vector<Row> rows = {};  // The rows for the "simple" and "table" formats.
   std::string fields = {};
   std::vector<std::string> json = {};
 };
@@ -125,7 +127,9 @@ std::optional<std::string> ShowList(const ListText& list, const Style& style) {
   std::string out;
   switch (style.format) {
     case Format::kSimple:
-      if (style.width > 0)  // Print headers only on a terminal, because scripts parse the lines.
+      // On a terminal, print aligned columns with titles. Otherwise keep etcdctl's comma-separated
+      // lines, which scripts parse.
+      if (style.width > 0)
         return Columns(list.head, list.rows, list.head.size(), {style.width, list.dispensable});
       for (const Row& row : list.rows) out += fmt::format("{}\n", fmt::join(row, ", "));
       return out;
@@ -191,7 +195,7 @@ std::optional<std::string> Show(const pb::WatchResponse& response, const Style& 
   std::vector<std::string> events;
   std::string fields;
   switch (style.format) {
-    case Format::kJson:  // etcdctl prints a struct of its client library.
+    case Format::kJson:  // etcdctl prints its Go client's struct, not the protobuf message.
       for (const mvccpb::Event& event : response.events()) events.push_back(GoJson(event));
       return fmt::format(
           "{{\"Header\":{},\"Events\":{},\"CompactRevision\":{},\"Canceled\":{},\"Created\":{},"
@@ -344,6 +348,7 @@ std::optional<std::string> Show(const NamedRole& role, const Style& style) {
   if (style.format != Format::kSimple && style.format != Format::kFields) {
     return ShowMessage(role.response, style);
   }
+  // The root role can access every key without an explicit permission.
   const bool all_keys = role.name == "root" && role.response.perm().empty();
   std::string reads = all_keys ? "\t[, <open ended>\n" : "";
   std::string writes = reads;
@@ -387,6 +392,7 @@ std::optional<std::string> Show(const pb::AuthUserListResponse& response, const 
 std::optional<std::string> Show(const Change& change, const Style& style) {
   if (style.format == Format::kSimple) return change.text;
   if (style.format == Format::kFields && !change.has_fields) return std::nullopt;
+  // Like etcdctl, apply --hex to the IDs in JSON only if the response lists members.
   const bool has_members = change.response.GetDescriptor()->FindFieldByName("members") != nullptr;
   return ShowMessage(change.response, style, style.hex && has_members);
 }

@@ -31,11 +31,11 @@ std::string_view Name(Format format);
 
 struct Style {
   Format format = Format::kSimple;
-  bool hex = false;           // Prints bytes as \x.. (simple), or IDs in hex (fields, json).
+  bool hex = false;           // Prints keys and values (simple) or IDs (fields, json) in hex.
   bool values_only = false;   // The simple format omits the keys.
   bool decode = false;        // The simple format pretty-prints values (--decode).
   size_t width = 0;           // The maximum width of a table, or 0 for no limit.
-  bool extra_tables = false;  // Also offers tables for the lists that have none in etcdctl.
+  bool extra_tables = false;  // Allows -w table for lists where etcdctl doesn't.
 };
 
 struct EndpointHealth {
@@ -77,7 +77,7 @@ struct LeaseTimeLeft {
 struct Change {
   const google::protobuf::Message& response;  // Must outlive this struct.
   std::string text;                           // The output for -w simple.
-  bool has_fields = false;                    // Whether the format "fields" is supported.
+  bool has_fields = false;                    // Whether the command supports -w fields.
 };
 
 struct NamedRole {
@@ -90,14 +90,15 @@ using JsonFields = std::vector<
     std::pair<std::string_view, std::variant<std::string, int64_t, uint64_t, double, bool>>>;
 std::string JsonLine(const JsonFields& fields);
 
-// Formats a message of kvd's own API as one line, in the JSON form of Protocol Buffers.
+// Formats a message of kvd's own API as one line, using the standard protobuf JSON mapping.
 std::string JsonLineOf(const google::protobuf::Message& message);
 
-// Returns `name`, in Go quotes if it has unprintable characters, quotes or backslashes.
+// Returns `name` as is, or quoted and escaped if it has unprintable characters, quotes or
+// backslashes.
 std::string PrintableName(std::string_view name);
 std::string CountOfKeys(int64_t keys);  // "1 key" or "2 keys".
 
-// The keys of a permission: "a", "[a, b)" or "[a, <open ended>".
+// Formats a permission's key range as etcdctl does: "a", "[a, b)" or "[a, <open ended>".
 std::string KeyRangeText(const std::string& key, const std::string& range_end);
 
 // Formats a response. Returns nullopt if the response does not support the format of `style`.

@@ -11,7 +11,7 @@
 namespace kv::kvctl {
 namespace {
 
-std::atomic<bool> line_is_drawn = false;  // All objects share one line.
+std::atomic<bool> line_is_drawn = false;  // Shared by all ProgressLine objects.
 
 }  // namespace
 

@@ -24,7 +24,7 @@ class ProgressLine {
 
   bool visible() const { return visible_; }
   void Show(std::string_view text);  // Draws at most ten times a second.
-  static void Clear();               // Thread-safe. Print, Warn and Fail call it.
+  static void Clear();               // Thread-safe. Called by Print, Warn and Fail.
   // Returns a progress callback that draws a bar, and fails with Cancelled after an interrupt. This
   // object must outlive the callback.
   std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)> Reporter();

@@ -79,7 +79,7 @@ size_t CommonPrefixLength(const Sequence& a, const Sequence& b) {
                              a.begin());
 }
 
-// Returns the length of the common suffix that does not overlap with the common prefix.
+// Returns the length of the common suffix, limited so that it doesn't overlap the common prefix.
 template <typename Sequence>
 size_t CommonSuffixLength(const Sequence& a, const Sequence& b) {
   const auto same = std::mismatch(a.rbegin(), a.rend(), b.rbegin(), b.rend()).first - a.rbegin();
@@ -98,15 +98,18 @@ std::vector<DiffLine> AlignLines(TextLines a, TextLines b) {
   return lines;
 }
 
-// A YAML list's dash counts as indentation, because it is in the same column as the list's key.
+// Returns the indentation of `line`. A YAML list item counts as one column deeper, so that it nests
+// under its key even though the dash is in the same column as the key.
 size_t IndentOf(std::string_view line) {
   const size_t spaces = std::min(line.find_first_not_of(' '), line.size());
   return spaces + (line.substr(spaces).starts_with("- ") ? 1 : 0);
 }
 
+// Selects the changed lines, their neighbors, and the lines that enclose them by indentation.
 std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {
   std::vector<bool> shown(lines.size());
-  size_t indent = 0;  // Lines with less indentation are parents of a changed line.
+  // Scanning upward, the next line that is indented less than this encloses a changed line.
+  size_t indent = 0;
   for (size_t i = lines.size(); i-- > 0;) {
     const auto changed = [&lines](size_t at) { return at < lines.size() && lines[at].sign != ' '; };
     const size_t line_indent = IndentOf(lines[i].text);
@@ -127,8 +130,8 @@ std::string Excerpt(std::string_view line, size_t begin, size_t end) {
                      end < line.size() ? "..." : "");
 }
 
-// Pairs the n-th '-' line of a hunk with its n-th '+' line. Returns the partner of lines[at], or ""
-// if it has none.
+// Returns the other version of the changed line lines[at], or "" if there is none. The n-th '-'
+// line of a hunk is paired with its n-th '+' line.
 std::string_view CounterpartOf(const std::vector<DiffLine>& lines, size_t at) {
   const auto run_begin = [&lines](size_t end, char sign) {
     while (end > 0 && lines[end - 1].sign == sign) --end;
@@ -147,6 +150,7 @@ std::string_view CounterpartOf(const std::vector<DiffLine>& lines, size_t at) {
                                                                                 : "";
 }
 
+// Returns the text of lines[at]. A long line is cut down to its beginning and the changed part.
 std::string ShortenedLine(const std::vector<DiffLine>& lines, size_t at) {
   const std::string_view line = lines[at].text;
   if (line.size() <= kLineBytesMax) return std::string(line);
@@ -159,6 +163,7 @@ std::string ShortenedLine(const std::vector<DiffLine>& lines, size_t at) {
   const size_t begin =
       head <= field_name_end + 2 * kKeptAroundChange ? 0 : head - kKeptAroundChange;
   const std::string change = Excerpt(line, begin, std::min(end, head + 2 * kLineBytesMax));
+  // Both excerpts have "..." where they meet, so substr(3) drops the second one.
   return begin == 0 ? change : Excerpt(line, 0, field_name_end) + change.substr(3);
 }
 
@@ -194,7 +199,7 @@ std::vector<std::string> DiffLines(std::string_view before, std::string_view aft
   std::vector<std::string> diff;
   for (size_t i = 0; i < lines.size(); ++i) {
     if (!shown[i]) continue;
-    // Mark skipped lines with "...", unless the previous shown line is a parent of lines[i].
+    // Mark skipped lines with "...", unless this line is nested under the last one shown.
     if (!diff.empty() && !shown[i - 1] &&
         IndentOf(lines[i].text) <= IndentOf(diff.back().substr(2))) {
       diff.emplace_back("  ...");

@@ -8,18 +8,20 @@
 
 namespace kv::kvctl {
 
-// Formats a value as the console does: JSON with indentation, a Kubernetes object like YAML, text
-// as it is, and anything else as a hex dump.
+// Formats a value as the web console does. JSON is indented, a Kubernetes object is shown in a
+// YAML-like form, text is left as it is, and anything else becomes a hex dump.
 std::string ReadableValue(std::string_view value);
 
 // Whether the value is short enough to print inline, in quotes.
 bool FitsInLine(std::string_view value);
-// Whether both values fit in a line, and neither is JSON, whose quotes would need escapes.
+// Whether a change can be shown inline. Both values must be short, and neither may be JSON, which
+// is hard to read once its quotes are escaped.
 bool ChangeFitsInLine(std::string_view before, std::string_view after);
 
 // Returns a line diff of two values as formatted by ReadableValue. Removed lines start with "- ",
 // added lines with "+ ", and context lines with two spaces. The context consists of the lines next
-// to a change and its parents by indentation. Long lines are shortened to the changed part.
+// to a change and those that enclose it by indentation. Long lines are shortened to the changed
+// part.
 std::vector<std::string> DiffLines(std::string_view before, std::string_view after);
 
 }  // namespace kv::kvctl

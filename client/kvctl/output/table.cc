@@ -40,8 +40,8 @@ std::vector<size_t> SurplusColumns(const Row& head, const std::vector<Row>& rows
   return surplus;
 }
 
-// Removes the "errors" column and returns its cells as lines. Each line is labeled with the row's
-// "name" cell, or with its first cell if the name is missing or "-".
+// If the table has a width limit, removes the "errors" column and returns the errors as lines to
+// print below the table. Each is labeled with its row's name, or else with the row's first cell.
 std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
   const auto column = std::ranges::find(head, "errors") - head.begin();
   if (fit.width == 0 || column == std::ssize(head)) return "";

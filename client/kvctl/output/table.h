@@ -9,8 +9,8 @@ namespace kv::kvctl {
 
 using Row = std::vector<std::string>;
 
-// Describes how to fit a table to the terminal by dropping columns, which a footnote then mentions.
-// Columns are identified by their titles. The "errors" column is moved below the table instead,
+// Describes how to fit a table to the terminal by dropping columns, which are identified by their
+// titles. A footnote says how many were dropped. A column titled "errors" is moved below the table,
 // because errors are long but too important to drop.
 struct Fit {
   size_t width = 0;      // The width of the terminal, or 0 for no limit.

@@ -19,7 +19,7 @@ size_t DepthOf(const Node& node) {
   return deepest;
 }
 
-// Removes all nodes below `depth`. Returns how many are left.
+// Removes all nodes more than `depth` levels below `node`. Returns how many descendants remain.
 size_t Prune(Node& node, size_t depth) {
   if (depth == 0) node.children.clear();
   size_t lines = node.children.size();
@@ -27,7 +27,8 @@ size_t Prune(Node& node, size_t depth) {
   return lines;
 }
 
-// Returns how many keys belong to children of `node` that were omitted. Returns 0 for a leaf.
+// Returns how many keys under `node` are not covered by its children, because the tree ran out of
+// room for more. Returns 0 for a leaf, whose own line accounts for all its keys.
 int64_t KeysNotShown(const Node& node) {
   int64_t shown_keys = node.itself ? 1 : 0;
   for (const auto& [name, child] : node.children) shown_keys += child.keys;
@@ -83,7 +84,7 @@ void Tree::Add(std::string_view key, uint64_t bytes) {
     if (child == at->children.end()) {
       if (lines_ >= max_) {
         cut_ = true;
-        // This may free `at`, but then depth >= depth_, so `at` is not used again.
+        // Dropping a level may free `at`. In that case depth >= depth_, so we return right below.
         if (DepthOf(root_) > 1) DropDeepestLevel();
         if (lines_ >= max_ || depth >= depth_) return;
       }

@@ -8,18 +8,19 @@
 
 namespace kv::kvctl {
 
-// To bound memory, the tree drops its deepest level whenever it has too many nodes, although the
-// dropped keys still count toward their ancestors. Once only one level is left, it adds no nodes.
+// To bound memory, the tree drops its deepest level whenever it would exceed `lines_max` nodes. The
+// dropped keys still count toward their ancestors. Once only one level is left, it stops adding
+// nodes instead.
 class Tree {
  public:
   struct Node {
-    bool itself = false;                   // A key ends here.
-    int64_t keys = 0;                      // Keys here and below.
+    bool itself = false;                   // The path to this node is itself a key.
+    int64_t keys = 0;                      // The number of keys in this subtree.
     uint64_t bytes = 0;                    // Size of these keys and their values.
-    std::map<std::string, Node> children;  // The map's key is the next segment, with its '/'.
+    std::map<std::string, Node> children;  // By the next path segment, including its '/'.
   };
 
-  // A depth of 0 means no limit.
+  // Keeps up to `depth` levels, or any number of levels if `depth` is 0.
   Tree(size_t depth, size_t lines_max) : depth_(depth == 0 ? SIZE_MAX : depth), max_(lines_max) {}
 
   // Counts `key` and its size at each level. A leading '/' belongs to the first segment.
@@ -40,10 +41,10 @@ class Tree {
   bool cut_ = false;
 };
 
-// The tree as text. `name` is the label of the root. With `sizes`, it includes the sizes.
+// Draws the tree as text, with `name` as the label of the root. `sizes` adds each node's size.
 std::string TreeText(const Tree& tree, std::string_view name, bool sizes);
-// The tree as {"name":…,"key":true,"keys":…,"bytes":…,"children":[…]}. "key" is omitted if no key
-// ends at the node, "bytes" if `sizes` is false.
+// Formats the tree as {"name":…,"key":true,"keys":…,"bytes":…,"children":[…]}. "key" appears only
+// on nodes that are keys themselves, and "bytes" only if `sizes` is true.
 std::string TreeJson(const Tree& tree, std::string_view name, bool sizes);
 
 }  // namespace kv::kvctl

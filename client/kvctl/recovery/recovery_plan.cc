@@ -29,12 +29,13 @@ using recovery::NewestDisk;
 using recovery::NewForceRequest;
 using recovery::Process;
 
+// Returns the last log entry of a replaced cluster that was carried over into its successor.
 Position KeptOf(const kvd::v1::Ancestor& ancestor) {
   return {.index = ancestor.kept_index(), .term = ancestor.kept_term()};
 }
 
-// Whether the voters that satisfy the predicate form a quorum in the configuration stored on
-// `disk`.
+// Whether the voters for which `counts(id)` is true form a quorum of the Raft configuration stored
+// on `disk`. A Disk is the status report of a member that has a Raft log.
 template <typename Predicate>
 bool IsQuorum(const Disk& disk, const Predicate& counts) {
   const auto is_majority = [&counts](const auto& ids) {
@@ -55,8 +56,8 @@ std::string MemberName(const Disk& disk, MemberId id) {
   return found == names.end() || found->second.empty() ? fmt::format("{:x}", id) : found->second;
 }
 
-// `silent` is a process that did not respond, perhaps because it was queried at an old address.
-// Returns whether `status` nevertheless comes from that process.
+// Whether `status` comes from the same process as `silent`, a process that did not respond. That
+// happens if the process was queried both at an outdated address and at its current one.
 bool AnswersFor(const kvd::v1::NodeStatusResponse& status, const Process& silent) {
   if (!status.has_log()) {
     const auto& urls = status.peer_urls();
@@ -80,7 +81,7 @@ bool IsCoveredBy(const Process& one, const Process& other) {
   return one.name() == other.name() && std::ranges::equal(one.peer_urls(), other.peer_urls());
 }
 
-// Why a process does not count as a running member: `kvd-1 (its disk is blank)`.
+// Explains why a process doesn't count as a running member, as in "kvd-1 (its disk is blank)".
 std::string DescribeAbsent(const Process& process) {
   const std::string& name = process.name();
   if (!process.has_node_status()) return fmt::format("{} ({})", name, process.error());
@@ -111,6 +112,8 @@ class RecoveryPlanner {
  public:
   explicit RecoveryPlanner(const Facts& facts) : facts_(facts) {}
 
+  // Below, a "disk" is the status report of a member that has a Raft log. A "timeline" is one
+  // branch of a continuous backup whose history has forked.
   RecoveryPlan Plan() && {
     for (const Backup& backup : facts_.backups()) {
       if (!HasForked(facts_, backup)) continue;
@@ -161,7 +164,7 @@ class RecoveryPlanner {
   }
   bool on_kubernetes() const { return !deployment_.kubernetes_statefulset().empty(); }
 
-  // Returns the processes that might have data but have not reported any.
+  // Describes the processes that might hold data, but didn't respond or couldn't report their log.
   std::vector<std::string> UnknownDisks() const {
     std::vector<std::string> unknown;
     for (const Process& process : facts_.processes()) {
@@ -195,7 +198,8 @@ class RecoveryPlanner {
                        newest->log().revision());
   }
 
-  // Returns the known leader, or 0 if there is none or it cannot commit or apply entries.
+  // Returns the leader that the members report, or 0 if there is none or if it is stuck, that is,
+  // unable to commit or apply entries.
   MemberId WorkingLeader() const {
     MemberId leader = 0;
     for (const Disk* disk : disks_) {
@@ -272,6 +276,8 @@ class RecoveryPlanner {
         "because they prevent automatic restores");
   }
 
+  // Plans for a split history: --force-new-cluster created `successor` from the cluster `old`, but
+  // members of `old` are still around and may have writes that `successor` lacks.
   void PlanFork(uint64_t old, uint64_t successor) {
     const Disk& best = *NewestDisk(facts_, old);
     plan_.verdict = fmt::format(
@@ -287,8 +293,8 @@ class RecoveryPlanner {
         Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
       AddRejoin();
     } else {
-      // Have the operator find a member of the successor cluster first, because the wiped members
-      // would otherwise bootstrap a new cluster.
+      // No member of the successor cluster responds. Have the operator find one before wiping the
+      // old members, which would otherwise bootstrap a new cluster.
       AddFindSuccessor(successor, BackupOfSuccessor(facts_, old));
     }
     Choice(fmt::format("or keep cluster {:x}:", old));
@@ -310,8 +316,8 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // Handles the case that the reachable members belong to a cluster that has been replaced, and
-  // only the backup knows its successor.
+  // Plans for the case where all reachable members belong to a cluster that has been replaced, and
+  // the cluster that replaced it is known only from its backup, `successor`.
   void PlanOldDisks(const Disk& best, const Backup& successor) {
     plan_.verdict = fmt::format(
         "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
@@ -319,6 +325,8 @@ class RecoveryPlanner {
     const Position kept = KeptOf(*FindAncestor(successor.ancestors(), best.cluster_id()));
     const Backup* own = NewerBackup(facts_, best);
     const bool disk_has_more = IsNewer(LastOf(best), kept);
+    // If neither the old cluster's disks nor its own backup go past the point where it was
+    // replaced, there is nothing to choose, so keep the successor.
     if (!disk_has_more && (own == nullptr || !IsNewer(LastOf(*own), kept))) {
       plan_.loss = fmt::format("writes after revision {}", successor.log().revision());
       return AddFindSuccessor(successor.cluster_id(), &successor);
@@ -482,6 +490,8 @@ class RecoveryPlanner {
     plan_.survivor = best.name();
     plan_.cluster_id = best.cluster_id();
     const auto is_missing = [this](MemberId id) { return !HasIntactDisk(id); };
+    // Acknowledged writes can be lost only if the missing members could have formed a quorum by
+    // themselves.
     plan_.loss = IsQuorum(best, is_missing)
                      ? fmt::format(
                            "writes that the others acknowledged without {}, after entry {} "
@@ -504,7 +514,8 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // Adds a restore option for each forked backup timeline that might continue the log of `best`.
+  // If the backup has forked into several histories (timelines), offers to restore each one that
+  // might continue the log of `best`.
   void AddChoiceOfTimelines(const Disk& best) {
     for (const Backup& timeline : facts_.backups()) {
       if (timeline.foreign() || !IsNewerTimeline(facts_, timeline, best)) continue;
@@ -516,9 +527,10 @@ class RecoveryPlanner {
     if (added_choice) Choice("otherwise:");
   }
 
-  // Detects a sole voter that was started from an old copy of its data directory. Returns that
-  // voter's disk and the newest of the other disks, or two nulls. The voter might have accepted
-  // writes since, so log positions don't show which disk has more data.
+  // Detects that a cluster's only voter was started from an old copy of its data directory. Returns
+  // that voter's disk and the newest of the other disks, or two nulls. This case needs its own
+  // plan, because the voter may have accepted new writes, so comparing log positions is
+  // meaningless.
   std::pair<const Disk*, const Disk*> FindOldCopy(const Disk& best) const {
     const Disk* copy = nullptr;
     const Disk* other = nullptr;
@@ -530,6 +542,7 @@ class RecoveryPlanner {
       }
     }
     if (copy == nullptr || other == nullptr || other->recovery().log_empty()) return {};
+    // Ignore the copy if a newer disk shows that it has since ceased to be the only voter.
     if (copy != &best && !IsSoleVoter(*other, copy->member_id())) return {};
     return {copy, other};
   }
@@ -577,6 +590,8 @@ class RecoveryPlanner {
     }
     const Disk* disk = NewestDisk(intact, best.cluster_id());
     if (disk != nullptr && disk->recovery().log_empty()) disk = nullptr;
+    // Prefer the backup if it is newer than the best intact disk. If there is no such disk, compare
+    // it with an empty log.
     Disk empty = best;
     empty.clear_log();
     if (const Backup* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
@@ -611,8 +626,8 @@ class RecoveryPlanner {
         "accept writes");
   }
 
-  // Adds a warning for each predecessor cluster whose backup continues past the point at which it
-  // was replaced, and for other clusters whose backups have a higher revision.
+  // Warns of backups that may have writes that the cluster of `disk` lacks: those of a predecessor
+  // that kept writing after it was replaced, and those of other clusters with a higher revision.
   void AddLaterBackups(const Disk& disk) {
     for (const Backup& backup : facts_.backups()) {
       const kvd::v1::Ancestor* ancestor =
@@ -626,8 +641,9 @@ class RecoveryPlanner {
     AddHigherBackups(disk.cluster_id(), disk.log().revision(), disk.recovery().ancestors());
   }
 
-  // Warns of other clusters whose backups have a higher revision. This cluster may be left over
-  // from before a restore, or may have formed empty after all disks were lost.
+  // Warns of unrelated clusters whose backups have a higher revision, because they may hold the
+  // real data. The cluster `cluster_id` could be a leftover from before a restore, or could have
+  // been created empty after all disks were lost.
   void AddHigherBackups(uint64_t cluster_id, int64_t revision,
                         const recovery::Ancestors& ancestors) {
     for (const Backup& backup : facts_.backups()) {
@@ -677,7 +693,8 @@ class RecoveryPlanner {
     }
   }
 
-  // Adds the steps that restore `backup`. `current` is the cluster ID in the bootstrap marker.
+  // Adds the steps that restore `backup`. On Kubernetes, the pods remember which cluster they
+  // belong to, so the steps also make them forget that cluster, whose ID is `current`.
   void AddRestore(const Backup& backup, uint64_t current) {
     if (on_kubernetes()) return AddRestoreOfPods(backup, current);
     Step("stop all members, and move their data directories away. Then run this on {}:",

@@ -13,21 +13,23 @@
 namespace kv::kvctl {
 
 struct RecoveryPlan {
-  std::string verdict;                   // The state of the cluster, in one sentence.
-  std::string loss{};                    // The data that the steps lose at worst, if any.
-  std::vector<std::string> not_asked{};  // Each source that may have newer data, with the reason.
-  std::vector<std::string> steps{};      // Instructions and commands, in order.
+  std::string verdict;  // The state of the cluster, in one sentence.
+  std::string loss{};   // What following the steps loses at worst, if anything.
+  // The members and backups that could not be queried and may have newer data, with the reasons.
+  std::vector<std::string> not_asked{};
+  std::vector<std::string> steps{};  // Instructions and commands, in order.
   // The member to recover from, and the ID of the cluster being replaced. Both are unset if the
   // backup is newer, if the operator must choose, or if there is nothing to recover.
   std::string survivor{};
   uint64_t cluster_id = 0;
 };
 
-// Keeps one entry per process and per backup, in order. A response is preferred to an error.
+// Keeps one entry per process and per backup, preserving their order. If a process both responded
+// and failed to respond (at different addresses), the response is kept.
 recovery::Facts WithoutDuplicates(recovery::Facts facts);
 
-// `facts` must have no duplicates. The commands in the steps fit `facts.deployment()`, and those
-// that restore a backup run on the machine of `facts.self()`.
+// `facts` must have no duplicates. The commands in the plan are tailored to `facts.deployment()`.
+// Those that restore a backup must be run on the machine that `facts.self()` describes.
 RecoveryPlan PlanRecovery(const recovery::Facts& facts);
 
 }  // namespace kv::kvctl

@@ -56,6 +56,7 @@ void PrintDiff(const std::string& before, const std::string& after, size_t margi
   const std::vector<std::string> lines = DiffLines(before, after);
   const std::string indent(margin, ' ');
   for (size_t i = 0; i < lines.size(); ++i) {
+    // If only one line is left, print it, because the note would take up a line too.
     if (i == lines_max && i + 1 < lines.size()) {
       return Print(
           fmt::format("{}  ({} more lines; `kvctl diff` shows all)\n", indent, lines.size() - i));

@@ -1,4 +1,5 @@
-// Compares a key range across two revisions (diff and revert) or across two stores (compare).
+// Compares a key range at two revisions (for `kvctl diff` and `kvctl revert`) or in two stores (for
+// `kvctl compare`).
 #pragma once
 
 #include <cstdint>
@@ -11,7 +12,7 @@
 
 namespace kv::kvctl {
 
-// One key at two revisions, or in two stores. At least one side is not null.
+// One key at two revisions, or in two stores. At most one of the two pointers is null.
 struct KeyChange {
   const mvccpb::KeyValue* before;  // Null if the key did not exist.
   const mvccpb::KeyValue* after;
@@ -19,7 +20,7 @@ struct KeyChange {
   const std::string& key() const { return (before != nullptr ? before : after)->key(); }
 };
 
-// Returns the next pair in key order, or nullptr at the end.
+// Returns the next key-value pair in key order, or nullptr at the end.
 using NextPair = absl::FunctionRef<absl::StatusOr<const mvccpb::KeyValue*>()>;
 // Calls `visit` in key order for each key that either side has, changed or not. Stops at the first
 // error.
@@ -33,7 +34,7 @@ absl::Status VisitChanges(client::RpcClient* client, const client::CallOptions& 
                           etcdserverpb::RangeRequest range, int64_t before, int64_t after,
                           absl::FunctionRef<absl::Status(const KeyChange&)> visit);
 
-// Prints a coloured diff of two values, indented by `margin` spaces and cut after `lines_max`.
+// Prints a coloured diff of two values, indented by `margin` spaces, up to `lines_max` lines.
 void PrintDiff(const std::string& before, const std::string& after, size_t margin,
                size_t lines_max = SIZE_MAX);
 

@@ -15,6 +15,7 @@ constexpr int64_t kKeysPerDeletion = 10'000;
 }  // namespace
 
 absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
+  // Update the progress bar before fetching each page after the first.
   if (progress_ && read_ > 0 && ends_page() && !on_last_page()) {
     const std::string bar = ProgressBar(read_, static_cast<uint64_t>(total()));
     progress_->Show(fmt::format("{} {} of {} keys", bar, read_, total()));
@@ -35,7 +36,7 @@ client::CallResult<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* cli
                                                           const pb::DeleteRangeRequest& request,
                                                           const client::CallOptions& call) {
   client::CallResult<pb::DeleteRangeResponse> whole;
-  // Lists the keys of the next batch.
+  // Each round lists the keys of one batch, and then deletes up to the last of those keys.
   pb::RangeRequest next_keys = client::RequestFor({request.key(), request.range_end()});
   next_keys.set_keys_only(true);
   next_keys.set_limit(kKeysPerDeletion);
@@ -48,6 +49,7 @@ client::CallResult<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* cli
     pb::DeleteRangeRequest part = request;
     part.set_key(next_keys.key());
     if (more) part.set_range_end(found.response.kvs().rbegin()->key() + '\0');
+    // Keep this batch's status, but add its response to those of the earlier batches.
     pb::DeleteRangeResponse so_far = std::move(whole.response);
     whole = client->CallAndWait(client::kDeleteRange, part, call);
     const int64_t deleted = so_far.deleted() + whole.response.deleted();

@@ -25,7 +25,7 @@ class Pages : private client::RangeReader {
   std::optional<ProgressLine> progress_;
 };
 
-// Deletes a range in batches, because the server limits the keys that one request may delete. Each
+// Deletes a range in batches, because the server limits how many keys a request may delete. Each
 // batch has its own revision, and the response counts the keys of all batches. If a batch fails,
 // its result is returned and earlier batches stay deleted.
 client::CallResult<etcdserverpb::DeleteRangeResponse> DeleteInParts(

@@ -23,7 +23,8 @@ class StoreQueries {
   absl::StatusOr<int64_t> LatestRevision(const std::string& key = {'\0'}) const;
   // Whether `revision` has been compacted.
   absl::StatusOr<bool> IsCompacted(int64_t revision, const std::string& key = {'\0'}) const;
-  // Gets the compacted revision from a watch at revision 1. Requires that IsCompacted(1) is true.
+  // Returns the revision of the last compaction, which the server reports when it rejects a watch
+  // from revision 1. Call this only if IsCompacted(1) is true.
   absl::StatusOr<int64_t> CompactedRevision(const std::string& key = {'\0'}) const;
 
   using Ttls = std::map<int64_t, int64_t>;  // Maps lease IDs to granted TTLs in seconds.

@@ -28,6 +28,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   line.version = node_status.response.version();
   line.warnings.assign(node_status.response.warnings().begin(),
                        node_status.response.warnings().end());
+  // `waits` lists the reasons why the process is not serving clients yet.
   if (node_status.ok() && node_status.response.waits_size() > 0) {
     line.id = node_status.response.member_id();
     line.connection = *std::move(connected);
@@ -38,6 +39,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
     line.memory = node_status.response.memory();
   }
   absl::Status status = node_status.status;
+  // Also call etcd's Status RPC, unless the endpoint has just turned out to be unreachable.
   if (status.code() != absl::StatusCode::kUnavailable) {
     auto answer = member.CallAndWait(client::kStatus, pb::StatusRequest(), call);
     status = answer.status;
@@ -52,6 +54,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   return line;
 }
 
+// Sets the highest reported commit index, and the leader named by the members in the highest term.
 void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
   cluster.commit_index = 0;
   uint64_t term = 0;
@@ -65,8 +68,8 @@ void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
   }
 }
 
-// Fetches the cluster status, preferably from the leader. If a response has no events, it may come
-// from a process that is not a member, so the next endpoint is asked too.
+// Sets `cluster.diagnosis` from the ClusterStatus RPC, asking the leader first. A response without
+// events comes from a process that is not a member, so in that case the next endpoint is asked too.
 void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
   // Allow at least 4 s, because the server waits up to 3 s for members that hang.
   const absl::Duration timeout = std::max(session.call_options().timeout, absl::Seconds(4));
@@ -81,6 +84,7 @@ void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
     if (line.status->header().cluster_id() != cluster_id) continue;
     auto answer = line.connection->CallAndWait(client::kClusterStatus, {}, {.timeout = timeout});
     const bool has_events = answer.response.events_size() > 0;
+    // Skip etcd, which lacks this RPC. Replace an earlier response only with one that has events.
     if (absl::IsUnimplemented(answer.status) || (cluster.diagnosis.ok() && !has_events)) continue;
     cluster.diagnosis = std::move(answer.response);
     if (!answer.ok()) cluster.diagnosis = StatusOf(answer);
@@ -92,7 +96,8 @@ void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
 absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForMemberList(const Session& session) {
   client::CallOptions call = session.call_options();
   call.timeout = std::min(call.timeout, 2 * session.options().dial_timeout);
-  call.diagnose = false;  // Session::WhyNoLeader would start another survey.
+  // Don't look for the cause of a failure, because Session::WhyNoLeader would start another survey.
+  call.diagnose = false;
   const auto answer = session.Connect()->CallAndWait(client::kMemberList, {}, call);
   if (!answer.ok()) return absl::UnavailableError(ErrorText(answer));
   kvd::v1::ClusterStatusResponse list;
@@ -132,6 +137,7 @@ pb::StatusResponse AsStatusResponse(const kvd::v1::MemberStatus& member) {
 // Removes the entry for `member` from `lines` and returns it, or an empty entry if there is none.
 MemberSurvey TakeLineOf(const kvd::v1::MemberStatus& member, std::vector<MemberSurvey>& lines) {
   auto found = std::ranges::find(lines, member.id(), &MemberSurvey::id);
+  // An endpoint that did not answer has no member ID, so match it by its address.
   if (found == lines.end()) {
     found = std::ranges::find_if(lines, [&](const MemberSurvey& line) {
       return !line.status &&
@@ -144,15 +150,16 @@ MemberSurvey TakeLineOf(const kvd::v1::MemberStatus& member, std::vector<MemberS
   return line;
 }
 
-// Returns `line` with the member's details from the cluster status or the member list added.
+// Adds the details in `member`, an entry of the cluster status or the member list, to `line`.
 MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) {
   line.name = member.name();
   line.id = member.id();
   line.standby = member.standby();
+  // Only entries of the cluster status have a role.
   const bool reported = member.role() != kvd::v1::MemberStatus::ROLE_UNSPECIFIED;
   if (reported && member.role() != kvd::v1::MemberStatus::DOWN && !line.node_status) {
-    // Prefer this report to the endpoint's own, earlier status, whose older indexes would look like
-    // replication lag.
+    // Replace the status that the endpoint itself sent earlier. Its indexes are older by now, and
+    // would look like replication lag.
     pb::StatusResponse status = AsStatusResponse(member);
     if (line.status) *status.mutable_errors() = line.status->errors();
     line.status = std::move(status);
@@ -195,6 +202,7 @@ absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurv
     cluster.members.push_back(WithReport(TakeLineOf(member, lines), member));
   }
   std::ranges::sort(cluster.members, {}, [](auto& line) { return std::tie(line.name, line.id); });
+  // Append the endpoints that matched no member.
   for (MemberSurvey& line : lines) {
     if (line.status) {
       const uint64_t id = line.status->header().cluster_id();

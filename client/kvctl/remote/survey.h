@@ -1,4 +1,4 @@
-// Collects the status of all members of a cluster; used by status, top, check and debug.
+// Collects the status of all members of a cluster, for kvctl's status, top, check and debug.
 //
 // kvctl connects only to --endpoints, because the advertised URLs may be unreachable, for example
 // behind a port-forward. One kvd member reports the status of the others.
@@ -39,16 +39,18 @@ struct ClusterSurvey {
   std::vector<MemberSurvey> members;
   int64_t voters = 0;         // The number of voters, or 0 if no member sent the member list.
   bool any_status = false;    // False if no member sent its status. The leader is then unknown.
-  uint64_t leader = 0;        // The ID of the leader, or 0 if no member named one.
+  uint64_t leader = 0;        // The ID of the leader, or 0 if no member reported one.
   uint64_t commit_index = 0;  // The highest commit index among the members.
-  // The cluster status shown in the console, or Unimplemented if no endpoint is a serving kvd.
+  // The response to the ClusterStatus RPC, which the web console also shows. It is Unimplemented if
+  // none of the endpoints is a kvd that serves clients.
   absl::StatusOr<kvd::v1::ClusterStatusResponse> diagnosis = absl::UnimplementedError(
       "no endpoint is a member of kvd that serves clients; see `kvctl status`");
 };
 
 // Queries each endpoint for its own status, leaving `diagnosis` and `voters` unset.
 ClusterSurvey SurveyEndpoints(const Session& session);
-// Adds `diagnosis`, `voters` and the remaining members. Returns Unavailable if nothing responds.
+// Adds `diagnosis`, `voters` and the members that are not among the endpoints. Returns Unavailable
+// if no endpoint responds.
 absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurvey cluster);
 // Runs SurveyEndpoints followed by CompleteSurvey.
 absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session);
@@ -56,9 +58,11 @@ absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session);
 // Formats the newest `count` events, one on each line, oldest first.
 std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count = INT_MAX);
 
-// The member's role in Raft, the state of a process that does not serve, "down" or "unknown".
+// Returns the member's Raft role, or StateOf() if it does not serve clients. Without any status,
+// returns "down" if the member was asked for one, and "unknown" otherwise.
 std::string Role(const MemberSurvey& line);
-// The state of a process that does not serve (such as BLANK or HALTED), and what it waits for.
+// For a process that does not serve clients, these return its state (such as BLANK or HALTED) and
+// what it is waiting for.
 std::string StateOf(const kvd::v1::NodeStatusResponse& node_status);
 std::string WaitReasons(const kvd::v1::NodeStatusResponse& node_status);
 // How many committed log entries the member has not applied yet.

@@ -25,6 +25,7 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Repository& repository,
   upload.manifest_.ancestors = checkpoint.ancestors;
   upload.manifest_.key_id = repository.keys().id();
   upload.manifest_.landmark = checkpoint.landmark;
+  // An object is named "<serial>_<content hash>", where the serial is that of its first base.
   const auto is_recent = [&recent](uint64_t serial) {
     return std::ranges::count(recent, serial, &Base::serial) > 0;
   };
@@ -72,8 +73,8 @@ absl::Status BaseUpload::AddFile(const ExpectedFile& written) {
   std::string object = reusable_[content];  // Empty if no reusable object has this content.
   const bool reuses = is_stored(object);
   if (!reuses) object = fmt::format("{}_{}", NumberName(base_.serial), content);
-  // Upload the file, unless an unfinished upload left a copy. Authenticate such a copy first,
-  // because no manifest lists it and an attacker can guess its name.
+  // Skip the upload if the object is reused, or if an unfinished upload left a copy. Authenticate
+  // such a copy first, because no manifest lists it and an attacker can guess its name.
   const bool has_copy =
       reuses || (is_stored(object) && repository_.Authenticate(kFilesFolder + object).ok());
   if (!has_copy) {

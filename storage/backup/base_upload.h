@@ -24,8 +24,9 @@ class BaseUpload {
     std::string ancestors = {};
     uint64_t landmark = 0;
   };
-  // Starts an upload. A stored file is reused only if it was first uploaded for a base in `recent`.
-  // If the newest base is in `recent`, files left by later unfinished uploads are reused too.
+  // Starts an upload. `recent` lists the bases that are new enough to share files with this one: a
+  // stored file is reused only if it was first uploaded for one of them. If the newest base is in
+  // `recent`, files left by later unfinished uploads are reused too.
   static absl::StatusOr<BaseUpload> Begin(const Repository& repository,
                                           const Checkpoint& checkpoint,
                                           const std::vector<Base>& recent);

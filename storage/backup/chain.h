@@ -17,7 +17,8 @@ struct Chain {
 };
 
 // Returns the chains, oldest first. `segments` must be sorted by their end. `head` is
-// BackupHead::last. If a chain ends at head.index, its end time is raised to head.time.
+// BackupHead::last. A chain that ends at head.index is valid until head.time, which keeps advancing
+// while the cluster is idle.
 std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment>& segments,
                               const Point& head);
 

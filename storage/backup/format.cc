@@ -22,7 +22,8 @@ std::string PointName(const Point& point) {
   return fmt::format("{}_{}_{}", NumberName(point.index), point.revision, TimeName(point.time));
 }
 
-// Parses the '_'-separated fields of an object name. Checked() rejects names that don't round-trip.
+// Parses the '_'-separated fields of an object name. A malformed field yields a default value;
+// Checked() detects that by formatting the parsed object and comparing the two names.
 class NameReader {
  public:
   explicit NameReader(std::string_view name)
@@ -148,6 +149,7 @@ std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
                   .first = ReadPoint(reader),
                   .promised = reader.U64()};
   if (const auto names = reader.Bytes(); !names.empty()) head.corrupt = Split(names, ' ');
+  // A head written by kvd 0.3.0 ends here.
   if (!reader.rest().empty()) {
     Relations& relations = head.relations.emplace();
     relations.sources = ReadSourceClusters(reader);

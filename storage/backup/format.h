@@ -50,8 +50,9 @@ struct Base {
   static std::optional<Base> Parse(std::string_view name);
 };
 
-// The log entries in (from, to]. Segments may overlap. Timestamps never decrease within a segment,
-// so if the clock went back just before it, from.time is the first entry's timestamp.
+// The log entries in (from, to]. Segments may overlap. Timestamps never decrease within a segment.
+// To keep that true when the clock went back between `from` and the first entry, from.time is then
+// set to the first entry's timestamp.
 struct Segment {
   Point from;
   Point to;
@@ -80,11 +81,13 @@ struct RecordedHash {
   friend bool operator==(const RecordedHash&, const RecordedHash&) = default;
 };
 
-// A cluster's relation to the other clusters under the same backup URL, as used by succession.h.
+// How a cluster relates to the other clusters under the same backup URL. succession.h uses this to
+// work out which cluster has replaced which.
 struct Relations {
   static constexpr size_t kSeenMax = 64;
 
-  std::vector<SourceCluster> sources = {};  // A copy of RestoreRecord::sources, if there is one.
+  // The clusters whose data this one was restored from, if any (RestoreRecord::sources).
+  std::vector<SourceCluster> sources = {};
   // The other clusters whose backups existed while this cluster had a leader.
   std::vector<uint64_t> seen = {};
   // A hash of the last --restore-from setting that a leader ran with, or 0 if there was none.
@@ -93,10 +96,12 @@ struct Relations {
 };
 
 // The backup's `head` object, which records where the backup ends. It is written after the objects
-// it describes, so it never runs ahead of them, but a delayed write may restore an older version.
+// it describes, so it never runs ahead of them. It can move backwards, though, if a delayed write
+// overwrites a newer version.
 struct BackupHead {
   MemberId uploader = 0;
-  Point last;           // The last uploaded entry. Heartbeats advance last.time.
+  // The last uploaded entry. The uploader advances last.time even while there are no new entries.
+  Point last;
   uint64_t digest = 0;  // The digest of the state at `last`.
   // The newest gap: the uploader did not have the entries in (gap_after, gap_through].
   Index gap_after = 0;
@@ -106,9 +111,11 @@ struct BackupHead {
   Point restorable;
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();
-  uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `last`.
-  Point first = {};       // All states from here through `restorable` can be restored.
-  Index promised = 0;     // The first log index that the retention period requires.
+  // Identifies the history that led to `last`, to detect forks (Lineage::LandmarkAt).
+  uint64_t landmark = 0;
+  Point first = {};  // All states from here through `restorable` can be restored.
+  // The retention period requires every state from this log index on to be restorable.
+  Index promised = 0;
   // Names of objects that look fine in a listing but were found corrupt. May be incomplete.
   std::vector<std::string> corrupt = {};
   std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.
@@ -124,8 +131,8 @@ struct BaseManifest {
   std::vector<std::string> objects;  // For each file of `snapshot`, its name in kFilesFolder.
   uint32_t hash = 0;                 // The result of View::HashState.
   std::string key_id;                // The id of the key that encrypts the manifest and its files.
-  std::string ancestors = {};        // The result of KvStore::Ancestors.
-  uint64_t landmark = 0;             // The result of Lineage::LandmarkAt.
+  std::string ancestors = {};        // The clusters that this one replaced (KvStore::Ancestors).
+  uint64_t landmark = 0;             // Used to detect forks (Lineage::LandmarkAt).
 
   std::string Encode() const;
   static std::optional<BaseManifest> Decode(std::string_view bytes);

@@ -30,6 +30,8 @@ struct Inspector {
     if (std::ranges::count(result.corrupt, name) == 0) result.corrupt.push_back(name);
     return CorruptObject(repository.UrlOf(name), "has failed a verification");
   }
+  // Whether a file that `head` lists as corrupt now reads back correctly. Doesn't reread a file
+  // that this inventory has already found to be corrupt.
   bool WasRepaired(const std::string& name, const ManifestEntry& file) const {
     if (!IsKnownCorrupt(name) || std::ranges::count(result.corrupt, name) > 0) return false;
     uint32_t crc32c = 0;
@@ -56,6 +58,7 @@ struct Inspector {
   }
 
   absl::Status CheckSegment(const Segment& segment) {
+    // Without the key, the segment can't be rechecked, so rely on the corrupt list in `head`.
     if (options.without_key) RETURN_IF_ERROR(CheckNotCorrupt(segment.Name()));
     ASSIGN_OR_RETURN(const std::string bytes, repository.ReadSegment(segment));
     std::string_view rest = bytes;
@@ -72,10 +75,13 @@ struct Inspector {
     Index trusted_from = options.head.last.index;
     for (size_t i = listed.size(); i-- > 0;) {
       const Segment& segment = listed[i];
+      // A segment looks intact if it fits exactly between its neighbors and is not empty. One that
+      // ends where the uploader recorded a gap is suspect, because those entries should be missing.
       const bool looks_intact = segment.to.index == trusted_from &&
                                 trusted_from != options.head.gap_through &&
                                 segment.from.index == (i > 0 ? listed[i - 1].to.index : after) &&
                                 segment.stored_bytes > Keyring::SealedBytes(0);
+      // Scrubbing reads a limited number of segments in each inventory, even if they look intact.
       const bool scrubs = segment.to.index <= options.scrub_from && scrubbed_bytes < kScrubBytes;
       if (scrubs) {
         scrubbed_bytes += std::max(segment.stored_bytes, kScrubBytes / kScrubSegments);

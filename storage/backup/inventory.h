@@ -29,10 +29,11 @@ struct Inventory {
 
 struct InventoryOptions {
   BackupHead head;
-  // The log index at which scrubbing resumes. Each inventory reads up to 128 segments or 32 MiB,
-  // going backwards from this index.
+  // The log index at which scrubbing resumes. To find silent corruption, each inventory reads up to
+  // 128 segments or 32 MiB, going backwards from this index.
   Index scrub_from = 0;
-  bool without_key = false;  // If true, objects with an unknown key count as usable.
+  // If true, objects that are encrypted with an unknown key count as usable.
+  bool without_key = false;
   // Called for each base and each log entry that was read.
   std::function<void(const EntryClaim&)> visit = [](const EntryClaim&) {};
 };

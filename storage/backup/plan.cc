@@ -29,7 +29,7 @@ std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time
   std::vector<Crossing> crossings;
   for (const Chain& chain : chains) {
     Point at = chain.begin;
-    // If the previous chain ends and this chain begins at `time`, drop the previous chain's match.
+    // If this chain begins exactly at `time`, it supersedes a match at the end of an earlier chain.
     if (at.time == time && !crossings.empty() && crossings.back().segment == nullptr) {
       crossings.pop_back();
     }
@@ -42,6 +42,8 @@ std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time
     }
     if (at.time <= time && time <= chain.end.time) crossings.push_back({at});
   }
+  // A forward clock jump crosses many times at which the cluster was never really in that state, so
+  // ignore such a crossing unless it is the newest.
   if (!crossings.empty()) {
     const auto newest = crossings.end() - 1;
     crossings.erase(std::remove_if(crossings.begin(), newest, std::mem_fn(&Crossing::Jumps)),
@@ -99,7 +101,7 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   return planner;
 }
 
-// Drops objects that may be forged and fail authentication. Only two kinds are checked: objects
+// Drops forged objects. To limit the downloads, it authenticates only the suspicious ones: objects
 // past the log index `authenticated_through`, and segments that the next segment makes redundant.
 void Planner::IgnoreForged(Index authenticated_through) {
   const auto fails_authentication = [this](const auto& object) {
@@ -154,6 +156,8 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
   return error;
 }
 
+// Builds the error for a target that can't be restored. It lists the problems found so far, `why`,
+// and the ranges that can be restored instead.
 absl::Status Planner::OutOfRange(const std::string& why) const {
   std::vector<std::string> parts = corruption_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases may share an error.
@@ -221,7 +225,9 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
       ASSIGN_OR_RETURN(
           point, Search(*segment, start, [time](const Point& at) { return at.time <= time; }));
     } else if (time > start.time) {
-      RETURN_IF_ERROR(head_result_.authentic);  // Only an authentic `head` rules out later writes.
+      // The target is after the chain's last entry. Only an authentic `head` proves that nothing
+      // was written in between.
+      RETURN_IF_ERROR(head_result_.authentic);
     }
     // Skip a second match with the same revision, because it does not make the time ambiguous.
     if (places.size() == 1 && points.front().revision == point.revision) continue;
@@ -297,6 +303,8 @@ absl::StatusOr<Plan> Planner::Choose(const Target& target) {
     // Forged object names may have misled the planner. Retry with only the usable objects.
     Planner inspected = *this;
     if (!inspected.Inspect().ok()) return plan;
+    // Inspect has listed the objects again, so drop those that this planner had already excluded or
+    // never saw.
     const auto missing_from = [](const auto& usable) {
       std::set<std::string> names;
       for (const auto& object : usable) names.insert(object.Name());

@@ -25,12 +25,12 @@ struct Plan {
   BaseManifest manifest;
   std::vector<Segment> segments;
   Point end;
-  RecordedHash hash;  // A hash recorded between the base and `end`, if the backup has one.
+  RecordedHash hash;  // A state hash recorded between the base and `end`, if there is one.
 
   uint64_t stored_bytes() const;  // The total size of the objects to download.
 };
 
-// Tags the error that Planner::Choose returns if no chain covers the target.
+// Tags the error that Planner::Choose returns if the backup doesn't cover the target.
 inline constexpr StatusTag kNotCoveredTag{"kvd/not-covered"};
 
 // Makes restore plans for one backup. Not thread-safe. The functions block.

@@ -103,6 +103,7 @@ absl::StatusOr<Repository> Repository::Find(ObjectStore* store, uint64_t cluster
   const uint64_t requested = cluster_id != 0 ? cluster_id : default_id;
   DropForgedClusters(*store, keys, warn, ids, requested);
   const uint64_t wanted = requested != 0 ? requested : ids.front();
+  // If the wanted cluster's history has forked, each branch (timeline) has its own backup ID.
   std::vector<uint64_t> timelines = ids;
   std::erase_if(timelines, [wanted](uint64_t id) { return !IsSameCluster(id, wanted); });
   if (timelines.size() > 1 && warn) warn(DescribeFork(timelines));
@@ -151,8 +152,8 @@ ObjectStore::Sink Repository::AppendTo(std::string& bytes, size_t bytes_max,
   };
 }
 
-// Writes `head` in plaintext, followed by a MAC. The MAC is an empty sealed object that has the
-// plaintext as its associated data.
+// Writes `head` in plaintext, followed by a MAC. The MAC is made by encrypting an empty message
+// with the plaintext as its associated data.
 absl::Status Repository::WriteHead(const BackupHead& head) const {
   std::string bytes = EncodeRecord(
       {.kind = std::string(kHeadKind), .body = EncodeU64(cluster_id_) + head.Encode()});
@@ -199,7 +200,7 @@ absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) cons
   const std::string name = segment.Name();
   std::string packed;
   RETURN_IF_ERROR(Get(name, AppendTo(packed, kSegmentBytesMax, name)));
-  // zstd's error codes are sizes above kSegmentBytesMax, so they fail the check below.
+  // On error, zstd returns a size above kSegmentBytesMax, which fails the check below.
   const uint64_t bytes = ZSTD_getFrameContentSize(packed.data(), packed.size());
   std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
   if (ZSTD_decompress(entries.data(), entries.size(), packed.data(), packed.size()) != bytes ||
@@ -241,8 +242,8 @@ absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder
 
 absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
-  // If a serial exceeds the previous one by more than this, the base is authenticated, so that a
-  // forged name can't use up the serial numbers.
+  // A base whose serial jumps by more than this is ignored unless it passes authentication.
+  // Otherwise one forged name with a huge serial could use up all the serial numbers.
   constexpr uint64_t kSerialStepMax = 10'000'000;
   std::vector<Base> bases;
   for (const Base& base : listed) {

@@ -19,17 +19,19 @@
 
 namespace kv::backup {
 
-// Lists the IDs of the backups in the store. A cluster that has forked has one per timeline.
+// Lists the IDs of the backups in the store. If a cluster's history has forked, each branch has its
+// own ID and is called a timeline (base/timeline_id.h).
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
 std::string DescribeFork(const std::vector<uint64_t>& timelines);
 
 class Repository {
  public:
   using Warn = std::function<void(const std::string&)>;
-  // `store` must outlive this object. `warn` is told about foreign objects, and may be empty.
+  // `store` must outlive this object. `warn` is called for each listed object whose name is not in
+  // the backup format, and may be empty.
   Repository(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
-  // Opens an existing backup. `cluster_id` may be 0 if the store has only one backup, or if the
-  // cluster `default_id` has exactly one timeline.
+  // Opens the existing backup of `cluster_id`. If that is 0, it opens the backup of the cluster
+  // `default_id`, provided that it hasn't forked, or else the only backup in the store.
   static absl::StatusOr<Repository> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
                                          Warn warn, uint64_t default_id = 0);
 
@@ -59,7 +61,8 @@ class Repository {
   // Fails if a file of the base is not among `files`, or has another size.
   absl::Status CheckFiles(const BaseManifest& manifest, const Files& files) const;
 
-  // These work like ObjectStore's functions, but on sealed objects in the cluster's folder.
+  // These work like ObjectStore's functions, but names are relative to the cluster's folder, and
+  // contents are encrypted and authenticated with the keyring.
   absl::Status Put(const std::string& name, ObjectStore::Source content) const;
   absl::Status Put(const std::string& name, std::string content) const;
   absl::Status Get(const std::string& name, const ObjectStore::Sink& content) const;

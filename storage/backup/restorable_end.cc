@@ -10,6 +10,8 @@
 namespace kv::backup {
 namespace {
 
+// Returns how far a restore gets from `base` (a full snapshot) by replaying the log segments after
+// it. `corrupt` names the objects that have failed a verification.
 absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const Base& base,
                                            const Repository::Files& files,
                                            const std::vector<std::string>& corrupt) {
@@ -22,10 +24,12 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
   RestorableEnd end{
       .at = base.at, .term = manifest.snapshot.position.term, .ancestors = manifest.ancestors};
   end.base = {.index = base.at.index, .term = end.term, .landmark = manifest.landmark};
+  // Ignore the segments that are known to be corrupt or too small to have any content.
   std::erase_if(segments, [&corrupt](const Segment& one) {
     return one.stored_bytes <= Keyring::SealedBytes(0) ||
            std::ranges::count(corrupt, one.Name()) > 0;
   });
+  // Read the last segment of the chain. If it is unreadable, build the chain again without it.
   while (true) {
     const Chain chain = FindChains({base}, segments, Point()).front();
     if (chain.segments.empty()) return end;
@@ -49,10 +53,12 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
 }  // namespace
 
 absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository) {
-  // Read the `head` object first, so that the listings include every object that `head` covers.
+  // Read the `head` object, which records the last upload, before listing anything. Otherwise it
+  // could refer to objects that were uploaded after the listing.
   ASSIGN_OR_RETURN(const Repository::HeadResult found, repository.ReadHead());
   ASSIGN_OR_RETURN(std::vector<Base> bases, repository.ListBases());
   ASSIGN_OR_RETURN(const Repository::Files files, repository.ListFiles());
+  // Use the newest base that is readable.
   std::ranges::sort(bases, std::greater(),
                     [](const Base& base) { return std::pair(base.at.index, base.serial); });
   absl::StatusOr<RestorableEnd> end = CorruptObject(repository.UrlOf(kBasesFolder), "has no base");

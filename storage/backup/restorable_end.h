@@ -1,7 +1,7 @@
 // Finds the newest state that a backup can restore, to compare it with a member's log.
 //
-// Only the newest usable base's manifest and the last segment are read. All other objects are
-// checked by size alone, so a restore may still find corruption.
+// It reads only the manifest of the newest usable base (full snapshot) and the last log segment.
+// All other objects are checked by size alone, so a restore may still find corruption.
 #pragma once
 
 #include <string>
@@ -14,8 +14,8 @@ struct RestorableEnd {
   Point at;
   Term term = 0;               // The term of entry `at`.
   bool complete = false;       // Whether the `head` object confirms that `at` is the last upload.
-  std::string ancestors = {};  // A copy of BaseManifest::ancestors.
-  uint64_t digest = 0;  // The digest of the state at `at`, or 0 if only a base has the entry.
+  std::string ancestors = {};  // The clusters that this one has replaced (KvStore::Ancestors).
+  uint64_t digest = 0;         // The state's digest at `at`, or 0 if no segment follows the base.
   EntryClaim base = {};
   absl::Status head = {};  // OK if the backup's `head` object is authentic.
 };

@@ -10,10 +10,10 @@
 namespace kv::backup {
 namespace {
 
-// Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases. A
-// base's age is the sum of the intervals between successive bases, up to `now`. Each interval is
-// capped at twice BaseInterval (plus `watched` for the newest interval), because otherwise a clock
-// jump or a long outage would expire the whole backup.
+// Returns the serial of the newest base that is at least `retention` old, or 0 if there is none. A
+// base's age is the sum of the gaps from each base to the next, and from the newest one to `now`.
+// Each gap is capped at twice BaseInterval, so that a clock jump or a long outage can't expire the
+// whole backup. The cap on the last gap grows by `watched`, the time that is known to have passed.
 uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
                           absl::Duration watched) {
   absl::Duration age;
@@ -28,6 +28,8 @@ uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retenti
   return 0;
 }
 
+// Deletes the log segments that end at or before `through`, except those that overlap the entries
+// in `verified`. Also deletes the temporary files of unfinished uploads in that range.
 absl::Status DeleteSegments(const Repository& repository, Index through,
                             const Verification& verified) {
   const auto visit = [&](std::string_view listed, uint64_t) -> absl::StatusOr<bool> {
@@ -43,6 +45,7 @@ absl::Status DeleteSegments(const Repository& repository, Index through,
   return repository.List(kLogFolder, "", visit);
 }
 
+// Deletes the RocksDB files that no base in `kept` refers to.
 absl::Status DeleteFiles(const Repository& repository, Repository::Files files,
                          const std::vector<Base>& kept, uint64_t oldest_serial) {
   // Keep the files whose serial is `oldest_serial` or higher, because they may belong to an upload
@@ -73,6 +76,7 @@ absl::Status DeleteExpired(const Repository& repository, const Inventory& invent
   if (verifies && !inventory.bases.empty()) {
     verified = {.serial = inventory.bases.front().serial, .base = inventory.bases.front().at.index};
   }
+  // Only the newest verification matters, so delete the records of the others.
   for (const Verification& one : inventory.verifications) {
     if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(repository.Delete(one.Name()));
     verified = one;
@@ -82,7 +86,7 @@ absl::Status DeleteExpired(const Repository& repository, const Inventory& invent
   if (oldest == 0) return absl::OkStatus();
   std::vector<Base> kept;
   Index first_needed = UINT64_MAX;
-  // Delete the manifests first, so that each listed base stays complete.
+  // Delete each base's manifest before its files, so that no listed base has missing files.
   for (const Base& base : inventory.listed_bases) {
     if (base.serial >= oldest) first_needed = std::min(first_needed, base.at.index);
     if (base.serial >= oldest || verified.IsOf(base)) {

@@ -6,7 +6,8 @@
 
 namespace kv::backup {
 
-// The maximum interval between bases while the data is changing. Data expires one base at a time.
+// The maximum interval between bases (full snapshots) while the data is changing. Old data expires
+// in steps of this size.
 absl::Duration BaseInterval(absl::Duration retention);
 
 // Deletes expired objects. It keeps the newest usable base older than `retention` and all later

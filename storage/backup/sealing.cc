@@ -65,6 +65,7 @@ absl::StatusOr<Keyring> Keyring::Parse(std::string_view text) {
 
 absl::StatusOr<Keyring> Keyring::Read(rocksdb::Env* env, const std::string& path) {
   if (path.empty()) return Keyring();
+  // Catch a user who passed the key instead of a path, so that the error below can't print the key.
   if (!FileExists(env, path).value_or(false) && path.find('/') == std::string::npos &&
       Parse(path).ok()) {
     return absl::InvalidArgumentError(
@@ -95,6 +96,7 @@ ObjectStore::Source Keyring::Seal(std::string name, ObjectStore::Source content)
   std::string nonce(kNonceBytes, '\0');
   crypto_secretstream_xchacha20poly1305_init_push(&state, Out(nonce),
                                                   In(SubKey(keys_.front(), KeyUse::kStream)));
+  // The source returns the header first, then one encrypted block per call, and finally "".
   return [state, header = EncodeRecord({.kind = std::string(kSealKind), .body = id()}) + nonce,
           name = std::move(name), content = std::move(content), waiting = std::string(),
           ended = false]() mutable -> absl::StatusOr<std::string> {
@@ -122,7 +124,8 @@ absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
   }
   const auto key = std::ranges::find(keys_, record->body, &SecretKey::id);
   if (key != keys_.end()) return &*key;
-  // Reject an unencrypted object if the keyring has a key, because anybody can forge one.
+  // If the object is unencrypted, getting here means that the keyring has a real key. Reject the
+  // object, because anybody can forge an unencrypted one.
   if (record->body == kNoKey) {
     return OtherKeyError(url,
                          "is not encrypted, so the key cannot authenticate it; if the cluster had "
@@ -157,6 +160,8 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
                                                     In(SubKey(*key, KeyUse::kStream)));
     return absl::OkStatus();
   };
+  // Collects the input in `block` and processes the header, then each full block. The last block is
+  // always shorter, so it remains in `block` until the input ends.
   const auto take = [&](std::string_view piece) {
     while (true) {
       const size_t missing_bytes =

@@ -38,8 +38,9 @@ class Keyring {
   ObjectStore::Source Seal(std::string name, ObjectStore::Source content) const;
   static uint64_t SealedBytes(uint64_t content_bytes);
 
-  // Decrypts the object from `read`, and passes each authenticated block to `content`. The content
-  // is complete only on OK. Errors name `url`. DataLoss means corruption. See also NeedsOtherKey.
+  // Open decrypts the object that `read` supplies, and passes each authenticated block to
+  // `content`. The content is complete only if Open returns OK. Corruption yields DataLoss, and a
+  // missing key yields an error that NeedsOtherKey recognizes. `url` is used only in errors.
   using Reader = std::function<absl::Status(const ObjectStore::Sink&)>;
   absl::Status Open(std::string_view name, std::string_view url, const Reader& read,
                     const ObjectStore::Sink& content) const;
@@ -57,7 +58,7 @@ inline bool IsUnreadable(const absl::Status& status) {
   return absl::IsDataLoss(status) || NeedsOtherKey(status);
 }
 inline constexpr StatusTag kCorruptObjectTag{"kvd/damaged-object"};  // Carries the object URL.
-// Returns a DataLoss error with that tag. `how` continues the sentence "the object URL …".
+// Returns a DataLoss error with kCorruptObjectTag and the message "the object <url> <how>".
 absl::Status CorruptObject(std::string_view url, std::string_view how);
 
 }  // namespace kv::backup

@@ -9,16 +9,17 @@ namespace {
 
 constexpr auto kBump = static_cast<Revision>(kRevisionBump);
 
-// Whether the last write or heartbeat of `old` is no later than the oldest state of `next`. For a
-// 0.3.0 cluster, this is the only evidence that it stopped before `next` started.
+// Whether the last write or heartbeat of `old` is no later than the oldest state of `next`. If
+// `old` ran kvd 0.3.0, these timestamps are the only evidence that it stopped before `next`
+// started.
 bool EndsBefore(const ClusterBackup& old, const ClusterBackup& next) {
   return old.head.last.time <= next.head.first.time;
 }
 
-// Guesses from the revisions whether `next` was restored from the last state of `old`, because
+// Guesses from the revisions whether `next` was restored from the last state of `old`, because kvd
 // 0.3.0 did not record a restore's source. A restore adds a multiple of kBump to the revision, so
-// the difference should be at or slightly above such a multiple. If it is slightly below, `old`
-// accepted more writes after the restored state.
+// the gap from the last revision of `old` to the first of `next` should be at or slightly above
+// such a multiple. If it is slightly below, `old` accepted more writes after the restored state.
 bool SeemsRestoredFromEnd(const ClusterBackup& old, const ClusterBackup& next) {
   const Revision first = next.head.first.revision;
   const Revision last = old.head.last.revision;
@@ -35,8 +36,9 @@ bool Continues(const ClusterBackup& next, const ClusterBackup& old) {
   if (sources.empty()) return SeemsRestoredFromEnd(old, next) && EndsBefore(old, next);
   const auto source = std::ranges::find_if(
       sources, [&old](const SourceCluster& one) { return IsSameCluster(one.cluster_id, old.id); });
-  // `old` must also have stopped before each intermediate cluster in the chain of restores started.
-  // Check that here, because the backups of those clusters may have been deleted.
+  // `next` must have been restored from `old` at its last revision, possibly through intermediate
+  // clusters. `old` must also have stopped before any of those started. Check that here, because
+  // their own backups may have been deleted.
   return source != sources.end() && source->revision >= old.head.last.revision &&
          std::none_of(source + 1, sources.end(),
                       [&old](const SourceCluster& one) { return HasSeen(old, one.cluster_id); });
@@ -71,6 +73,7 @@ bool MayHaveUsedSetting(const ClusterBackup& backup, std::span<const ClusterBack
                         uint64_t restore_setting) {
   if (restore_setting == 0) return false;
   if (backup.head.relations) return backup.head.relations->restore_setting == restore_setting;
+  // A revision above kBump indicates that the cluster was restored from a backup.
   return backup.head.last.revision > kBump && FindSuccessor(backup, all) == 0;
 }
 

@@ -14,22 +14,25 @@
 namespace kv::backup {
 
 struct ClusterBackup {
-  uint64_t id = 0;  // The ID of the cluster or of its timeline.
+  uint64_t id = 0;  // The cluster ID, or a timeline ID if the cluster's history has forked.
   BackupHead head = {};
 };
 
-// Returns a backup in `all` that continues `backup`, or 0. A cluster with several timelines has no
-// successor, because a restore can have kept only one of them.
+// Returns the ID of a backup in `all` that continues `backup`, or 0. A cluster whose history has
+// forked has one backup per branch (timeline). It has no successor, because a restore keeps only
+// one branch.
 uint64_t FindSuccessor(const ClusterBackup& backup, std::span<const ClusterBackup> all);
 
 // Returns the backups that have no successor.
 std::vector<uint64_t> FindCandidates(std::span<const ClusterBackup> all);
 
-// Whether the cluster has recorded that it still had a leader when `other` was already uploading.
+// Whether the cluster of `backup` still had a leader when the backup of cluster `other` already
+// existed, which shows that the two ran at the same time.
 bool HasSeen(const ClusterBackup& backup, uint64_t other);
 
-// Whether the cluster may have run with this Relations::restore_setting. Because 0.3.0 didn't
-// record the setting, any restored 0.3.0 cluster counts unless it has a successor.
+// Whether the cluster may have run with the --restore-from value whose hash is `restore_setting`.
+// kvd 0.3.0 didn't record that value, so for its backups the answer is true if the cluster was
+// restored and has no successor.
 bool MayHaveUsedSetting(const ClusterBackup& backup, std::span<const ClusterBackup> all,
                         uint64_t restore_setting);
 

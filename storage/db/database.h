@@ -130,13 +130,14 @@ class DatabaseView {
     rows->Seek(lower);
     return rows;
   }
-  // Calls the function with the underlying rocksdb::DB, so that KeySearch can read corrupt files.
+  // WithRocks passes the underlying rocksdb::DB to a callback. KeySearch uses it to read the SST
+  // files one by one when one of them is corrupt.
   using ReadRocks = std::function<absl::Status(rocksdb::DB&, const rocksdb::ReadOptions&)>;
   virtual absl::Status WithRocks(const ReadRocks&) const {
     return absl::UnimplementedError("this view has no files");
   }
-  // Reports an invalid row to DatabaseOptions::on_corruption. File checksums can't detect such
-  // rows.
+  // Calls DatabaseOptions::on_corruption. Use it for a row whose content is invalid even though its
+  // file passed the checksums.
   virtual void ReportCorruption(const absl::Status& /*error*/) const {}
 };
 
@@ -174,7 +175,7 @@ class ScrubPass {
 
 struct PurgeStep {
   bool done = false;
-  std::string awaited = {};  // If set, what the pass is waiting for. Pause before the next step.
+  std::string awaited = {};  // What the pass is waiting for, if anything. The caller should pause.
   uint64_t bytes_left = 0;   // The size of the files that the current phase must still rewrite.
 };
 
@@ -214,8 +215,9 @@ class Database {
   // must have no write-ahead log.
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
-  // Call it when reading a checkpoint fails. If the error is DataLoss, it verifies this database's
-  // own files and calls on_corruption if one is corrupt too. Blocks on the disk. Thread-safe.
+  // Checks whether corruption in a checkpoint also affects this database. Pass the error from
+  // reading the checkpoint. If it is DataLoss, this verifies the database's own files and calls
+  // on_corruption if one is corrupt. Blocks on the disk. Thread-safe.
   virtual void CheckSourceFiles(const absl::Status& /*error*/) const {}
   // Frees the disk space of deleted rows by flushing and then starting a background compaction.
   // Each call pushes the data one level further down, and may block while one file per column
@@ -229,10 +231,10 @@ class Database {
   // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
   // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
-  // Verifies the files again from disk after the corruption error `finding`. To save time, a
-  // database without a write-ahead log reads only the SST and blob files that `finding` names, plus
-  // its metadata files. If the files are intact, resumes any compactions that corruption had
-  // stopped. Thread-safe.
+  // Rereads the files from disk to see whether an earlier corruption error persists. `finding` is
+  // that error's message. To save time, a database without a write-ahead log reads only its
+  // metadata files and the SST and blob files that the message names. If the files are intact,
+  // resumes any compactions that the corruption had stopped. Thread-safe.
   virtual absl::Status Recheck(std::string_view /*finding*/) const { return CheckFilesExist(); }
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // RocksDB's estimate of the pending compaction bytes.
@@ -267,8 +269,9 @@ struct DatabaseOptions {
 // shows is durable, even if an earlier process died before its sync. Views keep the files open
 // after the Database is destroyed.
 //
-// Corruption can make RocksDB open an older state, so no existing file is deleted until the owner
-// has accepted the contents by a flush, a synced write or a successful CheckFilesExist.
+// Corruption can make RocksDB open an older state and discard the newer files. Those deletions are
+// therefore postponed until the caller shows that it accepts the contents, by a flush, a synced
+// write or a successful CheckFilesExist.
 //
 // Errors name the directory and the problem. The code is NotFound if there is no database and none
 // may be created, DataLoss if it is corrupt, FailedPrecondition if a newer release wrote it,

@@ -10,9 +10,9 @@ namespace kv {
 namespace {
 
 constexpr size_t kRecentPutsMax = 8192;
-// Merging two ranges hides both from snapshots that are older than the newer range. Add therefore
-// delays a merge for such snapshots, but only by this many puts, since unmerged ranges slow
-// searches.
+// A merged range is valid only from the later of its two sequence numbers, so older snapshots can't
+// use it. Add therefore delays a merge while such snapshots exist, but for at most this many puts,
+// because unmerged ranges slow down searches.
 constexpr size_t kMergeDelayPuts = 512;
 constexpr size_t kRangesBytesMax = size_t{4} << 20;
 constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
@@ -26,6 +26,7 @@ void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
   ++put_count_;
   newest_evicted_ = std::exchange(put.sequence, sequence);
   put.size = static_cast<uint8_t>(key.copy(put.key.data(), put.key.size()));
+  // If the key falls into a range that was recorded as empty, cut it out of that range.
   const auto next = ranges_.upper_bound(key);
   if (next == ranges_.begin() || std::prev(next)->second.upper <= key) return;
   Remove(key, KeyAfter(key));
@@ -35,7 +36,8 @@ void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
 void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   const MutexLock lock(mutex_);
   if (at < newest_evicted_) return;
-  // Fill only the gaps, because older snapshots can still use the existing ranges.
+  // Insert only the parts of `range` that aren't recorded yet. The existing ranges keep their
+  // earlier sequence numbers, so that older snapshots can still use them.
   std::string_view gap_begin = range.lower;
   for (auto entry = FirstEndingAtOrAfter(gap_begin);
        entry != ranges_.end() && entry->first < range.upper; ++entry) {
@@ -44,7 +46,8 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   }
   Insert(gap_begin, range.upper, at);
 
-  // Exclude the keys that were put after the snapshot.
+  // Exclude the keys that were put after the snapshot. If a key was truncated to fit into `puts_`,
+  // exclude every key with that prefix.
   for (size_t age = 1; age <= puts_.size(); ++age) {
     const Put& put = puts_[(put_count_ - age) % kRecentPutsMax];
     if (put.sequence <= at) break;
@@ -75,8 +78,9 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   ClearIfFull();
 }
 
-// If a range is too new for the snapshot `at`, the returned part ends with that range. This keeps a
-// single call from walking all ranges.
+// Skips the recorded ranges at the start of `range`. The result ends where the next recorded range
+// begins. If that one is too new for the snapshot `at`, the result includes it and stops there, so
+// that a single call doesn't walk all ranges.
 EmptyRanges::Range EmptyRanges::FirstPart(Range range, Sequence at) const {
   const MutexLock lock(mutex_);
   auto entry = ranges_.upper_bound(range.lower);

@@ -28,7 +28,8 @@ class EmptyRanges {
     std::string upper;  // Excluded.
   };
 
-  // Must be called before any snapshot can see the put. `sequence` is the first one in its batch.
+  // Must be called before any snapshot can see the put. `sequence` is the first sequence number of
+  // the put's write batch.
   void OnPut(std::string_view key, Sequence sequence);
   // Records that `range` is empty in the snapshot `at`. `oldest` is the oldest open snapshot. Does
   // nothing if there have been too many puts since `at` to check them against the range.
@@ -45,7 +46,7 @@ class EmptyRanges {
     std::string upper;
     Sequence since = 0;
   };
-  using Ranges = std::map<std::string, RangeEnd, std::less<>>;  // By their lower bounds; disjoint.
+  using Ranges = std::map<std::string, RangeEnd, std::less<>>;  // Disjoint, keyed by lower bound.
   struct Put {
     Sequence sequence = 0;
     uint8_t size = 0;
@@ -66,7 +67,7 @@ class EmptyRanges {
   // A ring buffer of recent puts, so that Add can exclude keys that were written during the scan.
   std::vector<Put> puts_ ABSL_GUARDED_BY(mutex_);
   size_t put_count_ ABSL_GUARDED_BY(mutex_) = 0;
-  Sequence newest_evicted_ ABSL_GUARDED_BY(mutex_) = 0;  // The newest put evicted from the ring.
+  Sequence newest_evicted_ ABSL_GUARDED_BY(mutex_) = 0;  // The newest put that left `puts_`.
 };
 
 // The smallest key that is greater than `key`.

@@ -49,6 +49,7 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
 
   IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
     uint64_t bytes = 0;
+    // Check whether another process has truncated the file, because this write could hide that.
     const bool is_truncated = ledger_.env_->GetFileSize(path_, &bytes).ok() && bytes < synced_;
     IOStatus status = target()->Append(data, options, debug);
     if (!status.ok()) return status;
@@ -102,6 +103,7 @@ std::string& FileLedger::LastRead() {
 
 std::string FileLedger::NameOf(const std::string& path) const {
   const std::filesystem::path file = std::filesystem::path(path).lexically_normal();
+  // The file is directly in `directory_` if appending its name to the directory gives its path.
   return (directory_ / file.filename()).lexically_normal() == file ? file.filename() : "";
 }
 
@@ -159,7 +161,8 @@ IOStatus FileLedger::NewRandomAccessFile(const std::string& path,
                                          const rocksdb::FileOptions& options,
                                          std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
                                          IODebugContext* debug) {
-  if (IsDataFile(path)) LastRead() = NameOf(path);  // Opening alone may fail in RocksDB 11.
+  // Record the name before any read, because RocksDB 11 may already fail when it opens the file.
+  if (IsDataFile(path)) LastRead() = NameOf(path);
   IOStatus status = target()->NewRandomAccessFile(path, options, file, debug);
   if (status.ok()) *file = std::make_unique<NamedReader>(std::move(*file), NameOf(path));
   return status;
@@ -167,13 +170,16 @@ IOStatus FileLedger::NewRandomAccessFile(const std::string& path,
 
 IOStatus FileLedger::GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
                                  IODebugContext* debug) {
-  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB may fail on the size alone.
+  // Record the name here too, because RocksDB may reject a file for its size without reading it.
+  if (IsDataFile(path)) LastRead() = NameOf(path);
   return target()->GetFileSize(path, options, bytes, debug);
 }
 
 IOStatus FileLedger::RenameFile(const std::string& from, const std::string& to,
                                 const IOOptions& options, IODebugContext* debug) {
   const std::string name = NameOf(to);
+  // Take both names out of the ledger during the rename, so that a concurrent check doesn't report
+  // them as missing or changed.
   auto entry = [&] {
     const MutexLock lock(mutex_);
     files_.erase(name);
@@ -191,8 +197,8 @@ IOStatus FileLedger::RenameFile(const std::string& from, const std::string& to,
 IOStatus FileLedger::LinkFile(const std::string& from, const std::string& to,
                               const IOOptions& options, IODebugContext* debug) {
   IOStatus status = target()->LinkFile(from, to, options, debug);
-  // Make RocksDB fall back to copying after these errors too; on its own it does so only for EXDEV
-  // and ENOTSUP. The status has no errno, so match the text.
+  // RocksDB copies a file if linking it returns NotSupported, which normally covers only EXDEV and
+  // ENOTSUP. Treat these errors the same way. The status has no errno, so match the text.
   for (const int error : {EPERM, EACCES, ENOSYS, EINVAL, EMLINK}) {
     if (status.ToString().ends_with(std::strerror(error))) return IOStatus::NotSupported();
   }

@@ -1,6 +1,7 @@
 // A file system wrapper for one open database. RocksDB keeps no whole-file checksums for the
-// write-ahead log, MANIFEST, CURRENT and OPTIONS, so the ledger records the size and checksum of
-// their synced bytes. A file is dropped from it before being deleted or replaced. Thread-safe.
+// write-ahead log, MANIFEST, CURRENT and OPTIONS, so this ledger records the size and checksum of
+// their synced bytes. A file's entry is removed before the file is deleted or replaced.
+// Thread-safe.
 #pragma once
 
 #include <rocksdb/file_system.h>
@@ -21,7 +22,7 @@ namespace kv {
 struct LiveFile : ExpectedFile {
   uint64_t serial = 0;    // Distinguishes files that have had the same name.
   std::string tail = {};  // The file's last bytes, used to detect that it was replaced.
-  // Whether the file was found truncated before a write extended it again.
+  // Whether an append found that the file had been truncated. Its size may look correct again.
   bool was_truncated = false;
 };
 

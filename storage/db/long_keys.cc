@@ -20,8 +20,10 @@ struct BytewiseOrder final : rocksdb::Comparator {
   }
   bool EqualWithoutTimestamp(const Slice& a, const Slice& b) const override { return a == b; }
   void FindShortSuccessor(std::string*) const override {}
-  // A seek that lands between a block's last key and the index separator reads that block. So after
-  // a long key, which is expensive to read, choose a separator close to that key.
+  // Chooses the index key that separates a block ending in `last` from the next block. A seek for
+  // any key up to that separator reads the first block. If the block ends in a long key, it is
+  // expensive to read, so choose a separator as close to that key as possible without making it
+  // long too.
   void FindShortestSeparator(std::string* last, const Slice& next) const override {
     constexpr size_t kCloseBytes = 256;
     if (last->size() >= kLongKeyBytes) {
@@ -36,8 +38,9 @@ class BlockPolicy final : public rocksdb::FlushBlockPolicy {
  public:
   explicit BlockPolicy(FlushBlockPolicy* by_size) : by_size_(by_size) {}
 
-  // Returns whether this row begins a new block. The index then gets a separator, which is about as
-  // long as the prefix that the row's key shares with the previous one.
+  // Returns whether this row begins a new block. Each new block adds a separator key to the index,
+  // about as long as the prefix that this key shares with the previous one. If the separator would
+  // exceed the index budget, the current block grows instead.
   bool Update(const rocksdb::Slice& key, const rocksdb::Slice& value) override {
     const size_t bytes = key.size() + value.size();
     const bool wants_new_block =

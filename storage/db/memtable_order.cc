@@ -8,8 +8,8 @@
 namespace kv {
 namespace {
 
-// A row begins with the size of its key, as a varint. The key ends with a tag of one word: the
-// row's sequence number and type, little-endian.
+// Compares memtable entries (rows). A row begins with the size of its key, as a varint. The key
+// ends with an 8-byte little-endian tag that holds the row's sequence number and type.
 class RowOrder final : public rocksdb::MemTableRep::KeyComparator {
  public:
   rocksdb::Slice decode_key(const char* row) const override {
@@ -43,7 +43,7 @@ class RowOrder final : public rocksdb::MemTableRep::KeyComparator {
     const size_t common = std::min(a.size(), b.size()) - kWord;
     if (const int order = std::memcmp(a.data(), b.data(), common); order != 0) return order;
     if (a.size() != b.size()) return Order(a.size(), b.size());
-    // The newer row comes first.
+    // The keys are equal, so compare their tags: the newer row comes first.
     return Order(le64toh(WordAt(b, common)), le64toh(WordAt(a, common)));
   }
 };

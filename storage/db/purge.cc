@@ -60,6 +60,8 @@ class RocksPurge final : public PurgePass {
     return Enter(&RocksPurge::CompactDown);
   }
 
+  // Compacts until every SST file with old rows is in the deepest level that has files, so that
+  // each tombstone meets the rows that it deletes.
   Result CompactDown() {
     if (IsCompacting()) return AwaitsCompactions();
     const std::vector<Table> tables = Tables();
@@ -97,6 +99,7 @@ class RocksPurge final : public PurgePass {
   Result CollectBlobs() {
     std::vector<rocksdb::BlobMetaData> blobs = Blobs();
     const auto total_files = static_cast<double>(blobs.size());
+    // Leave out the newest files as long as they postdate the pass or have no garbage.
     while (!blobs.empty() &&
            (blobs.back().blob_file_number > last_old_blob_ || blobs.back().garbage_blob_count == 0))
       blobs.pop_back();
@@ -111,10 +114,12 @@ class RocksPurge final : public PurgePass {
       ++step_files;
     }
     const std::vector<Table> tables = Tables();
+    // Blobs are collected during compactions, so find an SST file that uses the oldest blob file.
     const auto table =
         std::ranges::find(tables, blobs.front().blob_file_number, &Table::oldest_blob_file_number);
     if (table == tables.end() || table->being_compacted) return AwaitsCompactions();
     RETURN_IF_ERROR(CheckRoomToCopy(step_bytes + table->size, spare_bytes_));
+    // Add 0.5 because RocksDB rounds down when it converts the fraction back to a number of files.
     RETURN_IF_ERROR(SetBlobGcCutoff(std::min((step_files + 0.5) / total_files, 1.0)));
     Result step = Rewrite(*table, bytes_left);
     RETURN_IF_ERROR(SetBlobGcCutoff(0));
@@ -160,10 +165,11 @@ class RocksPurge final : public PurgePass {
 
   Result Rewrite(const Table& table, uint64_t bytes_left) {
     rocksdb::CompactionOptions options;
-    options.compression = rocksdb::kDisableCompressionOption;  // This selects the family's setting.
+    // Despite its name, this value selects the column family's configured compression.
+    options.compression = rocksdb::kDisableCompressionOption;
     const rocksdb::Status status =
         db_.CompactFiles(options, FamilyOf(table), {table.name}, table.level);
-    // These two errors mean that an automatic compaction has taken the file.
+    // These two errors mean that an automatic compaction got to the file first.
     if (status.IsAborted() || status.IsInvalidArgument()) return AwaitsCompactions();
     RETURN_IF_ERROR(config_.convert(status));
     return PurgeStep{.bytes_left = bytes_left};

@@ -51,22 +51,25 @@ class NoLog : public rocksdb::Logger {
   void Logv(const char*, va_list) override {}
 };
 
-// The state (a database without a write-ahead log) keeps its history (table `h`) in a second column
-// family. Most writes go there, with ascending keys, so the family's files never overlap and never
-// need merging. RocksDB rewrites each of them only once, to clear its sequence numbers.
+// The state database (the one without a write-ahead log) keeps its MVCC history, whose keys start
+// with `h`, in a second column family. Most writes go there, with ascending keys, so the family's
+// files never overlap and never need merging. RocksDB rewrites each of them only once, to clear its
+// sequence numbers.
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 
-// RocksDB's min_blob_size: kOutOfLineBytesMin plus 64 bytes for a record's other fields. This keeps
-// rows of table `k` out of blob files, where one live row would pin a file of deleted values.
+// RocksDB's min_blob_size. It is just above the largest key record with an inline value, which has
+// kOutOfLineBytesMin plus 64 bytes for its other fields. Key records (table `k`) must stay out of
+// blob files, because one live record would keep a whole file of deleted values on disk.
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 constexpr int kOpenFilesMax = 512;
 // The memory of a write batch up to this size is kept for the next write.
 constexpr size_t kReusedBatchBytesMax = size_t{8} << 20;
 // The number of level-0 files that triggers a compaction of the state.
 constexpr int kLevel0FilesTrigger = 24;
-// CompactForReads needs at least this many level-0 files. As with LevelDB's `allowed_seeks`, each
-// seek pays for compacting kBytesPerSeek bytes, which costs less than the seek itself.
+// CompactForReads compacts only if there are at least this many level-0 files, and if there has
+// been one seek for every kBytesPerSeek bytes of data. By then the seeks have cost more than the
+// compaction will. LevelDB's `allowed_seeks` works the same way.
 constexpr size_t kLevel0FilesForReads = 4;
 constexpr uint64_t kBytesPerSeek = 64;
 // A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
@@ -104,8 +107,9 @@ void SetStateOptions(const DatabaseOptions& options, rocksdb::Options& rocks) {
   rocks.comparator = StateComparator();
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
-  // Keep one insert hint per two-byte prefix: the table and the key's first byte. The hints work
-  // because a batch is sorted within each table, and its metadata rows begin with different bytes.
+  // Speed up memtable inserts by remembering the last position for each two-byte key prefix (the
+  // table and the next byte). This helps because a batch is sorted within each table, except for
+  // its metadata rows, which have different prefixes.
   rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewCappedPrefixTransform(2));
 
   // Store large values in blob files, which compactions do not copy. A blob file is deleted only
@@ -146,9 +150,11 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.two_write_queues = false;
   rocks.enable_pipelined_write = false;
   rocks.allow_2pc = false;
-  rocks.track_and_verify_wals_in_manifest = false;  // RocksDB before 7.10 reports false losses.
+  // With this check enabled, RocksDB before 7.10 wrongly reports WAL files as lost.
+  rocks.track_and_verify_wals_in_manifest = false;
   rocks.avoid_flush_during_shutdown = true;
-  rocks.avoid_flush_during_recovery = true;  // SyncWhatRecoveryReads has made the data durable.
+  // Recovery needs no flush, because SyncWhatRecoveryReads has already synced the WAL.
+  rocks.avoid_flush_during_recovery = true;
 
   // Allow one writer and one flush at a time. With three memtables and two flushes, RocksDB 7.8 can
   // apply the updates of a retried flush in the wrong order.
@@ -202,7 +208,7 @@ rocksdb::ColumnFamilyOptions HistoryOptions(const rocksdb::Options& options,
   return history;
 }
 
-// An Env with the clock of `disk` and another file system.
+// An Env that uses the file system `files` and the clock of `disk`.
 struct EnvWithFiles : rocksdb::EnvWrapper {
   EnvWithFiles(rocksdb::Env* disk, const std::shared_ptr<rocksdb::FileSystem>& files)
       : EnvWrapper(rocksdb::NewCompositeEnv(files)) {
@@ -229,7 +235,8 @@ struct OpenDatabase {
   std::atomic<bool> closed = false;
   Mutex mutex;
   bool running ABSL_GUARDED_BY(mutex) = false;  // True from a successful Open until Close.
-  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // StopCompactions, per family.
+  // The threads that StopCompactions has started, by column family index.
+  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);
   std::unique_ptr<rocksdb::DB> db;
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second family, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
@@ -252,12 +259,14 @@ struct OpenDatabase {
   OpenDatabase(const OpenDatabase&) = delete;
   OpenDatabase& operator=(const OpenDatabase&) = delete;
 
-  // Returns the column family of `key`. A cursor stays in one table, so it passes its lower bound.
+  // Returns the column family of `key`. For a cursor, pass its lower bound: its range never spans
+  // two families.
   rocksdb::ColumnFamilyHandle* FamilyOf(std::string_view key) const {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
   }
 
-  // Whether `empty_ranges` tracks `key`. Reads of the log and the history never meet tombstones.
+  // Whether `empty_ranges` tracks `key`. The Raft log and the history are not tracked, because
+  // their readers never have to step over tombstones.
   bool HasEmptyRanges(std::string_view key) const {
     return !configured.write_ahead_log && !key.starts_with(kHistoryTable);
   }
@@ -285,7 +294,9 @@ struct OpenDatabase {
   }
   void Close() {
     closed = true;
-    std::map<size_t, std::future<void>> pending_stops;  // Awaited after the unlock.
+    // Destroying the futures waits for their threads. They are declared before the lock so that
+    // this happens after the mutex is released.
+    std::map<size_t, std::future<void>> pending_stops;
     const MutexLock lock(mutex);
     running = false;
     pending_stops.swap(stops);
@@ -336,6 +347,7 @@ struct OpenDatabase {
     const auto mentions = [&](const auto& name) {
       return absl::StrContains(error.message(), name);
     };
+    // Verify the SST and blob files that the error names, or all of them if it names none.
     const bool all = !mentions(".sst") && !mentions(".blob");
     CheckFiles([&](const std::string& name) { return all || mentions(name); }).IgnoreError();
   }
@@ -382,6 +394,7 @@ class BackgroundErrors : public rocksdb::EventListener {
     if (error->IsShutdownInProgress()) return;
     if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsCorruption(*error)) {
       open_.compaction_failed = true;
+      // ConvertStatus is called for its side effect: it reports the corruption to on_corruption.
       open_.ConvertStatus(*error, "compact").IgnoreError();
       *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
       return;
@@ -474,9 +487,9 @@ class BoundedIterator {
       : range_(std::move(range)), lower_(range_.lower), upper_(range_.upper) {
     if (!lower_.empty()) options.iterate_lower_bound = &lower_;
     if (!upper_.empty()) options.iterate_upper_bound = &upper_;
-    // Ignore range deletions in the state database, which has none. When they are enabled, a
-    // RocksDB 7.8 iterator silently skips the rest of a level after a corrupt file. The log needs
-    // them, but LogStore detects missing entries itself.
+    // Turn off range deletion support in the state database, which doesn't use it. With that
+    // support, a RocksDB 7.8 iterator silently skips the rest of a level after a corrupt file. The
+    // Raft log does need range deletions, but LogStore detects missing entries itself.
     options.ignore_range_deletions = !database.configured.write_ahead_log;
     iterator_.reset(database.db->NewIterator(options, database.FamilyOf(range_.lower)));
   }
@@ -526,8 +539,9 @@ class RocksCursor final : public Cursor {
   absl::Status status() const override { return database_.ConvertStatus(row_->status(), "walk"); }
 
  private:
-  // After this many steps, a cursor stops filling the block cache, which clients need. Such a long
-  // scan is a hash, a compaction or an export, and nobody reads its blocks again soon.
+  // After this many steps, a cursor stops filling the block cache, so that it doesn't evict what
+  // clients need. Such a long scan comes from hashing, compacting or exporting the data, and nobody
+  // reads its blocks again soon.
   static constexpr size_t kCachedStepsMax = 10'000;
   // Stepping over this many tombstones and old versions takes about as long as a jump.
   static constexpr uint64_t kDeadRowsMax = 64;
@@ -545,7 +559,8 @@ class RocksCursor final : public Cursor {
       options.max_skippable_internal_keys = kDeadRowsMax;
     row_ = main_.emplace(database_, options, std::move(range)).get();
   }
-  // Counts a step. Returns whether the main iterator is at the current row, so no seek is needed.
+  // Counts a step, and returns whether the main iterator is at the current row, so that no seek is
+  // needed. At kCachedStepsMax steps, it reopens the iterator to turn off fill_cache.
   bool CanStep() {
     ++steps_;
     if (steps_ != kCachedStepsMax) return row_ == main_->get();
@@ -573,6 +588,7 @@ class RocksCursor final : public Cursor {
     if (valid_) key_ = row_->key().ToStringView();
     seeks_ += seeks_of_thread - seeks_before;
   }
+  // Moves to the first row at or after `edge` or, going backwards, to the last row before it.
   void SeekPast(const std::string& edge, bool forwards) {
     if (forwards) return row_->Seek(edge);
     row_->SeekForPrev(edge);
@@ -629,7 +645,7 @@ class RocksCursor final : public Cursor {
   const std::shared_ptr<const PinnedSnapshot> pinned_;
   const OpenDatabase& database_;
   size_t steps_ = 0;
-  // The number of seeks, counted once per memtable, level-0 file and deeper level.
+  // The number of seeks. One seek counts once for each memtable, level-0 file and deeper level.
   uint64_t seeks_ = 0;
   // Where the next move starts. Forwards, it finds the first row at or after this key; backwards,
   // the last row before it.
@@ -738,8 +754,8 @@ class RocksDatabase : public Database {
     options.fill_cache = false;
     const uint64_t before = MetadataReads();
     absl::StatusOr<std::optional<std::string>> value = open_->Get(options, key);
-    // If a filter or index came from disk, repeat the Get with fill_cache to cache it. Otherwise
-    // newer RocksDB releases would reread it on every Get.
+    // If a Bloom filter or index block had to be read from disk, repeat the Get with fill_cache to
+    // cache that block. Otherwise newer RocksDB releases would reread it on every Get.
     if (MetadataReads() != before) return open_->Get(VerifiedRead(), key);
     return value;
   }
@@ -765,6 +781,7 @@ class RocksDatabase : public Database {
     if (bytes > kReusedBatchBytesMax) batch_ = rocksdb::WriteBatch(bytes);
     const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
+      // Huge keys make compactions use a lot of memory, so compact fewer files at a time.
       if (change.key.size() >= kHugeKeyBytes && !had_huge_key_) {
         had_huge_key_ = true;
         RETURN_IF_ERROR(open_->ConvertStatus(
@@ -925,6 +942,7 @@ class RocksDatabase : public Database {
   }
 
  private:
+  // Checks the size and the last bytes of `file`, a cheap way to detect truncation or replacement.
   absl::Status CheckTail(const LiveFile& file) const {
     RETURN_IF_ERROR(CheckFileSize(env_, open_->path, file));
     if (file.tail.empty()) return absl::OkStatus();
@@ -939,8 +957,9 @@ class RocksDatabase : public Database {
     return !open_->compaction_failed &&
            Property(rocksdb::DB::Properties::kNumRunningCompactions) == 0;
   }
-  // Avoids CompactRange: with atomic_flush and no WAL, it can lose rows of one column family after
-  // a power loss (before RocksDB 8.1). It also occupies one thread until it has finished.
+  // Starts a background compaction of `family`. It doesn't use CompactRange, which blocks a thread
+  // until it has finished. Also, before RocksDB 8.1, CompactRange with atomic_flush and no WAL can
+  // lose rows of one column family after a power loss.
   absl::Status StartCompaction(rocksdb::ColumnFamilyHandle* family) {
     RETURN_IF_ERROR(SeedLastLevel(family));
     return open_->ConvertStatus(
@@ -948,19 +967,21 @@ class RocksDatabase : public Database {
         "compact");
   }
 
-  // SuggestCompactRange leaves out the lowest level that has files. So if all files are in level 0,
-  // this compacts the oldest one into the last level.
+  // If all files are in level 0, compacts the oldest one into the last level. SuggestCompactRange
+  // skips the deepest level that has files, so it would otherwise do nothing.
   absl::Status SeedLastLevel(rocksdb::ColumnFamilyHandle* family) {
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(family, &files);
     const std::vector<rocksdb::SstFileMetaData>& newest_first = files.levels.front().files;
     if (newest_first.empty() || newest_first.size() < files.file_count) return absl::OkStatus();
     rocksdb::CompactionOptions options;
-    options.compression = rocksdb::kDisableCompressionOption;  // This selects the family's setting.
+    // Despite its name, this value selects the column family's configured compression.
+    options.compression = rocksdb::kDisableCompressionOption;
     const rocksdb::Status status = open_->db->CompactFiles(
         options, family, {newest_first.back().name}, files.levels.back().level);
-    // Ignore these two errors: they mean that an automatic compaction has taken the file.
+    // Ignore these two errors: they mean that an automatic compaction got to the file first.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
+    // BackgroundErrors has already reported this corruption.
     if (ShowsCorruption(status) && open_->compaction_failed) return absl::OkStatus();
     return open_->ConvertStatus(status, "compact");
   }
@@ -977,8 +998,8 @@ class RocksDatabase : public Database {
   bool had_huge_key_ = false;
 };
 
-// Whether an SST file has format_version >= 6. Tests for the second magic number in such a footer,
-// because a corrupt byte could fake the version field.
+// Whether any SST file in `path` has format_version >= 6. It looks for the extra magic number that
+// such files have in their footer, because one corrupt byte could fake the version field.
 bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
   constexpr uint64_t kMagicFromEnd = 52;
   const auto has_newer_format = [&](const std::string& name) {
@@ -1075,7 +1096,8 @@ absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
                                                             const std::vector<std::string>& names) {
   const auto has = [&names](std::string_view name) { return std::ranges::count(names, name) > 0; };
   const bool is_database = has("CURRENT");
-  // Checksum CURRENT, MANIFEST etc. before Open validates them, so any later change is detected.
+  // Checksum CURRENT, MANIFEST and the other metadata files before Open validates them. In the
+  // opposite order, corruption between the two steps would become part of the expected checksum.
   std::map<std::string, ExpectedFile> described;
   for (const std::string& name : names) {
     if (is_database && IsDataFile(name)) continue;
@@ -1094,7 +1116,8 @@ absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
   std::vector<ExpectedFile> files;
   for (const std::string& name : names) {
     if (!described.contains(name)) {
-      // Only a closed database, which has IDENTITY, may have obsolete files. A checkpoint may not.
+      // The MANIFEST doesn't list this file. That is normal in a closed database, which may have
+      // obsolete files, but means corruption in a checkpoint. Only the former has an IDENTITY file.
       if (!has("IDENTITY")) return CorruptFile("the MANIFEST of " + path, "it lacks " + name);
       ASSIGN_OR_RETURN(described[name], MeasureFile(env, path, name));
     }

@@ -14,7 +14,7 @@ namespace {
 // The first kUncachedScans forward scans of a view bypass the cache. Backward scans always use the
 // cache, because a backward step in RocksDB costs 10x as much as a forward one.
 constexpr int kUncachedScans = 4;
-constexpr size_t kNodeBytes = 128;  // The memory of a map's node with two strings.
+constexpr size_t kNodeBytes = 128;  // The memory overhead of one entry in the maps below.
 // The read-ahead size doubles with each read, and a seek resets it.
 constexpr size_t kReadAheadMin = size_t{1} << 10;
 constexpr size_t kReadAheadMax = size_t{256} << 10;
@@ -64,6 +64,7 @@ class CachedCursor final : public Cursor {
   absl::Status status() const override { return status_; }
 
  private:
+  // Moves to the first row at or after `from`, reading uncached ranges into the cache on the way.
   void MoveToFirstFrom(std::string from) {
     const auto& ranges = cache_->ranges;
     const auto& rows = cache_->rows;
@@ -86,6 +87,7 @@ class CachedCursor final : public Cursor {
     }
   }
 
+  // Like MoveToFirstFrom, but moves to the last row before `before`.
   void MoveToLastBefore(std::string before) {
     const auto& ranges = cache_->ranges;
     const auto& rows = cache_->rows;

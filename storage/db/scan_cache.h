@@ -1,10 +1,10 @@
 // A view that caches what its cursors have read, so that it scans each key range only once.
 //
 // RocksDB's iterator steps over every tombstone that compaction has not dropped yet, and a
-// transaction with thousands of ranges could pass the same tombstones each time. Tombstones can't
-// count toward the transaction's row limit, which must be deterministic, because they differ
-// between members. With this cache, a repeated range costs only its live rows. The cache never goes
-// stale, because views are immutable.
+// transaction with thousands of range reads could pass the same tombstones each time. The
+// transaction's row limit can't prevent that: it must be deterministic, and the number of
+// tombstones differs between members. With this cache, a repeated range costs only its live rows.
+// The cache never goes stale, because views are immutable.
 #pragma once
 
 #include <cstddef>

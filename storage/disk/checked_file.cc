@@ -64,7 +64,8 @@ absl::StatusOr<std::string> CheckedFile::Next() {
   if (bytes == 0) return std::string();
   absl::StatusOr<std::string> piece = ReadUnchecked(offset_, bytes);
   if (direct_ && !piece.ok() && !absl::IsDataLoss(piece.status())) {
-    direct_ = false;  // The file system may not support direct I/O.
+    // Retry with buffered I/O, in case the file system doesn't support direct I/O.
+    direct_ = false;
     handle_.reset();
     piece = ReadUnchecked(offset_, bytes);
   }

@@ -52,7 +52,8 @@ class CheckedFile {
   CheckedFile(rocksdb::Env* env, std::string directory, ExpectedFile file,
               ReadFrom from = ReadFrom::kPageCache);
 
-  // Returns up to 1 MiB, or "" at the end. A corrupt file fails no later than its last chunk.
+  // Returns up to 1 MiB, or "" at the end. The checksum is verified only with the last chunk, so
+  // earlier chunks may contain corrupt data.
   absl::StatusOr<std::string> Next();
   absl::StatusOr<uint32_t> ReadAll();  // Returns the checksum of the file.
   absl::StatusOr<std::string> ReadUnchecked(uint64_t offset, size_t bytes);

@@ -22,7 +22,8 @@ class Status;
 
 namespace kv {
 
-// These values are stored in the `repairs` file, and are printable because a status tag holds them.
+// These values are persisted in the `repairs` file. They are printable characters because
+// kDiskErrorTag stores them as text in a status.
 enum class DiskErrorType : uint8_t {
   kOther = 'o',  // No error, or an unclassified one such as "permission denied".
   // EIO, ESTALE, or a lost connection to a network or FUSE file system. Disks return these errors
@@ -36,7 +37,8 @@ enum class DiskErrorType : uint8_t {
 // These functions classify an error where it enters kvd.
 DiskErrorType TypeOfErrno(int error);
 DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
-DiskErrorType TypeOfLegacyMessage(std::string_view text);  // 0.3.0 stored only the message.
+// Classifies an error that kvd 0.3.0 recorded, which stored the message but no type.
+DiskErrorType TypeOfLegacyMessage(std::string_view text);
 // Whether Env::LockFile failed because the lock is already held, by this process or another one.
 bool IsLockedByOther(const rocksdb::Status& status);
 

@@ -51,7 +51,7 @@ std::optional<uint64_t> StatFreeBytes(const std::string& path) {
 uint64_t FreeDiskBytes(rocksdb::Env* env, const std::string& path) {
   uint64_t free = 0;
   if (!env->GetFreeSpace(path, &free).ok()) return DiskSpace::kUnlimitedBytes;
-  // RocksDB reports 0 both for a full disk and for one without a size.
+  // RocksDB reports 0 both for a full disk and for an unlimited one, so use statvfs to tell which.
   return free > 0 ? free : StatFreeBytes(path).value_or(0);
 }
 

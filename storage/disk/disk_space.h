@@ -27,6 +27,7 @@ struct DiskSpace {
   uint64_t data_limit() const { return (total() - std::min(kLogBytes, total() / 4)) / 5 * 2; }
   // The free space that remains after setting aside enough to rewrite every file.
   uint64_t spare() const { return free - std::min(free, used); }
+  // Whether there is no room to rewrite every file, or `data_bytes` exceeds the data limit.
   bool IsTooSmallFor(uint64_t data_bytes) const { return used > free || data_bytes > data_limit(); }
 };
 

@@ -18,7 +18,8 @@
 namespace kv {
 namespace {
 
-// A record has kind, magic, format, minimum reader and length before its body, and a CRC after it.
+// A record consists of its kind, kMagic, the format version, the minimum reader version, the body's
+// length, the body and a CRC.
 constexpr size_t kKindBytes = 12;
 constexpr std::string_view kMagic = ".kvd";
 static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32_t));

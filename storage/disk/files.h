@@ -46,7 +46,7 @@ class InputFile {
   InputFile(rocksdb::Env* env, std::string path);  // The first read opens the file.
   ~InputFile();
 
-  // Returns the next chunk of at most `bytes_max` bytes and 1 MiB, or "" at the end of the file.
+  // Returns the next chunk, or "" at the end of the file. No chunk exceeds `bytes_max` or 1 MiB.
   absl::StatusOr<std::string> Next(uint64_t bytes_max = UINT64_MAX);
   // Returns the next `bytes` bytes; fewer only at the end of the file.
   absl::StatusOr<std::string> Take(uint64_t bytes);
@@ -111,7 +111,7 @@ inline constexpr uint32_t kDiskFormat = 1;
 struct Record {
   std::string kind;  // The file type in at most 12 ASCII bytes, for example "identity".
   uint32_t format = kDiskFormat;
-  uint32_t minimum_reader = kDiskFormat;  // Readers of an older format must reject the file.
+  uint32_t minimum_reader = kDiskFormat;  // The oldest format version that can read this record.
   std::string body = {};
 
   // Whether `reader` parsed the body without error. Only a newer format may have trailing bytes.
@@ -123,8 +123,8 @@ std::string EncodeRecord(const Record& record);
 inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
 // Decodes a record of the given kind. Fails if the record is corrupt, has another kind or needs a
-// newer reader. The error names `origin` (a path) and the next step. `known_format` is the newest
-// format that the caller understands.
+// newer reader. The error names `origin` (a path) and tells the operator what to do. `known_format`
+// is the newest format that the caller understands.
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
                                     std::string_view origin, uint32_t known_format = kDiskFormat);
 

@@ -21,9 +21,9 @@ namespace {
 
 using rocksdb::IOStatus;
 
-// Whether a subdirectory holds live data in either layout (storage/README.md,
-// storage/etcd/README.md). Only these subdirectories are pinned, because kvctl or an operator may
-// move or create the others.
+// Whether a subdirectory holds live data, in kvd's own directory layout (storage/README.md) or in a
+// directory taken over from etcd (storage/etcd/README.md). Only these subdirectories are pinned,
+// because kvctl or an operator may move or create the others.
 bool HoldsLiveData(std::string_view name) {
   constexpr std::array<std::string_view, 6> kNames = {"member",      "kvd",      "log",
                                                       "placeholder", "incoming", "outgoing"};
@@ -32,7 +32,7 @@ bool HoldsLiveData(std::string_view name) {
 
 // Paths whose existence shows that the directory has data. The lock file, the identity file and
 // member/kvd are not listed, because a failed startup leaves them behind. The order matters:
-// startup only moves data to later entries, so a concurrent scan can't miss it.
+// startup moves data only to paths later in this list, so a concurrent scan can't miss it.
 constexpr std::array kSignsOfData = {"/member/snap/db",     "/member/kvd.part",   "/restore",
                                      "/member/kvd/restore", "/member/kvd/member", "/member/log",
                                      "/member/STATE"};
@@ -66,19 +66,21 @@ bool PinnedDirectory::Pin(std::string root, std::string data_dir, OnChange on_ch
   data_dir_ = std::move(data_dir);
   on_change_ = std::move(on_change);
   has_proc_ = HasDescriptorPaths();
+  // Resolving this path pins every directory along it.
   Resolve(data_dir_ + "/member");
   has_unlocked_data_ = HasData();
   return has_proc_;
 }
 
-// Walks down `path` from the root, pinning any directory with live data that is not pinned yet.
+// Translates `path` into a /proc/self/fd path through its deepest pinned directory. On the way down
+// from the root, it pins any directory with live data that is not pinned yet.
 PinnedPath PinnedDirectory::Resolve(const std::string& path, Part part) {
   PinnedPath result{path};
   if (root_.empty() || (path != root_ && !path.starts_with(root_ + "/"))) return result;
   const std::vector<std::string> names =
       absl::StrSplit(path.substr(root_.size()), '/', absl::SkipEmpty());
   std::string pin = root_;
-  std::string entry = root_;  // The path of `pin` relative to its pinned parent.
+  std::string entry = root_;  // The path that reaches `pin` through its parent's descriptor.
   const MutexLock lock(mutex_);
   for (auto name = names.begin();; ++name) {
     if (!pins_.contains(pin)) {
@@ -185,7 +187,8 @@ void PinnedDirectory::OnCreated(const PinnedPath& directory) {
 void PinnedDirectory::OnRemoved(const std::string& pin) {
   if (pin.empty()) return;
   std::erase_if(pins_, [&pin](const auto& each) { return each.first.starts_with(pin + "/"); });
-  // Drop the entry of a state directory, because their names are never reused and would pile up.
+  // Record the directory as missing. A state-N directory is forgotten instead, because such names
+  // are never reused and their entries would pile up.
   if (std::filesystem::path(pin).filename().string().starts_with("state-")) {
     pins_.erase(pin);
   } else {
@@ -193,7 +196,8 @@ void PinnedDirectory::OnRemoved(const std::string& pin) {
   }
 }
 
-// Reads. The temporary PinnedPath keeps its descriptor open until the call has returned.
+// The following operations only read. In each, the temporary that Resolve returns keeps its
+// descriptor open until the wrapped call has returned.
 
 IOStatus PinnedDirectory::NewSequentialFile(const std::string& path, const FileOptions& options,
                                             std::unique_ptr<rocksdb::FSSequentialFile>* file,
@@ -213,7 +217,7 @@ IOStatus PinnedDirectory::NewDirectory(const std::string& path, const IOOptions&
   return target()->NewDirectory(Resolve(path, Part::kContent).path, options, directory, debug);
 }
 
-// Reimplemented because RocksDB drops the error text and aborts on some errors, such as ESTALE.
+// Doesn't call RocksDB's FileExists, which drops the error text and aborts on errors like ESTALE.
 IOStatus PinnedDirectory::FileExists(const std::string& path, const IOOptions&, Debug*) {
   const PinnedPath resolved = Resolve(path);
   if (access(resolved.path.c_str(), F_OK) == 0) return IOStatus::OK();
@@ -266,7 +270,8 @@ IOStatus PinnedDirectory::AreFilesSame(const std::string& first, const std::stri
   return target()->AreFilesSame(Resolve(first).path, Resolve(second).path, options, same, debug);
 }
 
-// Writes.
+// The following operations modify the directory, so they go through Write, which first checks that
+// it has not been replaced or emptied.
 
 IOStatus PinnedDirectory::NewWritableFile(const std::string& path, const FileOptions& options,
                                           std::unique_ptr<rocksdb::FSWritableFile>* file,
@@ -343,6 +348,7 @@ IOStatus PinnedDirectory::RenameFile(const std::string& from, const std::string&
     const auto move = [&] {
       return target()->RenameFile(source.path, destination.path, options, debug);
     };
+    // When a pinned directory is renamed, update the pins so that FindChange doesn't report it.
     if (source.pin.empty() && destination.pin.empty()) return move();
     const MutexLock lock(mutex_);
     const std::optional<Held> moved = Hold(source.path, O_DIRECTORY);
@@ -366,8 +372,8 @@ IOStatus PinnedDirectory::CreateDir(const std::string& path, const IOOptions& op
   });
 }
 
-// Calls mkdir first, because mode 0700 is stricter than the one RocksDB uses. If mkdir fails, the
-// RocksDB call that follows reports the error.
+// Creates the directory itself, to give it mode 0700 instead of RocksDB's more permissive mode. If
+// mkdir fails, the RocksDB call that follows reports the error.
 IOStatus PinnedDirectory::CreateDirIfMissing(const std::string& path, const IOOptions& options,
                                              Debug* debug) {
   return Write(path, [&](const PinnedPath& directory) {
@@ -389,7 +395,8 @@ IOStatus PinnedDirectory::DeleteDir(const std::string& path, const IOOptions& op
   });
 }
 
-// Also pins the data directory's lock file, which reveals when all files have been replaced.
+// When it locks the data directory's LOCK file, it also pins that file. This reveals if someone
+// replaces the directory's contents but not the directory itself.
 IOStatus PinnedDirectory::LockFile(const std::string& path, const IOOptions& options,
                                    rocksdb::FileLock** lock, Debug* debug) {
   return Write(path, [&](PinnedPath file) {

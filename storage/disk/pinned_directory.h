@@ -41,9 +41,9 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   const char* Name() const override { return "kvd.PinnedDirectory"; }
 
   // Pins `root` (--data-dir), which need not exist yet. Call it once. `data_dir` contains the lock
-  // file and is either `root` or, in the etcd layout, a subdirectory. When a change blocks a write,
-  // `on_change` is called with the result of FindChange, and the write fails if the callback
-  // returns. Returns false if /proc is missing.
+  // file, and is either `root` or, in a directory taken over from etcd, a subdirectory. If a write
+  // finds that a pinned path has changed, `on_change` is called with the result of FindChange. If
+  // that callback returns, the write fails. Pin returns false if /proc is missing.
   bool Pin(std::string root, std::string data_dir, OnChange on_change);
 
   // If a path no longer refers to its pinned directory or lock file, returns a description. Ignores
@@ -57,7 +57,8 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   // Whether the pinned directory has a member's data, etcd's data or a restored backup.
   bool HasData();
 
-  // Translates a path for a write that bypasses this class. Returns nullopt if it is not allowed.
+  // Translates a path for a write that bypasses this class. Returns nullopt if the data directory
+  // has been replaced or emptied, in which case the caller must not write.
   std::optional<PinnedPath> ResolveForWrite(const std::string& path);
   // Replaces the /proc/self/fd paths in `text` with the original paths.
   std::string UntranslatePaths(std::string text);
@@ -124,6 +125,7 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   IOStatus UnlockFile(rocksdb::FileLock* lock, const IOOptions& options, Debug* debug) override;
 
  private:
+  // A pinned directory or lock file.
   struct Held {
     std::shared_ptr<const Descriptor> descriptor = nullptr;  // Null if nothing was at the path.
     struct stat info = {};
@@ -136,8 +138,8 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   static std::optional<Held> Hold(const std::string& path, int flags);
   PinnedPath Resolve(const std::string& path, Part part = Part::kEntry);
   IOStatus Write(const std::string& path, const std::function<IOStatus(const PinnedPath&)>& write);
-  // Record that kvd itself created or removed a directory. Hold the mutex from before the change
-  // until these calls return, so that FindChange does not report it.
+  // These record that kvd itself created or removed a directory. Hold the mutex across both the
+  // change and the call, so that FindChange does not report the change.
   void OnCreated(const PinnedPath& directory) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void OnRemoved(const std::string& pin) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
@@ -149,7 +151,7 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
 
   std::atomic<bool> has_unlocked_data_ = false;  // Pin found data, and the lock isn't taken yet.
   Mutex mutex_;
-  std::map<std::string, Held> pins_ ABSL_GUARDED_BY(mutex_);  // By path.
+  std::map<std::string, Held> pins_ ABSL_GUARDED_BY(mutex_);  // Keyed by the original path.
   // Keeps the directory descriptor of each lock open. RocksDB identifies a lock by its path, which
   // contains the descriptor number, so that number must not be reused while the lock is held.
   std::map<rocksdb::FileLock*, PinnedPath> locks_ ABSL_GUARDED_BY(mutex_);

@@ -11,8 +11,7 @@ using rocksdb::IOOptions;
 using rocksdb::IOStatus;
 using rocksdb::Slice;
 
-// Prefill only while the average sync is at most this large, because prefilling doubles the bytes
-// written.
+// Prefilling doubles the bytes written, so it stops when the average sync exceeds this size.
 constexpr uint64_t kSmallSyncBytes = 8 << 10;
 // The moving average mean_sync_ covers roughly this many recent syncs.
 constexpr uint64_t kSyncsInMean = 32;
@@ -61,7 +60,7 @@ class PrefilledWal final : public rocksdb::FSWritableFileOwnerWrapper {
   uint64_t GetFileSize(const IOOptions&, IODebugContext*) override { return size_; }
 
  private:
-  // Adds zeros if this sync makes the file longer, and if the next syncs will probably be small.
+  // Appends zeros if the data has outgrown the previous zeros and recent syncs have been small.
   IOStatus Prefill(const IOOptions& options, IODebugContext* debug) {
     // The cap keeps one huge sync from dominating the mean.
     const uint64_t bytes = std::min(size_ - synced_, 4 * kSmallSyncBytes);

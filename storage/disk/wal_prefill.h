@@ -1,15 +1,15 @@
 // A file system wrapper that speeds up syncs of small writes to RocksDB's write-ahead log (WAL).
 //
-// Extending a file changes its metadata, so the sync has to wait for the file system's journal,
-// which an overwrite avoids. While syncs are small on average, the wrapper therefore fills the WAL
-// with zeros in advance for later writes to overwrite. Closing the file truncates the remaining
-// zeros, and synced data is evicted from the page cache.
+// A write that extends a file changes its metadata, so the sync has to wait for the file system's
+// journal. An overwrite avoids that wait. While syncs are small on average, the wrapper therefore
+// fills the WAL with zeros in advance for later writes to overwrite. Closing the file truncates the
+// remaining zeros, and synced data is evicted from the page cache.
 //
-// Safety: apart from one batch, a WAL may only have unsynced writes that are safe to lose, because
-// a power loss can persist a later block without an earlier one, and RocksDB silently skips a block
-// of zeros. LogStore complies, since only DropThrough and SetBaseMembers skip the sync. The
-// recovery mode must be kPointInTimeRecovery, as two other modes reject a WAL with zeros after a
-// torn record. Only one thread may write to a database, because a sync may write zeros.
+// Safety: a power loss can persist a later block without an earlier one, and RocksDB silently skips
+// a block of zeros. So every write must be synced before the next one, unless it is safe to lose.
+// LogStore complies, since only DropThrough and SetBaseMembers skip the sync. The recovery mode
+// must be kPointInTimeRecovery, as two other modes reject a WAL with zeros after a torn record.
+// Only one thread may write to a database, because a sync may write zeros.
 #pragma once
 
 #include <rocksdb/file_system.h>
@@ -26,7 +26,7 @@ class WalPrefillFileSystem final : public rocksdb::FileSystemWrapper {
 
   // `step_bytes` is the number of zeros that are appended at a time.
   explicit WalPrefillFileSystem(const std::shared_ptr<rocksdb::FileSystem>& target,
-                        uint64_t step_bytes = kStepBytes)
+                                uint64_t step_bytes = kStepBytes)
       : FileSystemWrapper(target), step_bytes_(step_bytes) {}
   const char* Name() const override { return "kvd.PreparedLogs"; }
 

@@ -22,11 +22,12 @@ constexpr uint64_t kPageBytesMax = uint64_t{64} << 10;
 constexpr uint32_t kBranchPage = 1;
 constexpr uint32_t kLeafPage = 2;
 constexpr uint32_t kMetaPage = 4;
-constexpr uint32_t kBucketRow = 1;  // A flag of a row: its value is a bucket.
+constexpr uint32_t kBucketRow = 1;  // The flag that marks a row whose value is a bucket.
 constexpr uint64_t kNoFreelist = UINT64_MAX;
 // A branch has at least two children, so a deeper tree would need more than 2^40 pages.
 constexpr int kDepthMax = 40;
-constexpr uint64_t kBranchBytesMax = uint64_t{1} << 20;  // bbolt's keys have at most 32 KiB.
+// A branch page holds only keys, which bbolt limits to 32 KiB each.
+constexpr uint64_t kBranchBytesMax = uint64_t{1} << 20;
 
 struct PageHeader {
   uint64_t id = 0;
@@ -122,7 +123,8 @@ absl::StatusOr<std::optional<BoltReader>> BoltReader::Open(rocksdb::Env* env,
   return reader;
 }
 
-// Loads the newer valid meta page (0 or 1). If page 0 is torn, tries each page size to find page 1.
+// Loads the newer of the valid meta pages (pages 0 and 1), and returns false if this is not a bbolt
+// file. The offset of page 1 is the page size, so if page 0 is torn, every possible size is tried.
 absl::StatusOr<bool> BoltReader::FindMeta(uint64_t file_bytes) {
   std::optional<Meta> newest;
   bool has_magic = false;
@@ -200,6 +202,7 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
 }
 
 absl::StatusOr<std::string> BoltReader::ReadPage(uint64_t id, Traversal& traversal) {
+  // Pages 0 and 1 are the meta pages.
   if (id < 2 || id >= pages_) {
     return Corrupt(fmt::format("it refers to page {}, which is no page with data", id));
   }
@@ -286,12 +289,15 @@ void BoltWriter::Append(size_t level, Element element) {
   const uint64_t next_bytes = bytes_of(open.elements[count - 2]);
   const uint64_t filled_bytes =
       kPageHeaderBytes + open.bytes - next_bytes - bytes_of(open.elements[count - 1]);
+  // `filled_bytes` is the page's size without the last two elements. The page is full if the first
+  // of those two doesn't fit in its remaining space.
   if (filled_bytes + next_bytes <= RoundUp(filled_bytes, page_bytes_)) return;
   Element written = WritePage(level, count - 2);
   Append(level + 1, std::move(written));
 }
 
-// Writes the first `count` elements of the level. Returns the element for the level above.
+// Writes the level's first `count` elements as a page, and returns the branch element that points
+// to that page.
 BoltWriter::Element BoltWriter::WritePage(size_t level, size_t count) {
   Level& open = levels_[level];
   std::string elements;
@@ -299,6 +305,7 @@ BoltWriter::Element BoltWriter::WritePage(size_t level, size_t count) {
   for (size_t i = 0; i < count; ++i) {
     const Element& each = open.elements[i];
     if (level == 0) PutU32(elements, row_flags_);
+    // The offset from this element to its key. The keys and values follow the last element.
     PutU32(elements, static_cast<uint32_t>((count - i) * kElementBytes + data.size()));
     PutU32(elements, static_cast<uint32_t>(each.key.size()));
     if (level == 0) PutU32(elements, static_cast<uint32_t>(each.value.size()));
@@ -337,6 +344,7 @@ void BoltWriter::EndBucket(std::string_view name) { buckets_[std::string(name)] 
 std::string BoltWriter::Finish() {
   row_flags_ = kBucketRow;
   for (const auto& [name, root] : buckets_) {
+    // A bucket's value is its root page and its sequence number.
     Add(name, EncodeU64(root) + EncodeU64(0));
   }
   const uint64_t root = FinishTree();

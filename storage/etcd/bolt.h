@@ -27,7 +27,7 @@ namespace kv {
 // page per tree level. DataLoss means a truncated or corrupt file, and the error names the page.
 class BoltReader {
  public:
-  // The maximum size of a leaf page. etcd recommends requests of at most 10 MiB.
+  // The largest leaf page accepted. It is far above etcd's recommended request limit of 10 MiB.
   static constexpr uint64_t kLeafBytesMax = uint64_t{256} << 20;
 
   // Returns nullopt if the file is not a bbolt file.
@@ -37,9 +37,9 @@ class BoltReader {
   // error. Returns whether the bucket exists.
   using Visitor = absl::FunctionRef<absl::Status(std::string_view key, std::string_view value)>;
   absl::StatusOr<bool> Visit(std::string_view bucket, Visitor visit);
-  absl::StatusOr<std::vector<std::string>> Buckets();  // The names, in ascending order.
+  absl::StatusOr<std::vector<std::string>> Buckets();  // Returns the sorted bucket names.
 
-  // Returns the error with which a visitor reports corruption in the current page.
+  // Returns a DataLoss error that names the current page. Visitors use it to report corrupt rows.
   absl::Status Corrupt(std::string_view how) const;
   uint64_t bytes() const { return pages_ * page_bytes_; }  // The size of all pages, used or free.
 
@@ -59,8 +59,8 @@ class BoltReader {
   uint64_t current_page_ = 0;
 };
 
-// Encodes a file without free pages. The file consists of the result of Finish, followed by all
-// results of TakePages.
+// Encodes a bbolt file without free pages. To assemble the file, put the result of Finish first,
+// followed by all results of TakePages in order.
 class BoltWriter {
  public:
   // `page_bytes` is a power of two, from 128 to 65536.

@@ -44,20 +44,22 @@ enum class Conversion { kNotNeeded, kNotBegun, kInterrupted };
 
 absl::StatusOr<Conversion> FindConversion(rocksdb::Env* env, const std::string& dir) {
   ASSIGN_OR_RETURN(bool has_snap, FileExists(env, dir + kEtcdSnap));
-  if (has_snap) {  // After a conversion, this is the guard file rather than a directory.
+  // Only a directory counts. A plain file is kvd's guard, which keeps etcd from starting.
+  if (has_snap) {
     RETURN_IF_ERROR(
         FromRocks(env->IsDirectory(dir + kEtcdSnap, &has_snap), "cannot access " + dir));
   }
   if (has_snap) return Conversion::kNotBegun;
   ASSIGN_OR_RETURN(const int moved_directories,
                    CountFiles(env, dir, {kKvdFilesPart, kEtcdSnapAside}));
+  // If both exist, the import finished and SwitchToKvd was interrupted after it moved etcd's files.
   if (moved_directories == 2) return Conversion::kInterrupted;
   ASSIGN_OR_RETURN(const bool has_wal, FileExists(env, dir + kEtcdWal));
   return has_wal ? Conversion::kNotBegun : Conversion::kNotNeeded;
 }
 
 // Locks `path` with flock, which Env doesn't offer. `other` names the likely lock owner for the
-// error message. If open() fails, the next access to the file reports the error.
+// error message. An open() failure is ignored, because the next access to the file reports it.
 absl::StatusOr<Descriptor> LockAgainst(std::string_view other, const std::string& path, int mode) {
   Descriptor lock(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   if (flock(lock.get(), mode | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
@@ -98,10 +100,11 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
   if (has_v2_keys.value_or(false)) {
     return FailedPrecondition("clients have written keys with the v2 API, which kvd does not have");
   }
+  // These are etcd's default name and peer URL, which serve as placeholders for the only member.
   return "default=http://localhost:2380";
 }
 
-// Writes kvd.part without modifying etcd's files.
+// Imports etcd's database into member/kvd.part without modifying etcd's files. Returns warnings.
 absl::StatusOr<std::vector<std::string>> ImportDatabase(rocksdb::Env* env, const std::string& dir,
                                                         const std::string& wal_dir) {
   ASSIGN_OR_RETURN(const std::string members, CheckConvertible(env, dir, wal_dir));
@@ -110,7 +113,7 @@ absl::StatusOr<std::vector<std::string>> ImportDatabase(rocksdb::Env* env, const
   absl::StatusOr<SnapshotInfo> info = PrepareRestore(
       env, OpenSnapshotFile(env, dir + kEtcdDatabase, {.converts = true}), part, {}, members);
   if (info.ok()) return std::move(info->warnings);
-  RemoveDirectory(env, part).IgnoreError();  // etcd may need the space.
+  RemoveDirectory(env, part).IgnoreError();  // Free the disk space in case etcd is restarted.
   return info.status();
 }
 
@@ -135,6 +138,7 @@ absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir, Conversion c
   return Rename(env, dir + kKvdFilesPart, dir + kKvdFiles);
 }
 
+// Fails if member/kvd is missing although the guard file member/snap shows that kvd has run here.
 absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
   ASSIGN_OR_RETURN(const bool has_files, FileExists(env, dir + kKvdFiles));
   ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
@@ -143,10 +147,11 @@ absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
                   dir, kKvdFiles);
 }
 
-// Fails if a start would ignore data that the operator expects to be served.
+// Fails if kvd would start without data that the operator expects it to serve.
 absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
                                    const std::string& wal_dir, Conversion conversion) {
   ASSIGN_OR_RETURN(const int conflicting, CountFiles(env, dir, {kEtcdSnap, "/restore/ORDER"}));
+  // A restore was prepared in a directory that already holds a member.
   if (conflicting == 2) return absl::AlreadyExistsError(RestoreConflictMessage(dir));
   ASSIGN_OR_RETURN(const int sources, CountFiles(env, dir, {kKvdFiles, "/restore"}));
   if (sources > 0 || conversion == Conversion::kInterrupted) return absl::OkStatus();
@@ -168,7 +173,8 @@ std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
   for (const char* name : {kKvdFiles, kKvdFilesPart, kEtcdSnap, kEtcdWal}) {
     if (exists(dir + name)) return dir + kKvdFiles;
   }
-  // Accept DIR/member/kvd itself too, because operators may copy that path from kvd's messages.
+  // `dir` is used as is if it already holds an ordinary kvd member, or if it is DIR/member/kvd
+  // itself, a path that operators may copy from kvd's messages.
   const bool is_plain =
       exists(dir + "/identity") || exists(dir + "/member/log") || dir.ends_with(kKvdFiles);
   return as_etcd && !is_plain ? dir + kKvdFiles : dir;
@@ -193,6 +199,8 @@ absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::str
     return CheckConvertible(env, dir, wal_dir);
   }
   RETURN_IF_ERROR(CheckNothingIsIgnored(env, dir, wal_dir, conversion));
+  // If a restore is pending, return the first initial-cluster file, searching from the directory
+  // that holds the restore. A crash in PrepareEtcdLayout can leave that file behind in `dir`.
   bool is_pending = false;
   std::optional<std::string> list;
   for (const char* name : {kKvdFiles, kKvdFilesPart, ""}) {
@@ -227,7 +235,8 @@ absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
   ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
   RETURN_IF_ERROR(CreateDirectory(env, files));
   if (has_guard) return warnings;
-  // Move a pending restore into place, since kvctl can't know that kvd will be started as etcd.
+  // Move any pending restore into member/kvd. kvctl prepares it directly in `dir`, because it can't
+  // know that kvd will use the etcd layout.
   for (const std::string_view name : {{"restore"}, kUnfinishedRestore, kInitialClusterFile}) {
     RETURN_IF_ERROR(
         MoveIfExists(env, fmt::format("{}/{}", dir, name), fmt::format("{}/{}", files, name)));

@@ -19,8 +19,8 @@
 
 namespace kv {
 
-// Returns where kvd keeps its files for --data-dir=`dir`: either `dir` or `dir`/member/kvd.
-// Existing files determine the layout; if there is no member yet, `as_etcd` selects the etcd
+// Returns where kvd keeps its files for --data-dir=`dir`: either `dir` or `dir`/member/kvd. An
+// existing member's files determine the layout. For a new member, `as_etcd` selects the etcd
 // layout.
 std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
                                  const std::function<bool(const std::string& path)>& exists);

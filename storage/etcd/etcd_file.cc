@@ -87,6 +87,7 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
     const std::optional<ChangeId> at = DecodeChangeId(row);
     const bool duplicate =
         at && previous && previous->revision == at->revision && previous->sub == at->sub;
+    // An empty store is at revision 1, so the first change has revision 2.
     if (!at || at->revision < 2 || duplicate) {
       return bolt_.Corrupt("the key of a row is no valid revision");
     }
@@ -94,7 +95,8 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
     if (at->revision > expected && !gap_) gap_ = expected;
     previous = at;
     last_row_ = at->revision;
-    if (value.empty()) return absl::OkStatus();  // etcdutl writes this row to raise the revision.
+    // etcdutl writes a row with an empty value to bump the revision.
+    if (value.empty()) return absl::OkStatus();
     const bool valid = Parse(pair, value) && !pair.key().empty() &&
                        (deleted || (pair.mod_revision() == at->revision && pair.version() > 0 &&
                                     pair.version() < kRevisionMax && pair.create_revision() > 0 &&
@@ -204,6 +206,7 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
   };
   RETURN_IF_ERROR(bolt_.Visit(kUserBucket, read_user).status());
   RETURN_IF_ERROR(ReadRoles(users, bytes));
+  // Check the limit again, this time against the size of kvd's own encoding.
   bytes = 0;
   return CountUsersBytes(bytes, Encode(users).size());
 }
@@ -257,8 +260,8 @@ void EtcdWriter::Add(std::string_view key, const RecordView& record) {
 }
 
 std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
-  // If the current revision has no row, add an empty one, because etcdutl takes the revision from
-  // the last row, even with --bump-revision.
+  // etcdutl takes the store's revision from the last row, even with --bump-revision. So if the
+  // current revision has no row, add an empty one.
   if (metadata.revision > last_row_) {
     bolt_.Add(EncodeChangeId(metadata.revision, 0), "");
   }

@@ -19,11 +19,11 @@
 
 namespace kv {
 
-// Everything except the versions of keys. Its size is limited by kLeasesMax and kUsersBytesMax.
+// Everything in an etcd file except the key versions. kLeasesMax and kUsersBytesMax bound its size.
 struct EtcdMetadata {
   Revision revision = 1;
   Revision compacted = -1;
-  std::vector<Lease> leases = {};  // The leases, sorted by their ids as unsigned numbers.
+  std::vector<Lease> leases = {};  // Sorted by ID, with IDs compared as unsigned numbers.
   Users users = {};
 };
 
@@ -70,8 +70,8 @@ class EtcdReader {
 // The storage version that EtcdWriter declares. It is 3.6 because etcd 3.6 rejects 3.7 files.
 inline constexpr std::string_view kWrittenStorageVersion = "3.6.0";
 
-// Encodes the file that `etcdctl snapshot save` would write, for etcdutl 3.6 and 3.7. As with
-// BoltWriter, the result of Finish precedes those of TakePages. The caller adds the checksum.
+// Encodes the file that `etcdctl snapshot save` would write, for etcdutl 3.6 and 3.7. The file is
+// the result of Finish, followed by all results of TakePages. The caller appends the checksum.
 class EtcdWriter {
  public:
   // Versions must be added in revision order and must include their values.

@@ -21,7 +21,7 @@ constexpr size_t kSortBufferBytes = size_t{16} << 20;
 
 // Copies the versions that were live at the compacted revision into `sorted`, keyed by revision.
 // etcd's file needs them in revision order, but kvd can iterate over them only in key order.
-// Out-of-line values aren't copied, because the state already stores them in revision order.
+// Large values aren't copied, because kvd stores them separately, already in revision order.
 absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnProgress& progress) {
   WriteSet writes;
   uint64_t done = 0;
@@ -110,8 +110,8 @@ class EtcdPages {
     return absl::OkStatus();
   }
 
-  // etcd would renew any lease in the file, so the export completes pending revocations by deleting
-  // their remaining keys in one additional revision.
+  // Deletes the remaining keys of expired or revoked leases, all in one additional revision. Such
+  // leases can't be exported, because etcd would renew them.
   absl::Status AddDeletions() {
     for (size_t bytes = 0, step = 0;
          !ended_leases_.empty() && bytes < kStepBytes && step < kStepEvents; ++step) {
@@ -142,10 +142,11 @@ class EtcdPages {
   }
 
   const View view_;
-  Revision next_revision_;  // The next revision of the history.
+  Revision next_revision_;  // The revision at which AddHistory continues.
   Revision revision_ = 0;
   const std::unique_ptr<Cursor> old_versions_;
-  // Expired or revoked leases that still have keys, and the position within the first one's keys.
+  // Expired or revoked leases that still have keys. AddDeletions works on the first lease, and
+  // resumes at its key `next_key_`.
   std::deque<int64_t> ended_leases_;
   std::string next_key_;
   uint32_t deletions_ = 0;

@@ -1,4 +1,4 @@
-// Converts a snapshot file or a state to etcd's format, with all key versions, leases and users.
+// Converts a snapshot file or live store to etcd's format, with all key versions, leases and users.
 #pragma once
 
 #include <memory>

@@ -19,7 +19,8 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kVersionOverheadBytes = 32;  // The state's tables add this much to each version.
+// The approximate storage overhead of one key version in kvd's MVCC store.
+constexpr uint64_t kVersionOverheadBytes = 32;
 constexpr uint64_t kReportEveryBytes = uint64_t{1} << 20;
 
 uint64_t BytesOf(std::string_view key, const KeyRecord& record) {
@@ -31,6 +32,7 @@ class EtcdImport {
   EtcdImport(rocksdb::Env* env, std::string path, ImportOptions options)
       : env_(env), path_(std::move(path)), options_(std::move(options)) {}
 
+  // Verifies the file on the first call, and extracts it to `target` unless that is empty.
   absl::StatusOr<SnapshotInfo> Read(const std::string& target) {
     if (!reader_) RETURN_IF_ERROR(Verify());
     return target.empty() ? info_ : Extract(target);
@@ -54,6 +56,7 @@ class EtcdImport {
 
   absl::Status VerifySum() {
     ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env_, path_));
+    // A bbolt file consists of whole blocks, and `etcdctl snapshot save` appends a SHA-256 to it.
     const bool has_sum = size % kSnapshotFileBlockBytes == Sha256::kBytes;
     if (!has_sum && size % kSnapshotFileBlockBytes != 0) {
       return DataLoss("{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
@@ -73,7 +76,7 @@ class EtcdImport {
     return absl::OkStatus();
   }
 
-  // Calls `visit` as EtcdReader::VisitVersions does. Returns the size of the versions.
+  // Wraps EtcdReader::VisitVersions to report progress. Returns the total size of the versions.
   absl::StatusOr<uint64_t> VisitVersions(EtcdReader& reader, std::string_view step, uint64_t total,
                                          EtcdReader::Visitor visit) const {
     uint64_t done = 0;
@@ -164,7 +167,7 @@ class EtcdImport {
   SnapshotInfo info_;
 };
 
-// Returns the database file if `path` is a data directory of etcd, and else `path` itself.
+// Returns the database file if `path` is an etcd data directory, or `path` itself if it is a file.
 absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& path) {
   std::string database = path + "/member/snap/db";
   if (env->FileExists(database).ok()) return database;
@@ -199,6 +202,7 @@ SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOp
       if (IsEtcdFile(env, path)) etcd = std::make_shared<EtcdImport>(env, path, options);
     }
     if (etcd != nullptr) return etcd->Read(target);
+    // The first call, which has no target, has already verified the checksum.
     const CheckSha256 check = target.empty() ? options.check : CheckSha256::kNo;
     return ReadSnapshotFile(env, path, check, target, options.progress);
   };

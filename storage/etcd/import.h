@@ -13,7 +13,7 @@ namespace kv {
 
 struct ImportOptions {
   CheckSha256 check = CheckSha256::kYes;
-  // Whether to import older revisions, which is unnecessary if the restore marks them as compacted.
+  // Whether to import old revisions. They aren't needed if the restore marks them as compacted.
   bool history = true;
   Checksums checksums = Checksums::kAllFiles;  // Applies only to etcd files.
   OnProgress progress = IgnoreProgress;
@@ -27,7 +27,7 @@ struct ImportOptions {
 // known only after extraction.
 SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOptions options = {});
 
-// Whether the file is a bbolt file, which may be corrupt.
+// Whether the file is in bbolt format. Returns true for a corrupt bbolt file too.
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path);
 
 }  // namespace kv

@@ -33,14 +33,16 @@ absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::s
   DatabaseOptions options;
   options.write_ahead_log = false;
   options.create_if_missing = create;
-  options.block_cache_bytes = size_t{64} << 20;  // Key lookups need the filters in the cache.
+  // Key lookups are fast only if RocksDB's Bloom filters fit in the cache.
+  options.block_cache_bytes = size_t{64} << 20;
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenRocksDatabase(env, path, options));
   // Leave the log position and the members empty. The member's first startup sets them.
   if (create) RETURN_IF_ERROR(Mvcc::Create(*database, {}, {}));
   StateBuilder builder;
   builder.env_ = env;
   builder.path_ = path;
-  builder.used_hashes_.assign(kKeyHashes, !create);  // An existing state may contain any key.
+  // An existing state may contain any key, so its Bloom filter starts with all bits set.
+  builder.used_hashes_.assign(kKeyHashes, !create);
   ASSIGN_OR_RETURN(builder.store_,
                    Mvcc::Open(std::move(database), {.cache_bytes = kRecordCacheBytes}));
   builder.batch_ = std::make_unique<Batch>(*builder.store_);

@@ -24,7 +24,7 @@ class StateBuilder {
  public:
   // Begins with an empty state. `path` must not exist.
   static absl::StatusOr<StateBuilder> Create(rocksdb::Env* env, const std::string& path);
-  // Reopens the snapshot in `path` for changes. It is incomplete again until Finish.
+  // Reopens the snapshot in `path` for changes. It is not a valid snapshot again until Finish.
   static absl::StatusOr<StateBuilder> Open(rocksdb::Env* env, const std::string& path);
 
   Revision revision() const { return batch_->revision(); }
@@ -34,8 +34,8 @@ class StateBuilder {
 
   absl::Status Add(std::string_view key, KeyRecord record);  // See Batch::Import.
   void RaiseRevision(Revision revision) { batch_->RaiseRevision(revision); }
-  // Versions below `revision` that are added later get no history. The compacted revision never
-  // decreases, and may be ahead of revision() until Finish.
+  // Sets the compacted revision, but never lowers it. Older versions that are added afterwards get
+  // no history rows. The compacted revision may be ahead of revision() until Finish.
   void SetCompacted(Revision revision) { batch_->SetCompacted(std::max(revision, compacted())); }
   // Deletes one batch of compacted history, as the member would after startup. Returns whether more
   // remains. compacted() must not be ahead of revision().

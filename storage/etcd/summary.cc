@@ -11,7 +11,8 @@
 namespace kv {
 namespace {
 
-// A row of the bucket "key". The key and the row's ID are hashed, to save memory.
+// A row of etcd's "key" bucket. To save memory, it holds only hashes of the user's key and of the
+// row's ID. The ID is a 17-byte encoded revision, with an extra byte if the row is a deletion.
 struct HashedRow {
   HashedRow(std::string_view row, std::string_view value)
       : revision(static_cast<Revision>(ReadBigEndian(row.substr(0, 8)))),
@@ -27,7 +28,8 @@ struct HashedRow {
 };
 
 absl::Status SummarizeRows(BoltReader& bolt, EtcdSummary& summary) {
-  std::unordered_map<uint64_t, uint64_t> live;  // Maps each key to its row at summary.revision.
+  // Maps each key that exists at summary.revision to the ID of its row.
+  std::unordered_map<uint64_t, uint64_t> live;
   ASSIGN_OR_RETURN(const std::vector<std::string> buckets, bolt.Buckets());
   for (const std::string& bucket : buckets) {
     summary.hash = Crc32c(bucket, summary.hash);
@@ -64,8 +66,8 @@ absl::Status SummarizeRows(BoltReader& bolt, EtcdSummary& summary) {
 
 absl::StatusOr<EtcdSummary> SummarizeEtcdFile(rocksdb::Env* env, const std::string& path,
                                               Revision revision) {
-  const SnapshotExtractor verify =
-      OpenSnapshotFile(env, path, {.history = false});  // Keeps the file locked.
+  // `verify` keeps the file locked until this function returns.
+  const SnapshotExtractor verify = OpenSnapshotFile(env, path, {.history = false});
   ASSIGN_OR_RETURN(const SnapshotInfo info, verify({}));
   ASSIGN_OR_RETURN(std::optional<BoltReader> bolt, BoltReader::Open(env, path));
   if (!bolt || HasSnapshotFileHeader(env, path)) {

@@ -19,8 +19,8 @@ struct EtcdSummary {
   std::string version = {};  // The storage version. Empty before etcd 3.6.
 };
 
-// Verifies the file as a restore does, and describes it at `revision` (0: the newest). It blocks,
-// and holds two numbers in memory for each key.
+// Verifies the file as a restore does, and describes it at `revision`, or at the newest revision if
+// that is 0. It blocks, and holds two hashes in memory for each key.
 absl::StatusOr<EtcdSummary> SummarizeEtcdFile(rocksdb::Env* env, const std::string& path,
                                               Revision revision = 0);
 

@@ -14,10 +14,12 @@ namespace {
 
 constexpr size_t kPatternBytesMax = 32;
 
-// Whether the JSON of a v2 store has a client key. Those are below /1; etcd's own are below /0.
+// Whether the JSON of a v2 store contains a key that a client wrote. etcd keeps client keys under
+// the path /1, and its own under /0.
 bool HasV2Node(std::string_view bytes) { return bytes.find(R"({"Path":"/1/)") != bytes.npos; }
 
-// Whether WAL bytes have a v2 PUT or POST below /1. Protobuf field 2 is the method, 3 the path.
+// Whether raw WAL bytes contain a v2 PUT or POST to a path under /1. The patterns match an encoded
+// protobuf request: field 2 (the method), followed by the tag of field 3 (the path).
 bool HasV2Write(std::string_view bytes) {
   for (const std::string_view method : {"\x12\x03PUT\x1a", "\x12\x04POST\x1a"}) {
     for (size_t at = bytes.find(method); at != bytes.npos; at = bytes.find(method, at + 1)) {
@@ -38,6 +40,7 @@ absl::StatusOr<bool> FileMatches(rocksdb::Env* env, const std::string& path,
   while (!matches(window)) {
     ASSIGN_OR_RETURN(const std::string piece, file.Next());
     if (piece.empty()) return false;
+    // Keep the end of the previous piece, because a match may span two pieces.
     window.erase(0, window.size() - std::min(window.size(), kPatternBytesMax));
     window += piece;
   }

@@ -30,7 +30,8 @@ class WalReader {
     while (true) {
       ASSIGN_OR_RETURN(const std::string head, file.Take(sizeof(uint64_t)));
       const uint64_t frame = ByteReader(head).U64();
-      if (frame == 0) return absl::OkStatus();  // etcd preallocates the file.
+      // etcd preallocates the file, so zeros mark the end of the records.
+      if (frame == 0) return absl::OkStatus();
       // The low 56 bits of the frame are the record size, and the next 3 bits are the padding size.
       const uint64_t size = frame << 8 >> 8;
       const uint64_t padded = size + (frame >> 56 & 7);
@@ -70,8 +71,8 @@ class WalReader {
 
  private:
   bool AddRecord(const etcdwal::Record& record) {
-    // Accept the first checksum as given, because it continues from files that etcd may have
-    // deleted.
+    // etcd chains its checksums across WAL files and may have deleted the earlier files, so the
+    // first checksum can't be verified.
     if (record.type() == etcdwal::Record::CHECKSUM && crc_ == 0) crc_ = record.crc();
     crc_ = Crc32c(record.data(), crc_);
     if (!record.has_type() || crc_ != record.crc()) return false;
@@ -86,11 +87,12 @@ class WalReader {
 
   bool AddEntry(const std::string& bytes) {
     etcdwal::Entry entry;
+    // Type 0 is a normal entry, and type 1 is a membership change.
     if (!entry.ParseFromString(bytes) || entry.index() == 0 || entry.type() > 1) return false;
     const uint64_t index = entry.index();
     const bool starts_new_run = index > log_.last_index + 1 || index < first_index_;
     if (starts_new_run) first_index_ = index;
-    // An entry replaces all earlier records from its index on.
+    // As in Raft, an entry overwrites any previously read entries at or after its index.
     log_.last_index = index;
     log_.last_write = std::min(log_.last_write, index - 1);
     changes_.erase(changes_.lower_bound(index), changes_.end());
@@ -98,6 +100,8 @@ class WalReader {
     if (is_member_change) return changes_[index].ParseFromString(entry.data());
     etcdwal::Request request;
     if (!request.ParseFromString(entry.data())) return false;
+    // etcdwal::Request declares only the requests that change no data, so treat any other field as
+    // a possible write.
     if (!request.has_v2() && !request.unknown_fields().empty()) log_.last_write = index;
     return true;
   }
@@ -120,7 +124,7 @@ class WalReader {
   uint64_t first_index_ = 1;  // From this index on, the log has no gap.
   etcdwal::HardState state_;
   etcdwal::Snapshot snapshot_;
-  std::map<uint64_t, etcdwal::MemberChange> changes_;  // By the index of their entries.
+  std::map<uint64_t, etcdwal::MemberChange> changes_;  // Keyed by log index.
 };
 
 }  // namespace

@@ -43,7 +43,7 @@ std::string EncodeEntryHeader(const Entry& entry) {
   return head;
 }
 
-// Encodes two integers with a checksum: the hard state, the base or a snapshot's position.
+// Encodes a HardState or a Position as two integers followed by a checksum.
 std::string EncodePair(uint64_t first, uint64_t second) {
   std::string value;
   PutU64(value, first);
@@ -58,7 +58,7 @@ absl::Status CorruptLog(fmt::format_string<Args...> format, Args&&... args) {
                   fmt::format(format, std::forward<Args>(args)...));
 }
 
-template <typename Pair>  // HardState or Position.
+template <typename Pair>  // Pair is HardState or Position.
 absl::StatusOr<std::optional<Pair>> ReadPair(const DatabaseView& view, std::string_view key,
                                              std::string_view name) {
   ASSIGN_OR_RETURN(const std::optional<std::string> value, view.Get(key));
@@ -152,6 +152,7 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
   if (hard_state) contents.hard_state = *hard_state;
   if (base) contents.base = *base;
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view->Get(kBaseMembersKey));
+  // The stored membership starts with the base that it belongs to. Ignore it if the base has moved.
   const std::string prefix = EncodePair(contents.base.index, contents.base.term);
   if (members && members->starts_with(prefix))
     contents.base_members = members->substr(prefix.size());
@@ -199,7 +200,8 @@ absl::Status LogStore::DropThrough(Position position) {
   KV_CHECK(position.index < last_.index || position == last_);
   if (position.index <= base_.index) return absl::OkStatus();
   Draft draft{.writes = {}, .hard_state = hard_state_, .base = position, .last = last_};
-  // Begin at 0, because a power loss may have undone an earlier drop and kept a later one.
+  // Delete from index 0 rather than from the base. Drops aren't synced, so a power loss may have
+  // undone an earlier one and left its entries below the base.
   draft.writes.DeleteRange(EntryKey(0), EntryKey(position.index + 1));
   draft.writes.Put(std::string(kBaseKey), EncodePair(position.index, position.term));
   return Write(std::move(draft), Sync::kNo);
@@ -230,7 +232,8 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
   const Index first = entries.front()->index;
   KV_CHECK(first > draft.base.index, "an entry below the base of the log was appended again");
   KV_CHECK(first <= draft.last.index + 1, "the log would have a gap");
-  // When overwriting entries, the preceding term is unknown, so use the base's as a lower bound.
+  // `previous` is only used for the checks below. When entries are overwritten, the term of the
+  // entry before them is unknown, so the base's term serves as a lower bound.
   Position previous = first == draft.last.index + 1
                           ? draft.last
                           : Position{.index = first - 1, .term = draft.base.term};

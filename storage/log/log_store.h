@@ -23,13 +23,14 @@ class LogStore {
  public:
   // The verified log: entries are contiguous, terms never decrease, and checksums match.
   // `installing` is the position of the last snapshot whose installation began. Startup uses it
-  // only if the state is at exactly that position (storage/README.md, "Restart after a crash").
+  // only if the state machine is at exactly that position (storage/README.md, "Restart after a
+  // crash").
   struct Contents {
     HardState hard_state;
     Position base;  // The log begins after this position.
     std::vector<EntryPtr> entries;
     std::optional<Position> installing;
-    std::string base_members = {};  // The value of SetBaseMembers for `base`, or empty if unknown.
+    std::string base_members = {};  // What SetBaseMembers stored for `base`, or empty.
 
     Position last() const { return entries.empty() ? base : entries.back()->position(); }
     // Whether the log has an entry, or its base, at exactly this position.
@@ -53,16 +54,18 @@ class LogStore {
   // Records durably that the snapshot at `position` is about to replace the state.
   absl::Status BeginInstalling(Position position);
 
-  // Records the encoded configuration at `base`, so that a member that loses its state can still
-  // campaign. Not synced. Load ignores the record if the log has another base.
+  // Records the encoded membership as of `base`, so that a member that loses its state machine's
+  // data can still run for election. The write is not synced. Load ignores the record if the log's
+  // base is different.
   absl::Status SetBaseMembers(Position base, std::string_view members);
 
-  const Database& database() const { return *database_; }  // Any thread may use it to check files.
+  // Any thread may use the database to verify its files' checksums.
+  const Database& database() const { return *database_; }
 
   // Frees the database's write buffers. Call it when the log is idle. Thread-safe.
   absl::Status ReleaseBuffers() { return database_->ReleaseBuffers(); }
 
-  // Returns a pass that removes the dropped entries from the files. Another thread may run it.
+  // Returns a job that erases dropped entries from the files on disk. Another thread may run it.
   std::unique_ptr<PurgePass> Purge() { return database_->Purge(); }
 
   // The durable content, as of Load or the last Commit.

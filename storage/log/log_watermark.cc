@@ -16,9 +16,11 @@ namespace {
 constexpr std::string_view kWatermarkKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // Record framing plus 8 uint64 fields.
-// Format 1 is rejected, because its `commit` could cover entries about to be overwritten.
+// Format 1 is rejected, because its commit index could include entries that were later overwritten.
 constexpr uint32_t kWatermarkFormat = 2;
 
+// The file holds two copies of the watermark, called slots. The one with the higher sequence number
+// is current.
 struct Slot {
   uint32_t format = 0;
   uint64_t sequence = 0;
@@ -151,6 +153,7 @@ absl::Status LogWatermark::Read() {
 }
 
 absl::Status LogWatermark::Create() {
+  // Fill both slots. As in Write, sequence number n goes to slot n % 2.
   sequence_ = 2;
   std::string bytes = EncodeSlot(mark_, 2);
   bytes += EncodeSlot(mark_, 1);
@@ -178,6 +181,8 @@ absl::Status LogWatermark::Check(const LogStore::Contents& contents) const {
         "records a vote for member {:016x}",
         contents.hard_state.vote, mark_.term, path_, mark_.vote);
   }
+  // Skip this check if the watermark's last term is unknown (0), or if the log has dropped that
+  // entry.
   const bool comparable = mark_.last.term != 0 && mark_.last.index >= contents.base.index;
   if (comparable && !contents.Holds(mark_.last)) {
     return DataLoss(

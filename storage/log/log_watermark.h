@@ -50,17 +50,17 @@ class LogWatermark {
   // against it. `contents` is the result of LogStore::Load, and the log must not have changed
   // since. A missing file is created if the log is empty, and is an error otherwise. With
   // `read_only`, the file is never created or modified.
-  static absl::StatusOr<std::unique_ptr<LogWatermark>> Open(rocksdb::Env* env, const std::string& path,
-                                                     Owner owner,
-                                                     const LogStore::Contents& contents,
-                                                     bool read_only = false);
+  static absl::StatusOr<std::unique_ptr<LogWatermark>> Open(rocksdb::Env* env,
+                                                            const std::string& path, Owner owner,
+                                                            const LogStore::Contents& contents,
+                                                            bool read_only = false);
   // Returns the owner that is recorded in the file. Fails if the file is missing or corrupt.
   static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
   ~LogWatermark();
 
   // Durably raises the watermark to the current end of `log`, unless it is already there. Entries
   // up to `commit` must be committed. Call it every 200 ms while the log changes, and on clean
-  // shutdown, because the loss of data written since the last call goes undetected.
+  // shutdown, because the watermark can't detect the loss of writes made since the last call.
   absl::Status Raise(Index commit, const LogStore& log);
 
   // Must be called before LogStore::Commit(updates). Durably lowers the watermark if the updates

@@ -12,7 +12,7 @@ namespace {
 
 // The estimated memory overhead of one pending change, in bytes, on top of its key and values.
 constexpr uint64_t kChangeCost = 1024;
-// The approximate size of the rows of a change, without its value.
+// The approximate size of the database rows written for one key change, excluding the value.
 constexpr size_t kRowsBytes = 256;
 constexpr size_t kBatchScanCacheBytes = size_t{32} << 20;
 
@@ -38,8 +38,9 @@ void WriteLeases(const std::map<int64_t, std::optional<Lease>>& leases, WriteSet
   }
 }
 
-// Returns the bytes that a key takes in the rows that delete it: once each in tables k, h and v,
-// and in table a if it has a lease. Table v escapes each zero byte as two bytes.
+// Returns how many bytes of key a deletion writes. The key appears once each in the current,
+// history and milestone tables (keys.h), and in the attached-key table if it has a lease. The
+// milestone table escapes each zero byte as two bytes.
 size_t KeyBytesInRows(std::string_view key, int64_t lease) {
   return (lease == 0 ? 3 : 4) * key.size() + static_cast<size_t>(std::ranges::count(key, '\0'));
 }
@@ -60,9 +61,9 @@ void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
 
 }  // namespace
 
-// The factors 3 and 2 are numbers of copies. Each row is in the WriteSet, in RocksDB's batch and in
-// the memtable. The key and value are also in the pending change and in its event. An out-of-line
-// value is not copied.
+// Each row exists three times: in the WriteSet, in RocksDB's batch and in the memtable. The key and
+// value exist twice more, in the pending change and in its watch event. An out-of-line value is
+// never copied.
 uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
   constexpr uint64_t kOverheadBytes = 1300;
   const uint64_t value = record.value_bytes() < kOutOfLineBytesMin ? record.value_bytes() : 0;
@@ -79,6 +80,7 @@ Batch::Batch(Mvcc& store) : store_(store) {
   lease_count_ = store.leases_.size();
 }
 
+// Reads the key's record from the database, ignoring this batch's changes.
 KeyRecordPtr Batch::ReadBase(std::string_view key) const {
   absl::StatusOr<std::optional<std::string>> bytes = store_.database_->Get(CurrentKey(key));
   if (!Require(bytes.status()) || !*bytes) return nullptr;
@@ -96,7 +98,8 @@ KeyRecordPtr Batch::Get(std::string_view key) {
   if (record != nullptr && record->has_value()) {
     store_.cache_.Offer(key, record, base_revision_, RecordCache::Origin::kWriter);
   } else {
-    // Keep the record, so that the put that usually follows a comparison need not read it again.
+    // The key is missing or its value isn't loaded, so remember the result in this batch instead of
+    // the cache. A transaction often compares a key and then puts it, and this saves a second read.
     pending_.emplace(std::string(key), PendingKey{.base = record, .versions = {}});
     cost_ += kRowsBytes + key.size();
   }
@@ -129,6 +132,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   if (at < base_revision_) {
     KeyIterator iterator = NewIterator(range, Direction::kAscending, at);
     while (iterator.Next()) ++count;
+    // Charge(0) only tests the row limit. Reaching that limit must not fail the whole batch.
     const bool hit_row_limit = !meter_.Charge(0);
     if (!hit_row_limit) Require(iterator.status());
     return count;
@@ -139,7 +143,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
     sum = store_.counts_.SumOf(range);
   }
   count = sum.whole;
-  // Charge for the buckets that SumOf visited.
+  // Charge the row limit for the work of SumOf, estimated from the number of keys that it counted.
   meter_.Charge(static_cast<uint64_t>(count / (2 * KeyCounts::kBucketKeysMax)));
   const auto charge = [this](std::string_view key) { meter_.Charge(RowMeter::RowsOf(key)); };
   for (const KeyCounts::Part& end : sum.ends) {
@@ -185,7 +189,7 @@ void Batch::RaiseRevision(Revision revision) {
 
 std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
   std::vector<Deleted> deleted;
-  // The most common deletion is of a single key, which needs no iteration.
+  // Fast path for a range that selects a single key, which needs no iterator.
   if (range == KeyRange::FromRequest(range.first, {})) {
     PendingKeys::value_type& pending = PendingFor(range.first);
     KeyRecordPtr old = NewestOf(pending.second);
@@ -253,7 +257,8 @@ std::optional<Lease> Batch::FindLease(int64_t id) const {
 bool Batch::HasLease(int64_t id) const {
   if (const auto at = leases_.find(id); at != leases_.end())
     return at->second && !at->second->ended();
-  const MutexLock lock(store_.state_mutex_);  // FindLease would allocate, and every put calls this.
+  // Avoid store_.FindLease, which copies the lease, because this runs for every put with a lease.
+  const MutexLock lock(store_.state_mutex_);
   const auto at = store_.leases_.find(id);
   return at != store_.leases_.end() && !at->second.ended();
 }
@@ -352,6 +357,7 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
       previous_bytes = 0;
     }
     KeyRecordPtr previous = change.previous;
+    // If the key changed twice in one revision, report the version from before that revision.
     if (previous != nullptr && previous->mod == change.record->mod) {
       previous = VersionAt(change.key->second, change.record->mod - 1);
     }
@@ -362,8 +368,9 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
   return revisions;
 }
 
-// Whether `change` gets a milestone row. Only a key's first IsMilestone change in a revision gets
-// one, because HistoryReader walks back from there to the version before the revision.
+// Whether `change` gets a row in the milestone table (key_record.h). If a key has several eligible
+// changes in one revision, only the first gets a row, because HistoryReader walks back from there
+// to the version before the revision.
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   // An import may split a revision across batches, so check for a milestone in the database too.
@@ -388,8 +395,8 @@ void Batch::Rows::Replace(size_t bytes) {
   replaced += bytes;
 }
 
-// The rows are sorted within each table, because a memtable uses the position of the previous row
-// of the same table as a hint for the next one.
+// Encodes the batch as database writes. Each table's rows are added in sorted order, because the
+// memtable inserts a row faster if it follows the previous row of the same table.
 Batch::Rows Batch::EncodeRows() const {
   Rows rows;
   WriteSet& writes = rows.writes;

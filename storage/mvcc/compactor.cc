@@ -1,6 +1,7 @@
-// Deletes the history below the compacted revision, which no allowed read can see. The rows of the
-// compacted revision itself stay, because a watch may start there. But the values that they
-// replaced are dropped, because after a large range deletion these values are most of the store.
+// Deletes the history below the compacted revision, which clients can no longer read. The history
+// rows of the compacted revision itself stay, because a watch may start there. The previous values
+// in those rows are dropped, though, because after a large range deletion they are most of the
+// store.
 #include <algorithm>
 
 #include "base/status.h"
@@ -10,7 +11,7 @@
 namespace kv {
 namespace {
 
-// A step stops after reading this many bytes, because it holds a few copies of each key.
+// A step stops after reading this many bytes, to bound the memory used by its copies of the keys.
 constexpr size_t kStepBytesMax = size_t{1} << 20;
 
 // The rows that a step deletes, and how many bytes that frees.

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// Two neighboring buckets are merged when they have fewer keys than this together. It is far below
+// Two neighboring buckets are merged when their combined key count is below this. It is far below
 // the limit for a split, so that a few changes do not split and merge a bucket repeatedly.
 constexpr int64_t kMergedKeysMax = KeyCounts::kBucketKeysMax / 2;
 
@@ -55,6 +55,7 @@ void KeyCounts::MergeAround(Buckets::iterator bucket) {
 }
 
 std::vector<KeyCounts::Stratum> KeyCounts::Strata(const KeyRange& range, int64_t most) const {
+  // A stratum is complete once it has this many keys.
   const int64_t keys_min = (SumOf(range).whole + kBucketKeysMax) / most + 1;
   auto bucket = buckets_.upper_bound(range.first);
   const auto end = range.unbounded() ? buckets_.end() : buckets_.lower_bound(range.end);
@@ -81,7 +82,8 @@ KeyCounts::Sum KeyCounts::SumOf(const KeyRange& range) const {
       sum.whole += bucket->second;
     } else if (bucket->second > 0) {
       const std::string& first = bucket->first;
-      // After the last bucket, use the first bucket's key, "", which as an end means unbounded.
+      // The last bucket is unbounded, which is written as the end "". The first bucket's key is
+      // always "", so it provides a string to refer to.
       const std::string& end = is_last ? buckets_.begin()->first : next->first;
       Part part{.range = {.first = begins_inside ? first : range.first,
                           .end = ends_inside ? end : range.end},
@@ -102,8 +104,8 @@ absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const KeyCounts::Par
   };
   const std::unique_ptr<Cursor> inside = open(part.range);
   const std::unique_ptr<Cursor> outside = part.rest ? open(*part.rest) : nullptr;
-  // Step both cursors until one ends. If the part ends first, its rows are the count. If the rest
-  // of the bucket ends first, subtract those rows from the bucket's total.
+  // Step both cursors until one ends. If `inside` ends first, its rows are the answer. If `outside`
+  // ends first, the answer is the bucket's total minus the rows outside.
   for (int64_t passed = 0;; ++passed) {
     if (!inside->Valid()) {
       RETURN_IF_ERROR(inside->status());

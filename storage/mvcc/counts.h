@@ -42,7 +42,7 @@ class KeyCounts {
   // The part of a bucket that a range covers.
   struct Part {
     KeyRange range;
-    std::optional<KeyRange> rest;  // The rest of the bucket, if that is one range.
+    std::optional<KeyRange> rest;  // The rest of the bucket, if it is contiguous.
     int64_t bucket_keys = 0;       // The number of keys in the whole bucket.
   };
   struct Sum {
@@ -98,9 +98,9 @@ absl::StatusOr<int64_t> CountPart(
     const DatabaseView& data, const KeyCounts::Part& part,
     absl::FunctionRef<void(std::string_view)> on_key = [](std::string_view) {});
 
-// Caches recent range counts at old revisions, for paginated lists. Every page counts the rest of
-// the range at the same revision, so the previous page's count minus the keys in between gives the
-// answer without replaying all changes since the list began. Thread-safe.
+// Caches recent range counts at old revisions, for paginated lists. Each page reports how many keys
+// remain in the range, always at the same revision. Subtracting the previous page's keys from its
+// cached count is cheaper than replaying all changes since the list began. Thread-safe.
 class PastCounts {
  public:
   struct Count {
@@ -108,7 +108,7 @@ class PastCounts {
     KeyRange range;
     int64_t keys = 0;
   };
-  // Returns the count of the smallest range that contains `range` and has the same end.
+  // Returns the smallest cached range at `revision` that contains `range` and has the same end.
   std::optional<Count> Find(Revision revision, const KeyRange& range) const;
   void Add(Count count);  // Evicts the oldest count if the cache is full.
 

@@ -6,8 +6,8 @@
 namespace kv {
 namespace {
 
-// After following this many history rows, a reader seeks to a milestone instead. The seek costs
-// about as much as those steps.
+// After following this many history rows, a reader skips ahead by seeking to a milestone. The seek
+// costs about as much as these steps.
 constexpr int kStepsBeforeMilestone = 4;
 // GetFirstRow switches from Get to a cursor after this many consecutive changes. It doesn't switch
 // sooner because opening a cursor costs as much as several Gets.
@@ -56,7 +56,8 @@ absl::StatusOr<std::optional<RecordView>> HistoryReader::Read(std::string_view k
     if (!row || row->key != key) return Malformed(later->revision);
     if (row->was_live && row->previous.mod <= at_) return row->previous;
     later = {.revision = row->previous.mod, .sub = row->previous.sub};
-    // If the key was created after at_, only a milestone can lead to an earlier deletion.
+    // The chain ends if this incarnation of the key was created after at_. An earlier incarnation
+    // can be found only through the milestone of its deletion.
     if (!row->was_live || row->previous.create > at_) later.reset();
   }
 }
@@ -67,7 +68,8 @@ absl::StatusOr<std::string_view> HistoryReader::GetRow(ChangeId change) {
   return row_;
 }
 
-// Like GetRow, but uses a cursor when successive reads start at consecutive changes.
+// Reads the first history row of a Read. If successive calls ask for adjacent rows, it switches
+// from point lookups to a cursor.
 absl::StatusOr<std::string_view> HistoryReader::GetFirstRow(ChangeId change) {
   const bool starts_next_revision = change.sub == 0 && change.revision == last_.revision + 1;
   const bool continues_revision =
@@ -83,7 +85,8 @@ absl::StatusOr<std::string_view> HistoryReader::GetFirstRow(ChangeId change) {
     history_->Next();
   }
   if (history_->Valid() && history_->key() == wanted) return history_->value();
-  // The previous revision had more changes, or the cursor failed. Get will report any error again.
+  // The cursor is at another row because the previous revision had more changes, or it has failed.
+  // Fall back to a point lookup, which reports any error.
   run_length_ = 0;
   return GetRow(change);
 }

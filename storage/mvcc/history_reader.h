@@ -26,8 +26,9 @@ class HistoryReader {
   HistoryReader(const DatabaseView& data, Revision at) : data_(&data), at_(at) {}
 
   // Returns the record that `key` had at revision `at`, if it existed. The result is valid until
-  // the next call. `later` is any change to the key after `at`, where the walk starts. It may be
-  // nullopt only if the key does not exist now or was created after `at`.
+  // the next call. The walk starts at `later`, which can be any change to the key after `at`.
+  // `later` is required if the key's current record was created at or before `at`, and is otherwise
+  // optional.
   absl::StatusOr<std::optional<RecordView>> Read(std::string_view key,
                                                  std::optional<ChangeId> later);
   uint64_t reads() const { return reads_; }  // How many database lookups the last Read made.
@@ -40,9 +41,10 @@ class HistoryReader {
   Revision at_;
   uint64_t reads_ = 0;
   std::string row_;
-  // Range deletions and imports change keys in key order, so a cursor can read their rows faster.
+  // These fields let GetFirstRow read adjacent history rows with a cursor. That pays off after a
+  // range deletion or an import, which change keys in the same order in which a scan reads them.
   ChangeId last_;
-  int64_t run_length_ = 0;  // The number of successive reads that started at consecutive changes.
+  int64_t run_length_ = 0;  // How many reads in a row have started at adjacent history rows.
   std::unique_ptr<Cursor> history_;
 };
 

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// The cost of reading an old version and of a seek, in equivalent scanned rows.
+// The costs of reading an old version and of a seek, expressed as numbers of scanned rows.
 constexpr uint64_t kOldVersionCostRows = 19;
 constexpr uint64_t kSeekCostRows = 6;
 // A seek or Get copies and compares its keys many times, so this many key bytes count as one row.
@@ -112,8 +112,8 @@ bool KeyIterator::Next() {
   return false;
 }
 
-// Sets key_ to the next key from the three merged sources: current rows, milestones and pending
-// keys. Returns false if all three are exhausted.
+// Sets key_ to the next key from three merged sources: the table of current keys, the milestone
+// table (for keys deleted since at_) and the batch's pending keys. Returns false at the end.
 bool KeyIterator::FindKey() {
   const PendingKeys::value_type* pending = NextPendingKey();
   // Skip the keys that the batch has only read.
@@ -124,7 +124,7 @@ bool KeyIterator::FindKey() {
   in_current_ = current_->Valid();
   bool found = in_current_;
   if (found) key_ = KeyOfCurrent(current_->key());
-  // Makes `key` the new key_ if it comes first. Returns whether its source is now at key_.
+  // Replaces key_ with `key` if `key` comes first. Returns whether the two are equal afterwards.
   const auto merge_key = [&](std::string_view key) {
     if (found && !Precedes(key, key_)) return key == key_;
     key_ = key;
@@ -132,7 +132,8 @@ bool KeyIterator::FindKey() {
     found = true;
     return true;
   };
-  // An iterator never has both milestones and pending keys.
+  // An iterator never has both milestones and pending keys, so the second merge_key call can't
+  // invalidate in_milestones_.
   in_milestones_ = milestones_ != nullptr && milestones_->Valid() && merge_key(milestone_.key);
   const bool at_pending = pending != nullptr && merge_key(pending->first);
   in_pending_ = at_pending ? &pending->second : nullptr;
@@ -170,7 +171,7 @@ void KeyIterator::SkipKey() {
   const std::string key = std::exchange(milestone_.key, {});
   Advance(*milestones_);
   ReadMilestone();
-  // If one cheap step did not get past the key's milestones, skip the rest with a seek.
+  // A single step is cheap and often reaches the next key. If it didn't, seek past this key's rows.
   if (!milestones_->Valid() || milestone_.key != key) return;
   const size_t searched_bytes = key.size() + range_.first.size() + range_.end.size();
   if (!ChargeRows(kSeekCostRows + searched_bytes / kSearchedBytesPerRow)) return;
@@ -200,8 +201,8 @@ bool KeyIterator::Resolve() {
     if (record_.mod <= at_) return true;
     if (record_.create <= at_) return ResolvePast({{.revision = record_.mod, .sub = record_.sub}});
   }
-  // The key is missing now or was created after at_, so it can have been live at at_ only if it was
-  // deleted since then. Every deletion has a milestone.
+  // The key is missing now or was created after at_. It could only have existed at that revision if
+  // it was deleted later, and every deletion leaves a milestone.
   if (!in_milestones_) return false;
   if (milestone_.revision <= at_) {
     // An ascending cursor is at the key's newest milestone, so the key was not deleted after at_. A
@@ -222,6 +223,7 @@ bool KeyIterator::ResolvePast(std::optional<ChangeId> later) {
     status_ = found.status();
     return false;
   }
+  // A long key makes every lookup slower, so charge extra for its bytes beyond kBytesPerRow.
   const uint64_t long_bytes = key_.size() - std::min(key_.size(), RowMeter::kBytesPerRow);
   if (!ChargeRows(kOldVersionCostRows + past_.reads() * long_bytes / kSearchedBytesPerRow))
     return false;

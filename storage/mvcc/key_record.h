@@ -11,8 +11,9 @@
 
 namespace kv {
 
-// A value of at least this size is stored out of line, in its own row of table `w`, and the record
-// only refers to it. This way, neither updating the key nor a RocksDB compaction copies the value.
+// A value of at least this size is stored out of line, in its own row of the value table (keys.h).
+// The key's record only refers to it, so neither updating the key nor a RocksDB compaction copies
+// the value.
 inline constexpr size_t kOutOfLineBytesMin = 1024;
 
 // A reference to an out-of-line value. Both fields are 0 for an inline value.
@@ -83,9 +84,10 @@ struct Lease {
   int64_t id = 0;
   int64_t ttl = 0;        // Granted time to live, in seconds.
   int64_t remaining = 0;  // The seconds left at the latest checkpoint, or 0 for the whole TTL.
-  uint64_t granted = 0;   // The grant's log index, which distinguishes reuses of an ID.
+  uint64_t granted = 0;   // The grant's log index, which tells apart leases that reuse an ID.
   // The user who requested the lease. Empty if the lease was granted without authentication, before
-  // cluster version 2, or by etcd. TTL leases have a fixed name (server/kv/ttl_leases.h).
+  // cluster version 2, or by etcd. The internal leases that implement per-key TTLs have a fixed
+  // owner name (server/kv/ttl_leases.h).
   std::string owner = {};
   friend bool operator==(const Lease&, const Lease&) = default;
 };

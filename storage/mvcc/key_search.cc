@@ -26,8 +26,9 @@ std::unique_ptr<rocksdb::Iterator> RowsFrom(NewRows file, const std::string& fro
 }
 
 // Returns the first row key after the corrupt block at which a seek to `from` failed. RocksDB does
-// not expose block bounds, but its error has the block offset. So this does a binary search for the
-// greatest key at which a seek fails with the same error.
+// not expose block bounds, but its error message includes the block's offset, so equal messages
+// mean the same block. This binary-searches for the greatest key at which a seek fails with
+// `error`.
 std::string EndOfCorruption(NewRows file, const std::string& error, const std::string& from,
                             const std::string& upper) {
   const auto before_end = [&](const std::string& row) {
@@ -35,7 +36,7 @@ std::string EndOfCorruption(NewRows file, const std::string& error, const std::s
   };
   // Skip the search if the corruption extends to `upper`, as seeks on a failing disk are slow.
   if (RowsFrom(file, upper)->status().ToString() == error) return upper;
-  // Build that greatest key one byte at a time.
+  // Build the greatest failing key one byte at a time, with a binary search for each byte.
   std::string last;
   while (last.size() < kGapEndBytesMax) {
     if (!before_end(last + '\0')) return last + '\0';
@@ -45,12 +46,13 @@ std::string EndOfCorruption(NewRows file, const std::string& error, const std::s
     }
     last += static_cast<char>(byte);
   }
-  last.erase(last.find_last_not_of('\xff') + 1);  // Skip all rows with this long prefix.
+  // The key has reached the length limit, so give up and skip all rows that begin with it.
+  last.erase(last.find_last_not_of('\xff') + 1);
   ++last.back();
   return std::min(last, upper);
 }
 
-// Searches the rows of one file from `from` to `upper`.
+// Adds one file's keys in [`from`, `upper`) to `search`, and records corrupt blocks as gaps.
 void SearchRows(NewRows file, std::string from, const std::string& upper, KeySearch& search) {
   while (from < upper && search.range.Contains(KeyOfCurrent(from))) {
     const auto rows = RowsFrom(file, from);
@@ -58,7 +60,8 @@ void SearchRows(NewRows file, std::string from, const std::string& upper, KeySea
       KeyRange& gap = search.gaps.emplace_back();
       gap.first = KeyOfCurrent(from);
       from = EndOfCorruption(file, rows->status().ToString(), from, upper);
-      gap.end = KeyOfCurrent(from);  // gap.end is empty at the end of the table.
+      gap.end = KeyOfCurrent(from);  // Empty (unbounded) if the gap reaches the end of the table.
+      // Once there are too many gaps, shrink the range to end the search here.
       const bool inside = !gap.unbounded() && search.range.Contains(gap.end);
       if (inside && search.gaps.size() >= kGapsMax) search.range.end = gap.end;
       continue;
@@ -75,6 +78,7 @@ void SearchRows(NewRows file, std::string from, const std::string& upper, KeySea
 bool KeySearch::Add(std::string_view key) {
   if (!range.Contains(key)) return false;
   if (keys.emplace(key).second) bytes += key.size() + kBytesPerFoundKey;
+  // Over the memory limit, drop the largest keys and shrink the range to exclude them.
   while (bytes > kSearchBytesMax && keys.size() > 1) {
     const auto last = keys.extract(std::prev(keys.end()));
     bytes -= last.value().size() + kBytesPerFoundKey;

@@ -21,7 +21,7 @@ namespace kv {
 struct KeySearch {
   // Adds a key. Returns false if the key is not in the range.
   bool Add(std::string_view key);
-  // Adds the keys and gaps of the memtables and of all files. Retry if it returns Unavailable.
+  // Searches the memtables and all SST files, filling `keys` and `gaps`. Retry on Unavailable.
   absl::Status AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& view);
 
   // The range to search. Its end shrinks to bound time and memory, but it never becomes empty.

@@ -19,8 +19,8 @@ constexpr char kLeaseTable = 'l';
 constexpr char kAttachedTable = 'a';
 constexpr size_t kChangeKeyBytes = 13;  // The size of a key in the history and value tables.
 
-// In the milestone table a revision follows the key, so the key needs an end mark that keeps the
-// order. A zero byte is written as 00 ff, and 00 01 ends the key.
+// In the milestone table, a revision follows the key, so the key needs a terminator that preserves
+// the sort order. A zero byte is escaped as 00 ff, and 00 01 is the terminator.
 constexpr char kZero = '\0';
 constexpr char kZeroEscaped = '\xff';
 constexpr char kEnd = '\x01';
@@ -161,12 +161,14 @@ std::string AttachedUpper(int64_t lease) {
 std::string_view KeyOfCurrent(std::string_view bytes) { return bytes.substr(1); }
 
 std::optional<MilestoneId> ParseMilestoneKey(std::string_view bytes) {
+  // The layout is the table prefix (1 byte), escaped key, terminator (2) and inverted revision (8).
   if (bytes.size() < 11 || bytes.front() != kMilestoneTable) return std::nullopt;
   MilestoneId milestone;
   const std::string_view tail = bytes.substr(bytes.size() - 8);
   const std::string_view escaped = bytes.substr(1, bytes.size() - 11);
   if (bytes[bytes.size() - 10] != kZero || bytes[bytes.size() - 9] != kEnd) return std::nullopt;
   milestone.key = escaped;
+  // Unescape the key in place, starting at its first zero byte.
   char* const key = milestone.key.data();
   size_t size = std::min(escaped.find(kZero), escaped.size());
   for (size_t at = size; at < escaped.size(); ++at) {

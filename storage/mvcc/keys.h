@@ -31,8 +31,8 @@ struct KeyRange {
   std::string first;
   std::string end;
 
-  // Converts `key` and `range_end` of a request. An empty range_end selects the
-  // single key, and "\0" selects all keys from `key` on.
+  // Converts a request's `key` and `range_end`. As in etcd, an empty range_end selects only `key`,
+  // and "\0" selects all keys from `key` on.
   static KeyRange FromRequest(std::string_view key, std::string_view range_end);
   static KeyRange Everything() { return {}; }
 

@@ -21,8 +21,9 @@ absl::StatusOr<Lineage> Lineage::Read(const View& view) {
             .is_command = reader.U8() != 0};
     lineage.landmarks_.push_back(last);
   }
-  // The landmarks are stale if applying the log would have added another one since `last`. After a
-  // command, that takes a new term. After any other entry, the very next entry is a landmark.
+  // Discard the landmarks if they don't match the applied position. If the last landmark is a
+  // command, the next one is due only in a new term, so the terms must match. Otherwise the very
+  // next entry would have been a landmark, so the positions must match.
   const bool is_current =
       last.is_command ? last.at.term == lineage.applied_.term : last.at == lineage.applied_;
   if (!is_current) lineage.landmarks_.clear();
@@ -52,6 +53,8 @@ bool Lineage::Advance(const Entry& entry, uint64_t digest, bool force) {
   return true;
 }
 
+// Returns the last landmark at or before `index`. Returns null if there is none, or if `index` has
+// not been applied yet.
 const Lineage::Landmark* Lineage::Find(Index index) const {
   const auto next = std::ranges::partition_point(
       landmarks_, [index](const Landmark& landmark) { return landmark.at.index <= index; });
@@ -64,6 +67,8 @@ uint64_t Lineage::LandmarkAt(Index index) const { return Find(index) ? Find(inde
 Lineage::Match Lineage::Compare(const EntryClaim& claim) const {
   const auto same_if = [](bool same) { return same ? Match::kSame : Match::kDiverged; };
   if (claim.index > applied_.index) return Match::kNotAppliedYet;
+  // Compare digests directly if we have one for exactly this index: at the applied position, or at
+  // a landmark. Otherwise compare the terms and the preceding landmarks.
   if (claim.digest != 0 && claim.index == applied_.index) return same_if(claim.digest == digest_);
   const Landmark* local = Find(claim.index);
   if (local == nullptr) return Match::kUnknown;

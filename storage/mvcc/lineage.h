@@ -1,4 +1,5 @@
-// A state's lineage: its digests at the log entries where the log could have forked.
+// Detects whether two copies of a Raft log have diverged. The lineage is the state machine's digest
+// (a running checksum of the applied entries) at each point where the log could have forked.
 //
 // A cluster started from cloned disks has the same IDs as the original, so IDs can't detect a fork.
 // However, the clone must hold an election before it can write, and its next command has a
@@ -37,13 +38,14 @@ class Lineage {
   static absl::StatusOr<Lineage> Read(const View& view);
   std::string Encode() const;
 
-  // Advances to the next entry, and returns whether it is a landmark. `force` forces a landmark.
+  // Advances to the next entry, and returns whether it is a landmark. `force` makes it one.
   bool Advance(const Entry& entry, uint64_t digest, bool force);
 
   // Returns the digest of the last landmark at or before `index`, or 0 if it is unknown.
   uint64_t LandmarkAt(Index index) const;
 
   enum class Match { kSame, kDiverged, kNotAppliedYet, kUnknown };
+  // Checks whether the entry that `claim` describes belongs to this state's history.
   Match Compare(const EntryClaim& claim) const;
 
  private:

@@ -316,8 +316,8 @@ absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const 
 
 std::optional<Mvcc::Current> Mvcc::FindCached(std::string_view key) const {
   const Revision revision = revision_.load(std::memory_order_acquire);
-  // Treat a cache entry newer than `revision` as a miss, because its Commit is still being
-  // published. Commit updates the cache before revision_, so any other entry is current at
+  // Commit updates the cache before revision_. An entry newer than `revision` therefore belongs to
+  // a Commit that is still in progress, and counts as a miss. Any other entry is current at
   // `revision`.
   auto found = cache_.Find(key);
   if (!found || found->since > revision) return std::nullopt;
@@ -381,7 +381,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   Publish(batch);
   changes_since_persisted_ += batch.changes_.size();
   RETURN_IF_ERROR(SplitOversized());
-  // Invariant: the counts are persisted before a compaction deletes history that Open needs.
+  // Open catches the counts up from the history, so persist them before compaction deletes it.
   if (compacts) return PersistCounts();
   if (changes_since_persisted_ < kChangesUnpersistedMin) return absl::OkStatus();
   size_t dirty_buckets = 0;
@@ -399,7 +399,8 @@ void Mvcc::Publish(const Batch& batch) {
     const KeyRecordPtr& last = pending.versions.back();
     cache_.Set(key, last->tombstone ? nullptr : last, last->mod);
   }
-  // The old view is released after the unlock, because its destructor locks a database mutex.
+  // `data` receives the old view. It is declared before the lock so that it is destroyed after the
+  // unlock, because its destructor locks a database mutex.
   std::shared_ptr<const DatabaseView> data = database_->View();
   const MutexLock lock(state_mutex_);
   data_.swap(data);
@@ -428,7 +429,8 @@ void Mvcc::Publish(const Batch& batch) {
   revision_.store(state_.revision, std::memory_order_release);
 }
 
-// Halves each oversized bucket. write_mutex_ keeps the counts consistent with the scanned rows.
+// Splits each oversized bucket of the key counts (counts.h) in half. Holding write_mutex_ keeps the
+// counts consistent with the scanned rows.
 absl::Status Mvcc::SplitOversized() {
   while (can_split_) {
     std::optional<KeyCounts::Oversized> bucket;

@@ -76,10 +76,10 @@ using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 struct RowMeter {
   static constexpr uint64_t kBytesPerRow = 256;  // Long keys and large values count as more rows.
   static uint64_t RowsOf(std::string_view key) { return 1 + key.size() / kBytesPerRow; }
-  bool Charge(uint64_t more);  // Returns false if `left` is used up.
+  bool Charge(uint64_t more);  // Adds to `rows`. Returns false once `*left` has run out.
 
   uint64_t rows = 0;
-  uint64_t* left = nullptr;  // See Batch::LimitRows.
+  uint64_t* left = nullptr;  // The remaining row budget, or null if unlimited (Batch::LimitRows).
 };
 
 // Iterates over the live keys of a range, in order.
@@ -145,7 +145,8 @@ struct KeyEvent {
   std::string key;
   KeyRecordPtr record;  // The new version; a tombstone for a deletion.
   // The version before this revision, or null if the key did not exist or that version is
-  // compacted. Large values are omitted once a revision exceeds kPreviousBytesMax (values.h).
+  // compacted. Its value is omitted if it is stored out of line and the revision's previous values
+  // already total kPreviousBytesMax (values.h).
   KeyRecordPtr previous;
 };
 size_t BytesOf(const KeyEvent& event);  // Size of keys and values.
@@ -202,7 +203,7 @@ class View {
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;
 
-  // Null if there are no quotas, or if the view does not come from Mvcc::Latest.
+  // The per-prefix quotas. Null if there are none, or if the view is not from Mvcc::Latest.
   const std::shared_ptr<const Quotas>& quotas() const { return quotas_; }
   // Returns a copy of quotas() with freshly measured usage. quotas() must not be null. Scans the
   // whole history, and also the keys of any quota that has never been measured.
@@ -233,10 +234,11 @@ class View {
   absl::StatusOr<uint32_t> HashState() const;
   // Extends `hash` with the leases, users and roles.
   absl::StatusOr<uint32_t> HashLeasesAndUsers(uint32_t hash) const;
-  // Extends `hash` with the index of the keys that are attached to leases.
+  // Extends `hash` with the table that lists each lease's attached keys.
   absl::StatusOr<uint32_t> HashAttached(uint32_t hash) const;
-  // Verifies the out-of-line values, since the hashes cover only their checksums. kNew skips values
-  // that have already been verified since Mvcc::Open. The view must come from Mvcc::Latest.
+  // Verifies the out-of-line values against their checksums. The hashes above cover only those
+  // checksums, not the values. kNew skips values that have already been verified since Mvcc::Open.
+  // The view must come from Mvcc::Latest.
   enum class Values { kNew, kAll };
   absl::Status CheckValues(Values which) const;
 
@@ -246,7 +248,8 @@ class View {
        AppliedState state, Revision revision)
       : store_(std::move(store)), data_(std::move(data)), state_(state), revision_(revision) {}
 
-  // Sets KeyEvent::record in events read from the history. The last revision must be complete.
+  // Fills in KeyEvent::record, because history rows hold only the replaced versions. `revisions`
+  // must include all events of its last revision.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
   absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, int64_t most = INT64_MAX) const;
   absl::StatusOr<int64_t> CountUncached(const KeyRange& range) const;
@@ -296,7 +299,7 @@ class Batch {
   uint64_t cost() const { return cost_ + kRowCost * meter_.rows; }
   void AddCost(uint64_t bytes) { cost_ += bytes; }
 
-  // Returns the record at read_revision(), or null. An out-of-line value may not be loaded.
+  // Returns the record at read_revision(), or null. Use WithValue to load an out-of-line value.
   KeyRecordPtr Get(std::string_view key);
   KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Loads the value, if necessary.
   KeyIterator NewIterator(const KeyRange& range, Direction direction, Revision at) const;
@@ -310,7 +313,7 @@ class Batch {
   void Put(std::string_view key, std::string value, int64_t lease);
   struct Deleted {
     std::string key;
-    KeyRecordPtr record;  // The deleted version. An out-of-line value may not be loaded.
+    KeyRecordPtr record;  // The deleted version. Its value may be missing if it is out of line.
   };
   // Returns the deleted keys in order. Their events have the same order.
   std::vector<Deleted> DeleteRange(const KeyRange& range);
@@ -389,8 +392,8 @@ class Batch {
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::shared_ptr<Quotas> quotas_;
-  // Whether Commit must write kQuotasRow, because a change to the quotas themselves can't be
-  // replayed from the history.
+  // Whether the quota definitions changed. Commit must then write kQuotasRow at once, because only
+  // quota usage can be recovered from the history.
   bool changes_quotas_ = false;
   std::map<std::string, std::string, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
@@ -413,7 +416,7 @@ struct Footprint {
 
 struct MvccOptions {
   size_t cache_bytes = size_t{32} << 20;
-  KeyedHash cache_hash = KeyedHash();  // Seed it randomly, because clients choose the keys.
+  KeyedHash cache_hash = KeyedHash();  // Seed it randomly to prevent hash flooding by clients.
 };
 
 class Mvcc : public std::enable_shared_from_this<Mvcc> {
@@ -472,11 +475,13 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Copies the database to the new directory `path` and returns a view of the copy. The copy
   // includes all earlier Commit calls. Does not block Commit.
   absl::StatusOr<View> Checkpoint(const std::string& path);
+  // Call this if reading a checkpoint fails, to check whether the original files are corrupt too.
   void CheckSourceFiles(const absl::Status& error) const { database_->CheckSourceFiles(error); }
   // The logical size of all keys, values, old versions and leases, without RocksDB's overhead. It
   // is equal on members with the same applied index and compaction progress.
   uint64_t data_bytes() const;
-  const Database& database() const { return *database_; }  // Use it only to check the files.
+  // Use the database only to verify its files.
+  const Database& database() const { return *database_; }
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
   uint64_t CompactionDebt() const { return database_->CompactionDebt(); }
   DatabaseMemory Memory() const;      // The result includes the record cache.
@@ -488,11 +493,11 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   Revision compaction_finished() const;  // All history below this revision is deleted.
   // Reclaims disk space if deleted data takes up much of it. Call it about once a second. It may
   // block for a flush and for the compaction of one file per column family. Pass kShort if disk
-  // space is low, to start earlier and spend more I/O per freed byte. With kEnough, it also calls
-  // CompactForReads.
+  // space is low, to start earlier and spend more I/O per freed byte. With kEnough, it also runs
+  // compactions that only speed up reads (Database::CompactForReads).
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
-  // Returns a pass that removes the history below compaction_finished() from the files.
+  // Returns a job that erases the history below compaction_finished() from the files on disk.
   absl::StatusOr<std::unique_ptr<PurgePass>> Purge();
 
   // Writes the batch together with `applied` and `digest`. Only the apply loop may call it.
@@ -542,11 +547,13 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // Held throughout CompactStep and Reclaim. Acquire it before write_mutex_.
   Mutex cleanup_mutex_;
-  // A round calls Database::Reclaim this many times, each pushing tombstones down one LSM level.
-  // reclaims_left_ starts at a full round, because the previous process may have left work undone.
+  // Reclaim works in rounds of this many Database::Reclaim calls, each of which pushes tombstones
+  // down one LSM level. A round is due at startup, because the previous process may have left one
+  // unfinished.
   static constexpr int kReclaimLevels = 6;
   int reclaims_left_ ABSL_GUARDED_BY(cleanup_mutex_) = kReclaimLevels;
-  bool round_finished_ ABSL_GUARDED_BY(cleanup_mutex_) = false;  // A round has just finished.
+  // Whether the previous Reclaim call finished a round of compactions.
+  bool round_finished_ ABSL_GUARDED_BY(cleanup_mutex_) = false;
   // True while Reclaim rewrites out-of-line values, until enough space is free or all are done.
   bool moving_ ABSL_GUARDED_BY(cleanup_mutex_) = false;
   // Whether data was deleted since MoveValues last went through all values.
@@ -559,21 +566,23 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   Mutex write_mutex_;
   bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False once a split hits corruption.
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
-  uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Reclaim resets this counter.
+  // The bytes deleted or overwritten since deletions last triggered a round of Reclaim.
+  uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;
 
-  // Guards the state that readers copy. data_ and the next four fields always reflect the same log
-  // index.
+  // Guards the state that readers copy. data_, state_, counts_, quotas_ and leases_ always reflect
+  // the same log index.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
   AppliedState state_ ABSL_GUARDED_BY(state_mutex_);
   KeyCounts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::shared_ptr<const Quotas> quotas_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
-  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Lease counts.
+  // The number of leases per owner.
+  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
   std::atomic<Revision> revision_{0};  // A copy of state_.revision that needs no lock.
-  // data_bytes() is the sum of these two counters. row_bytes_ is the size of the tables k, h, v, w
-  // and a (keys.h), and changes only under write_mutex_.
+  // data_bytes() is the sum of these two counters. row_bytes_ is the size of the current, history,
+  // milestone, value and attached-key tables (keys.h), and changes only under write_mutex_.
   std::atomic<uint64_t> row_bytes_{0};
   std::atomic<uint64_t> lease_bytes_{0};
 };

@@ -11,7 +11,9 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   const Revision before = state.revision;
   state.applied = cluster.applied;
   state.digest = 0;
-  state.time_ms = 0;  // The new cluster's backup must not claim to cover earlier times.
+  // Forget the time of the old cluster's last command. Otherwise, backups of the new cluster would
+  // claim to cover a time before it existed.
+  state.time_ms = 0;
   state.revision += static_cast<Revision>(cluster.bump);
   if (cluster.mark_compacted) state.compacted = state.revision;
 
@@ -19,14 +21,14 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   WriteSet writes;
   writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(state));
   for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
-  // If the persisted key counts are current, relabel them with the bumped revision. Otherwise leave
-  // them for Open to update.
+  // kCountsRow holds the revision at which the key counts were saved. If they are up to date, mark
+  // them as valid for the new revision too. Otherwise, Open will update them.
   ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
   if (counts == EncodeU64(static_cast<uint64_t>(before))) {
     writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(state.revision)));
   }
-  // Lease::granted is an index in the old log, so replace it with the new log's first index. No
-  // lease is granted at that index, so a later lease with the same ID gets a different value.
+  // Lease::granted tells apart leases that reuse an ID. It is an index in the old log, so replace
+  // it with the index at which the new log begins, where no later lease can be granted.
   ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
   for (auto& [id, lease] : leases) {
     lease.granted = cluster.applied.index;

@@ -12,6 +12,7 @@
 namespace kv {
 namespace {
 
+// Adds the changes in the revisions (after, last] to the usage in `quotas`.
 absl::Status CountHistory(const DatabaseView& data, Revision after, Revision last, Quotas& quotas) {
   return VisitHistory(data, after + 1, last, [&quotas](ChangeId, const HistoryRow& change) {
     if (const auto index = quotas.Find(change.key)) quotas.use(*index).Add(change);
@@ -59,6 +60,7 @@ std::optional<size_t> Quotas::FindOverlap(const KeyRange& range) const {
   return std::nullopt;
 }
 
+// Returns the entries for modification, copying them first if another table shares them.
 std::vector<Quotas::Entry>& Quotas::OwnEntries() {
   if (entries_.use_count() > 1) entries_ = std::make_shared<std::vector<Entry>>(*entries_);
   return *entries_;
@@ -134,7 +136,8 @@ absl::StatusOr<Quotas> View::MeasureQuotas() const {
   for (size_t i = 0; i < measured.size(); ++i) {
     QuotaUsage& use = measured.use(i);
     use.history_bytes = replayed.use(i).history_bytes;
-    if (measured[i].measured) continue;  // A compaction changes no live key.
+    // Scan the live keys only for a quota's first measurement. After that, live_bytes stays exact.
+    if (measured[i].measured) continue;
     use.live_bytes = 0;
     KeyIterator keys = NewIterator(RangeOfPrefix(measured[i].prefix), Direction::kAscending);
     while (keys.Next()) use.live_bytes += VersionBytes(keys.key(), keys.record().value_bytes());

@@ -5,8 +5,8 @@
 // history that a compaction frees, would take too long there, so the leader measures both in a View
 // and proposes a correction (server/api/limits/quota_reconciler.h).
 //
-// kQuotasRow stores the usage as of some uncompacted revision, and ReadQuotas replays the later
-// changes from the history. A put therefore doesn't have to write a quota row.
+// The metadata row kQuotasRow stores the usage as of some uncompacted revision, and ReadQuotas
+// replays the later changes from the history. A put therefore doesn't have to update that row.
 #pragma once
 
 #include <cstddef>
@@ -27,7 +27,8 @@ inline constexpr size_t kQuotasMax = 1000;
 inline constexpr size_t kQuotaPrefixBytesMax = 256;
 inline constexpr std::string_view kQuotasRow = "quotas";
 
-// The bytes that one version of a key is charged. A deletion counts as a version without a value.
+// Returns how many bytes of quota one version of a key uses, including a fixed overhead. A deletion
+// counts as a version without a value.
 inline int64_t VersionBytes(std::string_view key, uint64_t value_bytes) {
   return static_cast<int64_t>(key.size() + value_bytes) + 64;
 }
@@ -43,11 +44,11 @@ struct Quota {
 
 struct QuotaUsage {
   int64_t keys = 0;
-  // Until the first measurement, these two fields count only changes since the quota was created.
-  // Their sum is then a lower bound, and live_bytes may be negative.
+  // Until the leader first measures the usage, these two fields count only the changes since the
+  // quota was created. Their sum is then a lower bound, and live_bytes may be negative.
   int64_t live_bytes = 0;
   int64_t history_bytes = 0;
-  int64_t writes = 0;  // The puts since the quota was created.
+  int64_t writes = 0;  // The number of puts since the quota was created.
 
   int64_t bytes() const { return live_bytes + history_bytes; }
   void Add(const HistoryRow& change);
@@ -63,7 +64,7 @@ class Quotas {
     // The log index at which the quota was created or last corrected. It keeps a correction from
     // being applied twice.
     uint64_t correction_index = 0;
-    // The compacted revision at the last measurement. Unset before the first one.
+    // The store's compacted revision when the usage was last measured, or nullopt if it never was.
     std::optional<Revision> measured = {};
   };
 
@@ -72,8 +73,8 @@ class Quotas {
   const QuotaUsage& use(size_t index) const { return use_[index]; }
   QuotaUsage& use(size_t index) { return use_[index]; }
 
-  // These return the index of the quota that covers `key`, the quota with exactly this `prefix`,
-  // and the first quota that overlaps `range`.
+  // Find returns the index of the quota that covers `key`. FindPrefix requires exactly this
+  // `prefix`, and FindOverlap finds the first quota that overlaps `range`.
   std::optional<size_t> Find(std::string_view key) const;
   std::optional<size_t> FindPrefix(std::string_view prefix) const;
   std::optional<size_t> FindOverlap(const KeyRange& range) const;

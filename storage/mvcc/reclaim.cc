@@ -3,8 +3,8 @@
 // Forced RocksDB compactions drop deleted rows from SST files. They are needed because RocksDB
 // compacts on its own only as it grows, and a full or idle store does not grow.
 //
-// MoveValues rewrites live out-of-line values. Blob files are never compacted, only deleted once
-// unreferenced, so one live value can pin a file with thousands of deleted ones.
+// MoveValues rewrites live out-of-line values (key_record.h) into new blob files. A blob file is
+// deleted only when none of its values is in use, so one live value can pin thousands of dead ones.
 #include <algorithm>
 #include <utility>
 
@@ -14,11 +14,11 @@
 namespace kv {
 namespace {
 
-// Reclaim starts when files > 1.5 * data + kReclaimBytesMin (1.25 * data if space is short). Less
-// overhead is normal for RocksDB, and disappears with further writes.
+// The files may always exceed the data by this much, on top of the percentage that Reclaim allows.
+// Some overhead is normal for RocksDB, and disappears with further writes.
 constexpr uint64_t kReclaimBytesMin = uint64_t{32} << 20;
-// One Reclaim call rewrites this many bytes, in steps that block other writes for about 1 ms. More
-// would fill the write buffers of a small member, making other writes wait for a flush.
+// One Reclaim call rewrites about this many bytes, in steps that block other writes for about 1 ms.
+// More would fill the write buffers of a member with little memory, and stall other writes.
 constexpr uint64_t kMovedBytesPerCall = uint64_t{16} << 20;
 constexpr uint64_t kMovedBytesPerStep = uint64_t{1} << 20;
 // After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
@@ -31,8 +31,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->CompactForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  // Do nothing if the files exceed the data by at most 50%. When space is short, allow only 25%,
-  // because the data may fill 40% of the disk and a member rejects writes once its files fill half.
+  // Do nothing if the files exceed the data by at most 50%. When space is short, allow only 25%:
+  // the data may fill 40% of the disk, and writes are rejected once the files fill 50% of it.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimBytesMin) {
     moving_ = false;
     return absl::OkStatus();
@@ -40,12 +40,15 @@ absl::Status Mvcc::Reclaim(Space space) {
   // Compact only after this many bytes were deleted, because a compaction costs the same no matter
   // how little it frees.
   const uint64_t deleted_min = std::max(kReclaimBytesMin, data / (space == Space::kShort ? 16 : 4));
-  // MoveValues may rewrite all live data, so wait until files > 2 * data, unless space is short.
+  // Moving values is expensive, because it may rewrite all live data. Do it only if space is short
+  // or the files are more than twice as large as the data.
   const bool worth_moving =
       may_move_ && (space == Space::kShort || files > 2 * data + kReclaimBytesMin);
+  // If a round of compactions has just finished without freeing enough, start moving values.
   if (round_finished_ && worth_moving) moving_ = true;
   round_finished_ = false;
-  // Start no compaction round while values are moving, or steady deletions would starve MoveValues.
+  // Start a new round if enough was deleted. Don't do so while values are being moved, or steady
+  // deletions would starve MoveValues.
   if (reclaims_left_ == 0 && !moving_) {
     const MutexLock lock(write_mutex_);
     if (deleted_bytes_ >= deleted_min) {
@@ -68,7 +71,7 @@ absl::Status Mvcc::Reclaim(Space space) {
     moved += bytes;
     moved_bytes_ += bytes;
   }
-  // Start a compaction round to release the old blob files.
+  // Once all or enough values have been moved, start a round to release their old blob files.
   const bool finished_moving = !moving_ && moved_bytes_ > 0;
   if (moved_bytes_ < kMovedBytesBetweenRounds && !finished_moving) return absl::OkStatus();
   moved_bytes_ = 0;
@@ -78,7 +81,8 @@ absl::Status Mvcc::Reclaim(Space space) {
 
 absl::StatusOr<std::unique_ptr<PurgePass>> Mvcc::Purge() {
   const MutexLock lock(write_mutex_);
-  RETURN_IF_ERROR(WriteAndRenewView({}));  // Release the old view, or the pass may wait forever.
+  // Write nothing, just to replace the store's view. The pass can't finish while an old one exists.
+  RETURN_IF_ERROR(WriteAndRenewView({}));
   return database_->Purge();
 }
 
@@ -102,7 +106,7 @@ absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   }
   if (writes.empty()) return 0;
   const MutexLock lock(write_mutex_);
-  // Replace data_, because its RocksDB snapshot would keep the old blob files on disk.
+  // Also renew the store's view, because the old one would keep the old blob files on disk.
   RETURN_IF_ERROR(WriteAndRenewView(writes));
   return writes.bytes();
 }

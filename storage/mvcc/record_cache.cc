@@ -19,7 +19,7 @@ constexpr size_t kSlotsMin = 16;
 class RecordCache::Entry {
  public:
   static std::unique_ptr<Entry> Make(std::string_view key, KeyRecordPtr record, Revision since) {
-    thread_local std::string encoded;  // Keeps its memory from call to call.
+    thread_local std::string encoded;  // Reused to avoid an allocation per call.
     encoded.clear();
     if (record != nullptr && record->value_bytes() < kOutOfLineBytesMin) {
       AppendKeyRecord(encoded, ViewOf(*record));
@@ -56,7 +56,7 @@ class RecordCache::Entry {
 
  private:
   Revision since_ = 0;
-  KeyRecordPtr large_;  // A record that is not copied into the entry.
+  KeyRecordPtr large_;  // Set instead of the encoded record if the value is large.
   uint32_t key_bytes_ = 0;
   uint32_t record_bytes_ = 0;  // The size is 0 if the record is large or the key does not exist.
 };
@@ -111,7 +111,8 @@ std::optional<RecordCache::Hit> RecordCache::Find(std::string_view key) {
 // Prefetches the slots of all keys, then their entries, so that the memory accesses overlap.
 void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kLine = 64;
-  constexpr size_t kEntryBytes = 6 * kLine;  // A guess: reading the real size would stall.
+  // Guess the size of an entry, because reading its real size would itself be a cache miss.
+  constexpr size_t kEntryBytes = 6 * kLine;
   std::vector<uint64_t> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
   for (const bool is_entry_pass : {false, true}) {
@@ -163,6 +164,7 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
   size_t share = shard.bytes_max;
   if (origin == Origin::kWriter) share /= 2;
   if (origin == Origin::kCreator) share /= 8;
+  // A shard that is already larger than that keeps its size.
   const size_t limit = std::max(shard.bytes, share);
   if (Slot& old = shard.slots[place]; old.entry != nullptr) {
     const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
@@ -172,7 +174,8 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
       old.entry = std::move(entry);
       return;
     }
-    Erase(shard, place);  // Insert the new entry after the evictions, so that they cannot hit it.
+    // The new entry needs more room. Remove the old one, then evict and insert as for a new key.
+    Erase(shard, place);
   }
   if (entry->cost() > limit) return;
   while (shard.bytes + entry->cost() > limit) EvictOne(shard);
@@ -180,6 +183,7 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
   if (2 * shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
   shard.bytes += entry->cost();
   Slot& slot = shard.slots[FindSlot(shard, hash, entry->key())];
+  // Newly created keys are evicted first, because many of them are never used again.
   const bool used = origin != Origin::kCreator;
   slot = {.hash = static_cast<uint32_t>(hash), .used = used, .entry = std::move(entry)};
 }

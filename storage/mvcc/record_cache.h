@@ -43,8 +43,8 @@ class RecordCache {
   void Prefetch(std::span<const std::string_view> keys) const;
 
   // Stores the record that a command wrote at revision `since`. Must be called from one thread, in
-  // revision order. A record that is too big to cache only removes the key's old entry. A deletion
-  // or a record with an out-of-line value is stored only if the key is already cached.
+  // revision order. If the record is too big to cache, the key's old entry is just removed. A
+  // deletion or a record with an out-of-line value is stored only if the key is already cached.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
   // Whether an entry comes from a read, an update or a key's creation. This determines how far the
   // entry may grow the cache.
@@ -83,7 +83,7 @@ class RecordCache {
   static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
-  // Inserts or replaces `entry`, evicting others as needed. `place` is FindSlot for its key.
+  // Inserts or replaces `entry`, evicting others as needed. `place` is the result of FindSlot.
   static void Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
                     Origin origin) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);

@@ -31,6 +31,8 @@ void PutSourceClusters(std::string& bytes, const std::vector<SourceCluster>& sou
 std::vector<SourceCluster> ReadSourceClusters(ByteReader& reader);
 
 struct RestoreRecord {
+  // An operator supplied a backup (kRequested), kvd fetched one after all members lost their data
+  // (kAutomatic), or an operator forced a recovery from one member's disk (kForced).
   enum class Kind : uint8_t { kRequested, kAutomatic, kForced };
   static constexpr size_t kSourcesMax = 16;
 
@@ -38,7 +40,8 @@ struct RestoreRecord {
   Kind kind = Kind::kRequested;
   int64_t time_ms = 0;        // When the restore happened, in milliseconds since 1970.
   int64_t last_write_ms = 0;  // The time of the last command in the restored data, or 0 if unknown.
-  // The chain of restores, oldest first. It is never empty, and ends with the direct source.
+  // The clusters that the data has passed through, oldest first. The list is never empty, and ends
+  // with the cluster that this one was restored from.
   std::vector<SourceCluster> sources = {};
 
   // Extends `sources` with the earlier restores. `source_record` is the encoded RestoreRecord of
@@ -46,9 +49,9 @@ struct RestoreRecord {
   void Inherit(std::string_view source_record);
 
   std::string Encode() const;
-  // Returns the record of `cluster_id`, or nullopt if that cluster started empty, was restored by
-  // 0.3.0, or has an unreadable state. A record with another ID is ignored, because a restore by
-  // 0.3.0 copies the source cluster's row unchanged.
+  // Returns the record of `cluster_id`. Returns nullopt if the state is unreadable, the cluster was
+  // never restored, or kvd 0.3.0 restored it. That release copies the source cluster's record
+  // unchanged, so a record with another cluster's ID is ignored.
   static std::optional<RestoreRecord> Read(const View& view, uint64_t cluster_id);
 };
 

@@ -9,7 +9,8 @@
 namespace kv {
 namespace {
 
-// The keys for which the role has the permission `type`.
+// Returns the key ranges for which the role has the permission `type`, merging those that overlap
+// or touch. Relies on the permissions being sorted by key.
 std::vector<KeyRange> RangesOf(const Role& role, int32_t type) {
   std::vector<KeyRange> ranges;
   for (const Permission& each : role.permissions) {

@@ -41,7 +41,8 @@ void UpdateRanges(Role& role);  // Call it after changing role.permissions.
 struct User {
   std::string password_hash;  // A bcrypt hash. If it is empty, no password matches.
   bool no_password = false;
-  uint64_t password_revision = 0;  // Tokens from before this Users::revision are invalid.
+  // The Users::revision at which the password was last set. Older tokens are invalid.
+  uint64_t password_revision = 0;
   std::set<std::string, std::less<>> roles = {};
 };
 
@@ -50,12 +51,14 @@ struct SigningKey {
   std::string secret = {};
   uint64_t cluster_id = 0;  // The only cluster in which the key is valid, or 0 if there is no key.
   int64_t created = 0;      // The creation time in Unix milliseconds.
-  uint64_t removed_members = 0;  // The sum of the removed members' IDs at key creation.
+  // The sum of the IDs of all removed members when the key was created. Removing another member
+  // changes the sum, which causes the key to be replaced.
+  uint64_t removed_members = 0;
 };
 
 struct Users {
   bool enabled = false;
-  uint64_t revision = 1;           // etcd's auth revision: counts changes, except AuthEnable.
+  uint64_t revision = 1;           // As in etcd, every change except AuthEnable increments it.
   uint64_t disabled_revision = 0;  // The last AuthDisable's revision. Older tokens are invalid.
   std::map<std::string, User, std::less<>> users;
   std::map<std::string, Role, std::less<>> roles;

@@ -8,7 +8,7 @@
 namespace kv {
 namespace {
 
-constexpr size_t kValuesAtOnce = 32;  // RocksDB splits a larger MultiGet.
+constexpr size_t kValuesAtOnce = 32;  // RocksDB would split a larger MultiGet anyway.
 
 absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view> value,
                         const RecordView& record) {
@@ -34,7 +34,7 @@ absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView
 
 absl::Status ValueReader::Add(std::string_view key, const RecordView& record) {
   if (record.has_value()) {
-    RETURN_IF_ERROR(Flush());
+    RETURN_IF_ERROR(Flush());  // Visit the earlier records first, to keep the order.
     return visit_(key, record);
   }
   waiting_.emplace_back(key, record);

@@ -41,8 +41,8 @@ class ValueReader {
 // A small command can replace gigabytes of values, so the events of one revision include
 // out-of-line previous values only up to this total size.
 inline constexpr uint64_t kPreviousBytesMax = uint64_t{32} << 20;
-// Like WithValue, but skips the read once `bytes` reaches kPreviousBytesMax. `bytes` is the running
-// total for the KeyEvent::previous values of one revision, and begins at 0.
+// Like WithValue, but adds the size of an out-of-line value to `bytes`, and stops loading values
+// once `bytes` reaches kPreviousBytesMax. The caller resets `bytes` to 0 for each revision.
 absl::StatusOr<KeyRecordPtr> WithPreviousValue(const DatabaseView& data, KeyRecordPtr record,
                                                uint64_t& bytes);
 

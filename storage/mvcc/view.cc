@@ -38,7 +38,8 @@ class CancelCheck {
   static absl::Status Error() { return absl::CancelledError("the read was cancelled"); }
 
  private:
-  // An atomic increment per row would be slow, and a lost update only delays the next check.
+  // Adds to moves_ with a separate load and store, because an atomic increment per row would be
+  // slow. A lost update only delays the next check.
   size_t Add(size_t moves) {
     moves += moves_.load(std::memory_order_relaxed);
     moves_.store(moves, std::memory_order_relaxed);
@@ -189,6 +190,7 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
     return std::move(found->record);
   }
   ASSIGN_OR_RETURN(KeyRecordPtr record, ReadRecord(*data_, CurrentKey(key)));
+  // If the key may have changed since the view's revision, look for its old version in the history.
   if (revision_ < state_.revision && (record == nullptr || record->mod > revision_)) {
     std::optional<ChangeId> latest;
     if (record != nullptr) latest = {.revision = record->mod, .sub = record->sub};
@@ -218,7 +220,7 @@ absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t mo
   int64_t count = 0;
   if (range.empty()) return count;
   if (revision_ == state_.revision) {
-    // Count the rows without decoding them, because every row of table `k` is a live key.
+    // Count the rows without decoding them, because this table has one row per live key.
     const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
     for (; count < most && keys->Valid(); keys->Next()) ++count;
     RETURN_IF_ERROR(keys->status());
@@ -236,8 +238,8 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
   std::optional<int64_t> keys;
   if (const std::optional<PastCounts::Count> cached = store_->past_counts_.Find(revision_, range)) {
     if (cached->range == range) return cached->keys;
-    // Subtract the keys before range.first from the cached count. Give up after `changes` keys,
-    // because counting from scratch is then no slower.
+    // The cached range has the same end but starts earlier, so subtract the extra keys. Give up
+    // after `changes` keys, because counting from scratch is then no slower.
     ASSIGN_OR_RETURN(const int64_t keys_before,
                      CountByIteration({cached->range.first, range.first}, /*most=*/changes));
     if (keys_before < changes) keys = cached->keys - keys_before;
@@ -250,8 +252,8 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
 }
 
 absl::StatusOr<int64_t> View::CountUncached(const KeyRange& range) const {
-  // Iterate if there are no key counts for the range, or if there are more changes since the view's
-  // revision than keys in the range.
+  // Count the keys one by one if the view has no precomputed count for this range, or if that is
+  // cheaper than undoing all changes since the view's revision.
   if (!prepared_ || prepared_->range != range ||
       state_.revision - revision_ > prepared_->sum.whole) {
     return CountByIteration(range);
@@ -277,6 +279,7 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   const auto rows = data_->Scan(CurrentLower(range), CurrentUpper(range));
   while (rows->Valid() && search.Add(KeyOfCurrent(rows->key()))) rows->Next();
   absl::Status status = rows->status();
+  // If the scan hit a disk error, search RocksDB's files one by one instead.
   if (IsDiskError(status))
     status = data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search));
   RETURN_IF_ERROR(status);
@@ -368,6 +371,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(
       tombstone->tombstone = true;
       event.record = std::move(tombstone);
     }
+    // Versions that were replaced at the compacted revision are no longer available.
     if (row->was_live && at->revision > state_.compacted) {
       ASSIGN_OR_RETURN(event.previous,
                        WithPreviousValue(*data_, CopyKeyRecord(row->previous), previous_bytes));
@@ -386,7 +390,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
   const View final_view = AtRevision(revisions.back().revision);
   struct Later {
     KeyRecordPtr replaced;      // The version that the key's next change replaced.
-    KeyEvent* event = nullptr;  // The last change of the key in the latest revision seen.
+    KeyEvent* event = nullptr;  // The key's last event in the revision where it was last visited.
   };
   std::map<std::string_view, Later> keys;
   for (auto revision = revisions.rbegin(); revision != revisions.rend(); ++revision) {
@@ -395,7 +399,9 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
       Later& later = key->second;
       const bool same_revision = !is_last_event && later.event->record->mod == revision->revision;
       if (same_revision && revision->revision == state_.compacted) {
-        event->record = nullptr;  // Earlier changes in the compacted revision are gone, as in etcd.
+        // As in etcd, the compacted revision keeps only the last change of each key. Mark this
+        // earlier event for removal below.
+        event->record = nullptr;
         continue;
       }
       if (event->record == nullptr) {
@@ -412,7 +418,8 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
       if (!same_revision) {
         later.event = &*event;
       } else if (later.event->record->tombstone) {
-        // The deletion replaced a version of its own revision, so report the version before that.
+        // This revision wrote the key and then deleted it. The deletion's `previous` must be the
+        // version from before the revision.
         later.event->previous = event->previous;
       }
     }
@@ -424,8 +431,8 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
 
 absl::Status View::CheckValues(Values which) const {
   const Revision after = which == Values::kAll ? 0 : store_->values_checked_.load();
-  // Later checks may skip only values that have been flushed, because a value in a memtable has no
-  // file checksum and could still become corrupt.
+  // Only values that are already flushed will be remembered as checked, because a value in a
+  // memtable has no file checksum and could still become corrupt.
   ASSIGN_OR_RETURN(const AppliedState flushed, store_->DurableState());
   const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
   absl::Status status = values->status();
@@ -443,6 +450,7 @@ absl::Status View::CheckValues(Values which) const {
     status.Update(current.status());
     if (current.value_or(nullptr) && (*current)->mod == at.revision) check(ViewOf(**current));
   };
+  // An incremental check has nothing to do if no out-of-line value was written since the last one.
   if (values->Valid() || which == Values::kAll) {
     KeyIterator keys = NewIterator(KeyRange::Everything(), Direction::kAscending);
     while (scans_keys && keys.Next()) check(keys.record());
@@ -489,6 +497,7 @@ absl::StatusOr<uint32_t> View::HashLeasesAndUsers(uint32_t hash) const {
 }
 
 absl::StatusOr<uint32_t> View::HashAttached(uint32_t hash) const {
+  // Scan the whole table. Lease IDs sort as unsigned numbers, so -1 is the last one.
   const auto rows = data_->Scan(AttachedKey(0, {}), AttachedUpper(-1));
   for (; rows->Valid(); rows->Next()) hash = Crc32c(rows->key(), hash);
   RETURN_IF_ERROR(rows->status());

@@ -31,9 +31,9 @@ constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 
 struct ErrorMapping {
-  std::string_view causes;  // Error codes and HTTP statuses.
+  std::string_view causes;  // A comma-separated list of error codes and HTTP statuses.
   absl::StatusCode code;
-  std::string_view reason, step;
+  std::string_view reason, step;  // What went wrong, and what the operator should do next.
 };
 // Maps S3 and STS errors to statuses. The first matching row wins. CallAws retries kUnavailable.
 constexpr ErrorMapping kErrorMappings[] = {
@@ -95,7 +95,7 @@ absl::Status Explain(HttpClient::Response& response, const Credentials& hidden) 
   return code == "InvalidObjectState" ? kColdStorageTag.AddTo(error) : error;
 }
 
-// The host and the port of an HTTP URL with any path. The host is empty if the URL is not valid.
+// Extracts the host and port from an HTTP or HTTPS URL. The host is empty if the URL is not valid.
 Url ServerOf(const std::string& url) {
   const std::string server = url.substr(0, url.find_first_of("/?", url.find("//") + 2));
   const char* const port = url.starts_with("https://") ? ":443" : ":80";
@@ -115,11 +115,13 @@ absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
   const bool failed_late =
       request.method == "POST" && !XmlText(response->body, "Error/Code").empty();
   if (response->code / 100 == 2 && !failed_late) return response;
+  // 416 (Range Not Satisfiable) is the normal response to a ranged read of an empty object.
   if (response->code == 416 && request.method == "GET") return response;
   return Explain(*response, hidden);
 }
 
-// `field` returns a field of the response by its name.
+// Parses the temporary credentials in a response. `field(name)` returns one field of the response,
+// and `token_name` is the name of the field with the session token.
 absl::StatusOr<Credentials> RoleCredentials(const auto& field, const char* token_name) {
   Credentials role{field("AccessKeyId"), field("SecretAccessKey"), field(token_name)};
   if (role.key_id.empty() || role.secret.empty() ||
@@ -173,7 +175,7 @@ HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment)
   HttpClient::Proxy proxy{server.has_tls()
                               ? FirstVariable(environment, {"https_proxy", "HTTPS_PROXY"})
                               : FirstVariable(environment, {"http_proxy", "HTTP_PROXY"})};
-  // Translate the NO_PROXY forms that libcurl does not support: HOST:PORT, *.DOMAIN, * in a list.
+  // libcurl doesn't support NO_PROXY list items like HOST:PORT, *.DOMAIN or *, so translate them.
   for (std::string item : SplitAtCommas(FirstVariable(environment, {"no_proxy", "NO_PROXY"}))) {
     if (item == "*") return {};
     if (const auto at = ParseUrl(item); at.ok() && at->port == server.port) item = at->host;

@@ -13,12 +13,12 @@ namespace kv::objects {
 
 // Returns the trimmed value of the first non-empty variable in `names`, or "" if there is none.
 std::string FirstVariable(const Variables& environment, std::initializer_list<const char*> names);
-// Whether the text is not empty and has only letters, digits and characters of `others`.
+// Whether `text` is non-empty and consists only of letters, digits and the characters in `others`.
 bool IsPlain(std::string_view text, std::string_view others);
 std::string PercentEncode(std::string_view text);
 std::string XmlText(const std::string& document, const char* path);  // Empty if `path` is missing.
 
-// The proxy for `url` from HTTPS_PROXY or HTTP_PROXY, and NO_PROXY.
+// Returns the proxy settings for `url`, based on HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment);
 
 struct Credentials {
@@ -34,8 +34,8 @@ void SignForS3(HttpClient::Request& request, const Credentials& keys, const std:
                Variables headers = {});
 
 // Sends the request, and retries a few times if the server or the connection fails. Returns a
-// response with status 2xx or 416, or an error with the reason and the next step. The error never
-// reveals the credentials in `hidden`.
+// response with status 2xx or 416 (Range Not Satisfiable), or an error that says what went wrong
+// and what to do about it. The error never reveals the credentials in `hidden`.
 absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
                                              const HttpClient::Request& request,
                                              const Credentials& hidden,
@@ -58,7 +58,8 @@ class CredentialSource {
   absl::StatusOr<Credentials> FromWebIdentity() const;
   absl::StatusOr<Credentials> FromContainer() const;
   absl::StatusOr<Credentials> FromInstance() const;
-  // Sends the request and returns the trimmed body. A proxy must not see the credentials.
+  // Sends the request directly, so that no proxy sees the credentials, and returns the trimmed
+  // body. `token` is the secret in the request's headers, which is kept out of error messages.
   absl::StatusOr<std::string> SendWithoutProxy(const HttpClient::Request& request,
                                                const std::string& token) const;
 

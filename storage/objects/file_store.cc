@@ -129,7 +129,8 @@ class FileStore final : public ObjectStore {
   }
 
  private:
-  // The store's directory, held open for only one operation so that it can be unmounted.
+  // The store's directory. It is kept open only during an operation, so that the file system can be
+  // unmounted in between.
   struct Root {
     Descriptor held;
     std::string path;  // Ends with a slash.
@@ -139,9 +140,9 @@ class FileStore final : public ObjectStore {
     absl::Time modified = absl::InfinitePast();
   };
 
-  // Opens the store's directory. If the path now refers to a different directory, that directory
-  // must contain the newest known object, as it does after a remount or a move. Otherwise it is an
-  // empty mount point, another store or an old copy, and the call fails.
+  // Opens the store's directory. If it is not the same directory as last time, it must contain the
+  // newest object seen so far, as it would after a remount or a move. If it doesn't, the call
+  // fails, because the path now leads to an empty mount point, another store or an old copy.
   absl::StatusOr<Root> OpenRoot(const char* verb, const std::string& name, bool create = false) {
     const auto [last_directory, newest] = [this] {
       const MutexLock lock(mutex_);
@@ -149,8 +150,9 @@ class FileStore final : public ObjectStore {
     }();
     if (create && newest.name.empty() && !CreateParents(root_)) return Failed(verb, name);
     const OwnedPath owned(root_, OwnedPath::Use::kOpen);
-    // Access the directory through its descriptor only if OwnedPath has no reason to switch users.
-    // A descriptor path would hide another user's symlink from OwnedPath's later checks.
+    // Prefer a /proc/self/fd path, which keeps referring to the directory that is checked below.
+    // But use the real path if OwnedPath has to act as another user or has found another user's
+    // symlink, because a /proc path would hide symlinks from its later checks.
     const bool use_descriptor =
         !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
     const auto open_directory = [](const char* path) {
@@ -160,7 +162,7 @@ class FileStore final : public ObjectStore {
     struct stat directory{};
     if (held.get() < 0 || fstat(held.get(), &directory) != 0) {
       if (!newest.name.empty()) return Failed(verb, name);
-      return Root{Descriptor(-1), root_};  // The operation itself reports the error.
+      return Root{Descriptor(-1), root_};  // The caller's own file access will report any error.
     }
     struct stat object{};
     const bool same_directory = last_directory && IsSameFile(*last_directory, directory);
@@ -179,6 +181,7 @@ class FileStore final : public ObjectStore {
     return Root{std::move(held), std::move(path)};
   }
 
+  // Keeps track of the most recently modified object, which OpenRoot uses to recognize the store.
   void Remember(const std::string& name, const struct stat& info) {
     const absl::Time modified = absl::TimeFromTimespec(info.st_mtim);
     const MutexLock lock(mutex_);
@@ -226,7 +229,8 @@ class FileStore final : public ObjectStore {
   const std::string root_;
   const std::atomic<bool>* const cancelled_;
   Mutex mutex_;
-  std::optional<struct stat> directory_ ABSL_GUARDED_BY(mutex_);  // As of the last operation.
+  // Identifies the directory that the last operation used.
+  std::optional<struct stat> directory_ ABSL_GUARDED_BY(mutex_);
   Object newest_ ABSL_GUARDED_BY(mutex_);  // The newest object read or written so far.
 };
 

@@ -34,6 +34,7 @@ absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char
                        region.starts_with("cn-") ? ".cn" : "");
   }
   const std::vector<std::string> parts = Split(WithoutTrailingSlashes(given), '/');
+  // Accept only SCHEME://HOST[:PORT][/PATH], without credentials, a query or a fragment.
   if (parts.size() > 2 && parts[1].empty() && IsPlain(parts[2], ":.-_[]") &&
       given.find_first_of("?#@") == std::string::npos) {
     std::string url = absl::AsciiStrToLower(parts[0] + "//" + parts[2]);
@@ -49,7 +50,8 @@ absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char
       service);
 }
 
-// Returns the AWS_ variables together with the parameters of the query.
+// Validates the URL's query parameters, and merges them with the AWS_* environment variables in
+// `settings`. All other variables are dropped.
 absl::StatusOr<Variables> S3Settings(std::string_view query, Variables settings) {
   std::erase_if(settings, [](const auto& item) { return !item.first.starts_with("AWS_"); });
   for (const std::string& item : Split(query, '&')) {
@@ -93,6 +95,8 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
   location.bucket = path.substr(0, path.find('/'));
   const bool has_bucket =
       IsPlain(location.bucket, "._-") && location.bucket != "." && location.bucket != "..";
+  // Reject USER:PASSWORD@. After a valid bucket name, an '@' is allowed in the path, but not in the
+  // query.
   if (text.find('@', has_bucket ? path.size() : 0) != std::string::npos) {
     return absl::InvalidArgumentError(
         "the URL must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");

@@ -5,8 +5,8 @@
 // effect, or may do so later.
 //
 // Thread-safe. All functions block, and use a few MiB of memory regardless of the object's size.
-// Errors include the object's URL, the reason and the next step, but never credentials. NotFound
-// always means that the object doesn't exist, and DataLoss can only come from a callback.
+// Errors give the object's URL, the reason and what to do, but never credentials. NotFound always
+// means that the object doesn't exist. DataLoss is returned only if a callback returned it.
 #pragma once
 
 #include <atomic>
@@ -23,7 +23,7 @@
 
 namespace kv {
 
-// Marks the error of a Get whose object was archived, for example by a lifecycle rule.
+// Tags the error that Get returns if the object was archived, for example by an S3 lifecycle rule.
 inline constexpr StatusTag kColdStorageTag{"kvd/cold-storage"};
 
 class ObjectStore {
@@ -31,7 +31,8 @@ class ObjectStore {
   // If a callback returns an error, the call stops and returns that error.
   using Source = std::function<absl::StatusOr<std::string>()>;  // An empty piece marks the end.
   using Sink = std::function<absl::Status(std::string_view piece)>;
-  // `name` is relative to the listed folder. A visitor may use the store. It returns false to stop.
+  // Called by List with each name, relative to the listed folder. It may call the store, and
+  // returns false to stop the listing.
   using Visit = std::function<absl::StatusOr<bool>(std::string_view name, uint64_t bytes)>;
 
   virtual ~ObjectStore() = default;

@@ -70,6 +70,7 @@ class S3Store final : public ObjectStore {
                        Call("read", name, {.url = HttpUrl(name), .headers = {wanted}}));
       if (offset == 0) {
         if (got.code == 416 || got.body.empty()) return absl::OkStatus();  // The object is empty.
+        // 200 instead of 206 means that the server sent the whole object.
         if (got.code == 200) return sink(got.body);
         version = got.headers["etag"];
       } else if (got.headers["etag"] != version) {

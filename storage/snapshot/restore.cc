@@ -72,10 +72,11 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
       (needed >> 20) + 1, data_dir, free >> 20);
 }
 
-// Verifies the source and unpacks it into restore.part. Fills in the source fields of `options`.
+// Verifies the snapshot and unpacks it into restore.part. Sets the fields of `options` that
+// describe the snapshot.
 absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& read,
                                     const std::string& data_dir, RestoreOptions& options) {
-  ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));
+  ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));  // An empty target only verifies.
   const Revision revision = verified.header.revision;
   if (options.BumpFor(revision) >
       static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
@@ -84,7 +85,7 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
         "--bump-revision",
         revision, options.BumpFor(revision), kRevisionMax);
   }
-  // The files of an interrupted restore are removed first, so that their space counts as free.
+  // BeginRestore deletes the files of an interrupted restore, so that their space counts as free.
   ASSIGN_OR_RETURN(const bool has_leftovers, FileExists(env, UnfinishedIn(data_dir)));
   if (has_leftovers) RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   RETURN_IF_ERROR(CheckFreeSpace(env, data_dir, verified.extracted_bytes));
@@ -157,7 +158,8 @@ absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_d
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const bool has_wanted_file, FileExists(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
-  // Ignore restore.wanted if the member has data: a restart without --restore-from leaves the file.
+  // If the member has data, restore.wanted is stale. A waiting member leaves the file behind when
+  // it is restarted without --restore-from.
   ASSIGN_OR_RETURN(const bool has_data, FileExists(env, data_dir + "/member"));
   return has_wanted_file && !prepared && !has_data;
 }
@@ -187,7 +189,8 @@ absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtract
 }
 
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir) {
-  // Clear the old snapshot but keep restore.part, which stops kvd from starting with empty data.
+  // Delete any earlier snapshot, but keep the directory restore.part. As long as it exists, kvd
+  // refuses to start, rather than starting without the data.
   const std::string unfinished = UnfinishedIn(data_dir);
   RETURN_IF_ERROR(CreateDirectory(env, unfinished));
   RETURN_IF_ERROR(RemoveDirectory(env, SnapshotIn(unfinished)));
@@ -207,7 +210,7 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   const std::string restore = DirectoryIn(data_dir);
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, restore));
   if (!exists) return std::nullopt;
-  // Make FinishRestore's rename durable, in case that process crashed before its sync.
+  // The process that ran FinishRestore may have crashed before syncing its rename, so sync it now.
   RETURN_IF_ERROR(SyncDirectory(env, data_dir));
   const std::string path = OptionsFileIn(restore);
   ASSIGN_OR_RETURN(const std::optional<Record> record, ReadRecord(env, path, kRestoreKind));
@@ -232,7 +235,7 @@ absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {
   if (requested) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, DirectoryIn(data_dir)));
   if (!exists) return absl::OkStatus();
-  // Rename first, because a half-deleted restore/ would look like an operator's corrupt backup.
+  // Rename first, because a half-deleted restore/ would look like a pending but corrupt restore.
   const std::string used = fmt::format("{}/{}{}", data_dir, kRemovedPrefix, kDirectory);
   RETURN_IF_ERROR(RemoveDirectory(env, used));
   RETURN_IF_ERROR(Rename(env, DirectoryIn(data_dir), used));

@@ -1,6 +1,6 @@
 // A pending restore: a snapshot staged in the data directory for the member's first startup.
 //
-//   <data>/restore/ORDER       options of the restore (a record)
+//   <data>/restore/ORDER       the encoded RestoreOptions
 //   <data>/restore/snapshot/   the snapshot, with its manifest
 //   <data>/restore/AUTOMATIC   marks a backup that kvd fetched; holds --restore-from, if set
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
@@ -29,17 +29,17 @@ namespace kv {
 // written after the snapshot, so clients never see the revision decrease.
 inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 
-// Names in the data directory. kvd reads kInitialClusterFile if its settings list no members.
+// File names in the data directory. kvd reads kInitialClusterFile if no members are configured.
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
 inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
 inline constexpr std::string_view kUnfinishedRestore = "restore.part";
-// A member deletes directories with this prefix once it has become a voter.
+// The name prefix of discarded directories. A member deletes them once it has become a voter.
 inline constexpr char kRemovedPrefix[] = "removed-";
 // The highest revision that a restore accepts. No cluster reaches it, and it is far from overflow.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
 
 struct RestoreOptions {
-  // These five fields describe the source. PrepareRestore and AddRestore set them.
+  // These five fields describe the snapshot being restored. PrepareRestore and AddRestore set them.
   uint64_t cluster_id = 0;
   Revision revision = 1;
   std::string sha256{};  // SnapshotInfo::sha256. Empty if the data does not come from a file.
@@ -53,10 +53,10 @@ struct RestoreOptions {
   // because PrepareRestore and AddRestore replace `bump` with BumpFor(revision).
   Revision above = 0;
 
-  // Returns how much to add to the revision `restored`. Normally that is `bump`. If `above` exceeds
-  // `restored`, it is the smallest multiple of `bump` that clears `above` by more than half a bump,
-  // a margin for writes that were never uploaded. Rounding lets members that restore at different
-  // times agree, even while another cluster is still raising `above`.
+  // Returns how much to add to the revision `restored`. Normally that is `bump`. But if an earlier
+  // cluster got further than `restored`, the new revision must exceed `above` by more than half a
+  // bump, to allow for writes that were never backed up. The result is rounded up to a multiple of
+  // `bump`, so that members agree on it even if they saw slightly different values of `above`.
   uint64_t BumpFor(Revision restored) const;
 
   // Describes the restored state. Members compare these strings, because two restores with equal
@@ -89,9 +89,9 @@ absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtract
 absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir);
 
-// These two functions prepare a restore from another source. BeginRestore returns the path at which
-// the caller must put a complete, durable snapshot. FinishRestore then activates the restore. In
-// between, kvd refuses to start in `data_dir`.
+// These two functions prepare a restore without a SnapshotExtractor. BeginRestore returns the path
+// at which the caller must put a complete, durable snapshot. FinishRestore then activates the
+// restore. In between, kvd refuses to start in `data_dir`.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options);
@@ -100,7 +100,7 @@ struct PendingRestore {
   RestoreOptions options;
   std::string snapshot;  // Path of the snapshot's directory; not verified yet.
 };
-// Returns the prepared restore, or nullopt. It does not look for kUnfinishedRestore.
+// Returns the prepared restore, or nullopt if there is none. An unfinished restore is ignored.
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);
 // The error message for a directory that contains both a member and a prepared restore.

@@ -24,7 +24,7 @@ class Env;
 namespace kv {
 
 struct ManifestEntry {
-  std::string name;  // A name in the snapshot's directory, of letters, digits, '.', '-' and '_'.
+  std::string name;  // The file name. It may contain only letters, digits, '.', '-' and '_'.
   uint64_t bytes = 0;
   uint32_t crc32c = 0;
 };
@@ -41,8 +41,8 @@ struct SnapshotManifest {
 struct Snapshot {
   std::string path;
   SnapshotManifest manifest;
-  // Called when SnapshotReader fails. The live database shares the snapshot's files, so the
-  // callback should check whether it is corrupt too.
+  // Called when SnapshotReader fails. The snapshot shares its files with the live database, so the
+  // callback should check whether that database is corrupt too.
   std::function<void(const absl::Status&)> on_read_error = {};
   MemberId sender = 0;  // The member from which the snapshot was received, if any.
 };
@@ -51,7 +51,7 @@ std::string EncodeManifest(const SnapshotManifest& manifest);
 absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
 
 // Which files of a snapshot have a checksum in its manifest. kSmallFiles skips SST and blob files,
-// so the time does not grow with the state. Use it only for a snapshot that stays on the same disk.
+// so it is fast even for a large database. Use it only for a snapshot that stays on the same disk.
 // RocksDB still verifies each block that it reads.
 enum class Checksums { kAllFiles, kSmallFiles };
 

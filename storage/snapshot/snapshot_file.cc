@@ -27,7 +27,7 @@ absl::Status NotASnapshotFile(const std::string& path, std::string_view why) {
       path, why);
 }
 
-// Reads at least one and at most `bytes` bytes of a snapshot file.
+// Reads between 1 and `bytes` bytes of a snapshot file.
 absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
   if (piece.empty()) return CorruptSnapshotFile(input.path(), "it became shorter during the read");
@@ -77,7 +77,7 @@ absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
   return header;
 }
 
-// Returns the decoded header. Sets `bytes` to its encoding.
+// Reads the header and checks it against the file's size. Stores the raw header in `bytes`.
 absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::string& path,
                                               uint64_t content_bytes, std::string& bytes) {
   ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
@@ -125,8 +125,8 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
                                 file.name, file_crc32c, file.crc32c));
 }
 
-// Fails if RocksDB recorded no checksum for one of the extracted files. At cluster version 1, this
-// is the only way to tell a snapshot of an unsupported release from one written by 0.3.0.
+// Rejects snapshots from unsupported old releases. They have cluster version 1, just like those of
+// kvd 0.3.0, and can be recognized only by files for which RocksDB recorded no checksum.
 absl::Status RequireFileChecksums(rocksdb::Env* env, const std::string& path,
                                   const std::string& target, const SnapshotManifest& manifest) {
   std::vector<std::string> names;

@@ -33,17 +33,17 @@ struct SnapshotFileHeader {
   SnapshotManifest manifest;
 };
 
-// Names the source for messages: "cluster 1f2e3d", or "etcd".
+// Describes where a snapshot came from, for use in messages: "cluster 1f2e3d", or "etcd" for ID 0.
 std::string OriginOf(uint64_t cluster_id);
 
-// The first bytes of the stream. The files follow, in the order of the manifest.
+// Encodes the header that starts a snapshot file. The files follow it in the order of the manifest.
 std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header);
 // Whether the file starts with the header of a kvd snapshot file. The rest may still be corrupt.
 bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path);
 // The content is padded to a multiple of this size, because etcd's tools detect the trailing
 // SHA-256 by size % 512 == 32.
 inline constexpr uint64_t kSnapshotFileBlockBytes = 512;
-// The number of zeros between the files and the checksum. `bytes` is the size of header and files.
+// Returns the number of padding bytes before the checksum, given the size of the header and files.
 size_t SnapshotFilePadding(uint64_t bytes);
 // The storage version that etcd's Snapshot API reports for this format.
 inline constexpr std::string_view kSnapshotFileVersion = "kvd-1";
@@ -81,8 +81,8 @@ struct SnapshotInfo {
   SnapshotFileHeader header;
   uint64_t bytes = 0;   // Size without the checksum.
   uint32_t crc32c = 0;  // The checksum of the header and the files.
-  // The checksum of header, files and padding, as 64 hexadecimal digits. Empty after an extraction
-  // with CheckSha256::kNo, which saves that pass over the file.
+  // The checksum of the header, files and padding, as 64 hexadecimal digits. It is empty after an
+  // extraction with CheckSha256::kNo, which doesn't compute it.
   std::string sha256;
   Checksums checksums = Checksums::kAllFiles;  // Which extracted files have a manifest checksum.
   uint64_t extracted_bytes = 0;                // The disk space that the snapshot needs, roughly.
@@ -97,7 +97,7 @@ inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
   return absl::OkStatus();
 }
 
-// The step in which an export to etcd's format (storage/etcd/export.h) writes temporary files.
+// The OnProgress step in which an export to etcd (storage/etcd/export.h) writes temporary files.
 inline constexpr std::string_view kSortingStep = "sorting";
 // The warning shown when a state with quotas is exported to etcd's format.
 inline constexpr char kEtcdFormatLacksQuotas[] =
@@ -107,8 +107,8 @@ inline constexpr char kEtcdFormatLacksQuotas[] =
 // Whether the SHA-256 at the end of the file must match its content.
 enum class CheckSha256 { kYes, kNo };
 
-// Returns the SHA-256 of the first `content_bytes` bytes of the file, as text. With
-// CheckSha256::kYes it fails unless the same checksum follows them.
+// Returns the SHA-256 of the first `content_bytes` bytes of the file, in hexadecimal. With
+// CheckSha256::kYes, it fails if that differs from the checksum stored after those bytes.
 absl::StatusOr<std::string> ComputeFileSha256(rocksdb::Env* env, const std::string& path,
                                               uint64_t content_bytes, CheckSha256 check,
                                               const OnProgress& progress);

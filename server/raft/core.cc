@@ -16,6 +16,7 @@ bool WaitsForSync(const Message& message) {
                     message);
 }
 
+// Whether the log of a member in term `sender_term` could contain `position`.
 bool IsPossible(Position position, Term sender_term) {
   return position.index <= kIndexMax && position.term <= sender_term;
 }
@@ -67,9 +68,11 @@ HardState InitialHardState(const StoredState& stored) {
   return initial;
 }
 
-// Each log compaction costs a disk write, so it must free at least max_log_bytes / kDropDivisor.
+// Each log compaction costs a disk write, so we wait until it would free at least
+// max_log_bytes / kDropDivisor.
 constexpr uint64_t kDropDivisor = 16;
-// A snapshot is faster than the log once a follower is behind by more than 25% of the data size.
+// Once a follower is behind by more than 1/kBacklogDivisor of the state machine's size, a snapshot
+// catches it up faster than log entries do.
 constexpr uint64_t kBacklogDivisor = 4;
 
 }  // namespace
@@ -106,8 +109,9 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   if (log_.members().IsSoleVoter(self_)) {
     StartPreVote();
   } else if (IsStartingUp() && MayCampaign()) {
-    // The whole cluster may have restarted, so prepare an early election. If there is a live
-    // leader, either its heartbeat arrives first or its followers deny the pre-votes.
+    // The whole cluster may have restarted, so campaign right after the startup wait instead of
+    // after an election timeout. This can't disrupt a live leader: either its heartbeat arrives
+    // first, or its followers deny the pre-votes.
     early_election_ticks_ = startup_ticks_ + 2 * options_.election_ticks;
   }
   RefreshStatus();
@@ -151,6 +155,7 @@ bool Core::IsValid(const Envelope& received) const {
   return FitsLimits(received.message, received.term);
 }
 
+// Whether a correct member in `term` could have sent `message`.
 bool Core::FitsLimits(const Message& message, Term term) const {
   return std::visit(
       [term](const auto& m) {
@@ -293,8 +298,8 @@ void Core::CommitThrough(Index index) {
   commit_ = std::max(commit_, index);
 }
 
-// Returns kPaused if the leader must stop sending entries to this member. Only committed entries
-// count toward max_log_bytes: they can be compacted without further appends, which avoids deadlock.
+// Returns kPaused if the leader must stop sending entries to this member. Uncommitted entries don't
+// count toward max_log_bytes: committing them may take further appends, so pausing could deadlock.
 Flow Core::LocalFlow() const {
   if (installing_ || flow_ == Flow::kPaused) return Flow::kPaused;
   const bool log_full = log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes;
@@ -368,8 +373,8 @@ void Core::EmitWrite(Output& output) {
 
 void Core::EmitCommitted(Output& output) {
   if (installing_) {
-    // Return the snapshot only after its term and all earlier log writes are durable, because
-    // startup fails if the state machine has a newer term than the log store.
+    // Let the caller install the snapshot only after its term and all earlier log writes are
+    // durable, because startup fails if the state machine has a newer term than the log store.
     const bool settled = hard_state_durable_.term >= installing_term_ && log_.IsSettled();
     if (!settled || snapshot_submitted_) return;
     output.install = installing_;
@@ -377,7 +382,8 @@ void Core::EmitCommitted(Output& output) {
     return;
   }
   if (replacing_) {
-    // A restart requires the log to be durable through the snapshot's index, so wait for that.
+    // A repair snapshot keeps the log. Install it only once the log is durable through the
+    // snapshot's index, because startup requires that.
     if (log_.stable() < replacing_->at.index) return;
     if (!snapshot_submitted_) output.install = replacing_;
     snapshot_submitted_ = true;
@@ -394,8 +400,9 @@ void Core::EmitCommitted(Output& output) {
   while (applying_ < through) output.committed.push_back(log_.At(++applying_));
 }
 
-// RULE 107. These conditions ensure that after a crash, the durable log is a prefix of the applied
-// entries and ends in the same term and configuration. Startup treats any other gap as corruption.
+// Whether committed entries may be applied before they are on the local disk (RULE 107). The
+// conditions ensure that after a crash, the durable log is a prefix of the applied entries and ends
+// in the same term and configuration. Startup treats any other gap as corruption.
 bool Core::MayApplyAhead() const {
   const Index stable = log_.stable();
   const bool same_term = log_.TermAt(stable) == term();
@@ -423,13 +430,13 @@ Index Core::CompactionLimit() const {
   return through;
 }
 
-// Whether the follower will need entries up to `index` from the backlog.
+// Whether to keep compacted entries through `index` on disk (in the backlog) for this follower.
 bool Core::NeedsBacklog(MemberId id, const Progress& follower, Index index) const {
   if ((follower.catching_up || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
-  // A new leader doesn't know the match index of a voter that is down, so it uses `replicated_` as
-  // an estimate. A learner gets no such estimate, because it may never have started.
+  // A new leader doesn't know the match index of a voter that is down, so it assumes `replicated_`,
+  // which every voter had reached. It can't assume that for a learner, which may never have run.
   const Index match = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const Index oldest_available = backlog_.value_or(log_.base()).index;
   const uint64_t catch_up_bytes = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
@@ -506,8 +513,8 @@ void Core::ExtendBacklog(Index through, Output& output) {
       BacklogEntries{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
-// Ignores messages that wait for a sync, because the caller sends Write::after_sync without
-// involving the core.
+// Messages in Write::after_sync don't count as waiting for the disk here, because the caller sends
+// them without involving the core.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || installing_) return true;
   return commit_ > std::min(applying_, log_.stable()) ||

@@ -37,23 +37,25 @@ struct Options {
   // Each election timeout is chosen at random from [election_ticks, 2 * election_ticks).
   int election_ticks = 10;
   int heartbeat_ticks = 1;  // The heartbeat interval. It must be below election_ticks.
-  // The heartbeat interval while all followers are up to date. It must be below election_ticks.
+  // The longer heartbeat interval that applies while all followers are up to date, or 0 to always
+  // use heartbeat_ticks. It must be below election_ticks.
   int idle_heartbeat_ticks = 0;
   // The size limit of an Append, so that it does not delay heartbeats. One entry may exceed it.
   uint64_t max_append_bytes = uint64_t{128} << 10;
   // Per-follower limits on unacknowledged appends; the last append may overshoot the byte limit.
-  // The count is high so that a follower keeps receiving entries during a slow fsync.
+  // max_inflight_appends is high so that a follower keeps receiving entries during a slow fsync.
   size_t max_inflight_appends = 2048;
   uint64_t max_inflight_bytes = uint64_t{8} << 20;
   // The size limit of the in-memory log. The leader rejects proposals while its log is full.
   uint64_t max_log_bytes = uint64_t{32} << 20;
-  // The on-disk backlog (see Output) is limited to this size plus 25% of the state machine's size.
+  // Limits the backlog, a file of compacted entries that is kept for lagging followers. The file
+  // may grow to this size plus 25% of the state machine's size.
   uint64_t max_backlog_bytes = uint64_t{1} << 30;
   // After a restart, a member listens for a leader for this many ticks before it campaigns (RULE
   // 90). With 0, it waits for an ordinary election timeout.
   int startup_ticks = 0;
   // Whether a restarted member declines to vote until startup_ticks have passed. This is needed
-  // only to keep a 0.3.0 leader's lease reads safe (RULE 89).
+  // only while the leader may be running kvd 0.3.0, whose lease-based reads rely on it (RULE 89).
   bool withhold_votes_at_startup = false;
   // How long the leader delays announcing a new commit index, so that the next append can carry it.
   // There is no delay if a follower forwarded the command or a read, because that follower has a
@@ -91,8 +93,9 @@ struct CoreStatus {
   Members members;           // The newest configuration in the log, committed or not.
   Index members_index = 0;   // The log index of `members`.
   bool members_committed = false;
-  std::optional<RepairOffer> repair;  // Set while this member is corrupt.
-  Index commit = 0;                   // The commit index when this status was published.
+  // Whether the leader will repair this member with a snapshot. Unset if this member is healthy.
+  std::optional<RepairOffer> repair;
+  Index commit = 0;  // The commit index when this status was published.
   friend bool operator==(const CoreStatus&, const CoreStatus&) = default;
 };
 
@@ -151,7 +154,7 @@ struct Output {
   std::vector<ReadGrant> reads;
   std::vector<ReadId> dropped_reads;
 
-  // Followers that need compacted entries. Send each a snapshot at or after the applied index,
+  // Followers that need a snapshot. Send each one a snapshot taken at or after the applied index,
   // along with Envelope{self, follower, term, SnapshotOffer}, and call SnapshotSent() whether or
   // not that succeeds. Several followers may share one snapshot.
   std::vector<MemberId> need_snapshot;
@@ -170,7 +173,8 @@ struct Output {
   std::optional<SnapshotOffer> install;
   std::vector<SnapshotOffer> refused_snapshots;  // The caller must delete their files.
 
-  // The log store may compact through this position, but must still carry out any LogUpdate::reset.
+  // The log store may delete the entries through this position. Doing so is no substitute for a
+  // LogUpdate::reset, which it must still carry out.
   std::optional<Position> drop;
 
   // Set when any field of the status other than `commit` has changed.
@@ -212,7 +216,7 @@ struct FollowerStatus {
   Index match = 0;
   Index next = 0;
   size_t in_flight = 0;
-  bool active = false;  // The member sent a message within the last one to two election_ticks.
+  bool active = false;  // The member sent a message in this or the previous check-quorum period.
   Flow flow = Flow::kOpen;
   std::optional<Health> health{};  // Unknown until the member has answered a heartbeat.
 };
@@ -225,7 +229,7 @@ class Core {
 
   // Inputs. Call any number of them, then TakeOutput.
 
-  // Sets the time for the delays in Options. Call before Tick and TakeOutput.
+  // Sets the current time, which drives the delays in Options. Call it before Tick and TakeOutput.
   void SetTime(Time now) { now_ = now; }
   // Lets committed entries be applied before they are durable locally (RULES 106 to 108). After a
   // crash, the caller must then accept a state machine that is ahead of the log.
@@ -262,10 +266,12 @@ class Core {
   // Backpressure: kPaused asks the leader to stop sending entries even though the log isn't full.
   // The caller must set kOpen again later, whether or not more messages arrive.
   void SetFlow(Flow flow);
-  // Reports corruption on this member's disk (RULES 100 to 105). After kStalled, the caller may
-  // discard unapplied Output::committed entries, and only installing a snapshot may restore health.
+  // Reports whether this member's disk is corrupt (RULES 100 to 105). After reporting kStalled, the
+  // caller may discard committed entries that it hasn't applied, so it must install a snapshot
+  // before it reports kHealthy again.
   void SetHealth(Health health, bool wants_repair);
-  // Reports a failed snapshot before SnapshotSent does, so that `to` can resume applying entries.
+  // Reports early, ahead of SnapshotSent, that the snapshot for `to` has failed. If that follower
+  // stopped applying entries to wait for a repair snapshot, it can then resume.
   void SnapshotFailed(MemberId to);
 
   // Returns all actions requested since the last call.
@@ -318,7 +324,7 @@ class Core {
   };
   struct Leader {
     std::map<MemberId, Progress> followers;
-    std::vector<MemberId> departed;  // Removed members that have yet to be notified.
+    std::vector<MemberId> departed;  // Removed members that haven't been told of their removal yet.
     Index term_start = 0;            // The index of this term's initial no-op entry.
     int heartbeat_elapsed = 0;
     int quorum_elapsed = 0;
@@ -330,7 +336,7 @@ class Core {
     std::vector<PendingRead> confirming;  // Reads waiting for the current round.
     ReadRound confirming_round = 1;       // The round that `confirming` waits for.
     Index confirming_index = 0;           // The commit index at the start of `confirming_round`.
-    Time ask_all_at = 0;                  // When read_round_delay expires, or 0.
+    Time ask_all_at = 0;                  // When to ask the slower voters too (RULE 95), or 0.
     std::vector<PendingRead> queued;      // Reads waiting for the next round.
     Index urgent_commit = 0;              // Commits through this index are announced at once.
     Time commit_pending_since = 0;        // When commit_notice_delay began, or 0 if not running.
@@ -338,11 +344,12 @@ class Core {
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
-    uint64_t number = 0;            // The latest ReadRequest::number. The next is one higher.
-    uint64_t first = 0;             // The first ReadRequest::number sent for `in_flight`.
-    std::vector<ReadId> in_flight;  // Reads waiting for a ReadReply in [first, number].
-    int elapsed = 0;                // Ticks since the request was sent.
-    std::vector<ReadId> queued;     // Reads waiting for the next request.
+    uint64_t number = 0;  // The latest ReadRequest::number. The next is one higher.
+    uint64_t first = 0;   // The first ReadRequest::number sent for `in_flight`.
+    // The reads that have been forwarded. A reply to any request in [first, number] grants them.
+    std::vector<ReadId> in_flight;
+    int elapsed = 0;             // Ticks since the request was sent.
+    std::vector<ReadId> queued;  // Reads waiting for the next request.
   };
 
   // Input handling (core.cc).
@@ -435,6 +442,7 @@ class Core {
 
   // Repair of corrupt members (repair.cc).
   bool IsPausedForRepair() const;
+  // Whether `offer` can repair the state machine while this member keeps its log (RULE 103).
   bool ReplacesOnlyState(const SnapshotOffer& offer) const;
   void StateReplaced(Position at, Members members);
   void TickRepairs(Leader& leader);
@@ -469,11 +477,12 @@ class Core {
   // The state machine is flushed through this index. It may be ahead of applied_, because
   // DropThrough and Applied are separate calls.
   Index flushed_ = 0;
-  // Every member has the entries through this index, not counting new members and learners that are
-  // down. The index only guides compaction; safety does not depend on it.
+  // Every member has the entries through this index, except possibly for newly added members and
+  // for learners that are down. The index only guides compaction; safety does not depend on it.
   Index replicated_ = 0;
   Index drop_early_ = 0;
   uint64_t data_bytes_ = 0;
+  // The snapshot being installed, which replaces both the state machine and the log.
   std::optional<SnapshotOffer> installing_;
   MemberId installing_from_ = 0;
   Term installing_term_ = 0;         // The term in which `installing_` was offered.
@@ -483,7 +492,7 @@ class Core {
   bool wants_repair_ = false;
   RepairOffer repair_offer_ = RepairOffer::kLater;  // The offer in the leader's last heartbeat.
   int leaderless_timeouts_ = 0;                     // Elections skipped because of corruption.
-  // A repair snapshot, which replaces the state but keeps the log.
+  // The repair snapshot being installed, which replaces the state machine but keeps the log.
   std::optional<SnapshotOffer> replacing_;
 
   // If there is a backlog, it holds the entries after this position up to the log's base.

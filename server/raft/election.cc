@@ -10,8 +10,8 @@ namespace kv::raft {
 // that it campaigns anyway, because it may be the only member with an up-to-date log.
 constexpr int kTimeoutsSkippedIfCorrupt = 2;
 
-// If `peer` is the leader, starts an election before the timeout. The leader may be alive behind a
-// firewall, so this member still needs a majority of pre-votes.
+// If `peer` is the leader, starts an election without waiting for the timeout. The report may be
+// false, for example if a firewall rejects connections, so the pre-vote phase is not skipped.
 void Core::PeerDown(MemberId peer) {
   if (leader_ == 0 || peer != leader_ || IsLeader()) return;
   COVER("raft.early_election");
@@ -22,9 +22,9 @@ void Core::PeerDown(MemberId peer) {
   RefreshStatus();
 }
 
-// While this is true, the member's election timer is paused and it ignores pre-vote requests (RULE
-// 109). Otherwise, if the quorum needed a member whose fsync takes longer than the election
-// timeout, its vote would always arrive a term too late and no one would win.
+// Whether this member has no leader and is still writing its vote to disk. Meanwhile, it pauses its
+// election timer and ignores pre-vote requests (RULE 109). Otherwise, a vote whose fsync outlasts
+// the election timeout would always arrive a term too late, and no one who needs it could win.
 bool Core::IsSyncingVote() const {
   return leader_ == 0 && hard_state_.vote != 0 && hard_state_durable_ != hard_state_;
 }
@@ -62,7 +62,8 @@ bool Core::MayCampaign() const {
   // candidate it would reject the snapshot.
   if (removed_ || installing_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
-  // §4.2.2: a voter campaigns until its removal commits, as it may be the only one that can win.
+  // §4.2.2: a voter that is being removed or demoted may campaign until that change commits,
+  // because it may be the only member that can win.
   const Members* previous = log_.previous_members();
   const bool leaving =
       log_.members_index() > commit_ && previous != nullptr && previous->IsVoter(self_);
@@ -75,7 +76,8 @@ bool Core::HasLiveLeader() const {
   return WithholdsVote() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
 }
 
-// A sole voter does not wait, because there is no other leader to hear from.
+// Whether this member has just restarted and is still listening for a leader before it campaigns. A
+// sole voter skips that wait, because no other member can be the leader.
 bool Core::IsStartingUp() const { return startup_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
 
 bool Core::WithholdsVote() const { return options_.withhold_votes_at_startup && IsStartingUp(); }
@@ -145,6 +147,7 @@ std::optional<Vote> Core::Outcome(const Votes& votes) const {
   if (IsQuorum(members, [&has](MemberId id) { return has(id, Vote::kGranted); })) {
     return Vote::kGranted;
   }
+  // The election is lost if the voters that granted or have yet to answer can't form a quorum.
   if (!IsQuorum(members, [&has](MemberId id) { return !has(id, Vote::kDenied); })) {
     return Vote::kDenied;
   }
@@ -177,9 +180,9 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
   if (HasLiveLeader()) COVER("raft.pre_vote_refused_for_a_leader");
   const bool eligible =
       request.proposed > hard_state_.term && !HasLiveLeader() && IsUpToDate(request.last);
-  // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
-  // to a higher-ranked member, and then stop campaigning. A member that is still starting up does
-  // not compete yet, so it grants the pre-vote regardless of rank.
+  // When the leader is reported down, all followers campaign at once. To avoid a split vote, grant
+  // the pre-vote only to a member that outranks this one, and then stop campaigning. A member that
+  // is still starting up does not compete yet, so it grants the pre-vote regardless of rank.
   const bool competing = early_election_ticks_ > 0 && !IsStartingUp();
   const bool grants = eligible && !(competing && Outranks(from, request.last));
   if (grants && early_election_ticks_ > 0) {

@@ -17,7 +17,8 @@ void Core::On(MemberId from, Append& append) {
   }
   const Index end = append.prev.index + append.entries.size();
   if (end <= commit_) {
-    // These entries are all committed, so acknowledge commit_: every leader has them too (§3.6.3).
+    // This member has already committed all of these entries. It can acknowledge everything through
+    // commit_, because the leader is sure to have the same committed entries (§3.6.3).
     COVER("raft.append_of_old_news");
     Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = LocalFlow()});
     return;
@@ -62,8 +63,8 @@ void Core::AppendNewEntries(std::vector<EntryPtr>& entries) {
 }
 
 // When this follower can accept entries again, it tells the leader without waiting for a heartbeat.
-// The AppendReply is sent after the earlier writes, so it cannot overtake replies that still say
-// kPaused.
+// It uses an AppendReply, which waits for earlier disk writes and so cannot overtake older replies
+// that still say kPaused.
 void Core::SetFlow(Flow flow) {
   if (flow_ == flow) return;
   flow_ = flow;
@@ -76,14 +77,15 @@ void Core::SetFlow(Flow flow) {
 void Core::On(MemberId from, const Heartbeat& heartbeat) {
   OnLeaderContact(from);
   if (!installing_) {
-    // The leader only sends an index that this member has acknowledged, so the disk has lost
-    // entries.
+    // heartbeat.commit never exceeds what this member has acknowledged. If the log is shorter than
+    // that, the disk has lost entries.
     if (heartbeat.commit > log_.last_index()) {
       lost_ = {.leader = from, .acknowledged = heartbeat.commit};
       return;
     }
     CommitThrough(heartbeat.commit);
-    // RULE 108: a log that ends in the leader's term is a prefix of the leader's log.
+    // RULE 108: a log that ends in the leader's term is a prefix of the leader's log, so it is safe
+    // to commit even entries that this member hasn't acknowledged yet.
     leader_commit_ = std::max(leader_commit_, heartbeat.leader_commit);
     if (log_.last().term == term()) CommitThrough(std::min(leader_commit_, log_.last_index()));
     replicated_ = std::max(replicated_, std::min(heartbeat.replicated, commit_));

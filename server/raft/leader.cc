@@ -53,6 +53,7 @@ void Core::TickLeader(Leader& leader) {
       leader.successor = 0;
     }
   }
+  // For IsDiskHung, count the ticks for which the local disk has been stuck below commit_.
   const Index stable = log_.stable();
   const bool disk_behind = stable < commit_;
   const bool stuck = disk_behind && stable == leader.last_stable;
@@ -92,6 +93,7 @@ bool Core::IsDiskHung() const {
 
 // Returns the commit index that the follower would reach if it received a heartbeat now.
 Index Core::CommitFor(const Progress& follower) const {
+  // With apply_ahead_, a follower also commits entries that it hasn't acknowledged yet (RULE 108).
   const bool ahead = apply_ahead_ && follower.state() == Progress::State::kReplicate;
   return std::min(ahead ? follower.next() - 1 : follower.match(), commit_);
 }
@@ -207,7 +209,8 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
     // Don't create a snapshot for a follower that isn't responding or has a probe outstanding.
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
-    // A corrupt leader sends no snapshots, and a corrupt follower must wait its turn (RULE 102).
+    // A corrupt leader sends no snapshots. A corrupt follower gets its snapshot from
+    // UpdateFollowerHealth instead, when it is its turn to be repaired (RULE 102).
     if (health_ != Health::kHealthy || follower.health != Health::kHealthy) return;
     COVER("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
@@ -244,6 +247,8 @@ void Core::SendAppend(MemberId to, Progress& follower, Append append) {
   Send(to, std::move(append));
 }
 
+// Asks the caller to read the follower's next entries from disk, because they are no longer in the
+// in-memory log. Fetched() then sends them.
 void Core::FetchFor(MemberId to, Progress& follower) {
   const bool send_entries = follower.flow == Flow::kOpen && MaySendEntries(follower);
   if (follower.fetching || (!send_entries && !follower.append_due)) return;
@@ -307,8 +312,9 @@ bool Core::IsRemovedOrDemoted(const Leader& leader) const {
          !log_.members().IsVoter(self_);
 }
 
-// Asks a successor to campaign, so that failover doesn't take an election timeout. There is no time
-// to catch the successor up, so a longer log takes priority over the caller's preference.
+// Steps down and asks another voter to campaign at once, so that failover doesn't take an election
+// timeout. Unlike a normal transfer, this doesn't wait for that voter to catch up, so the length of
+// its log matters more than preferred_successor_.
 void Core::StepDownToSuccessor(Leader& leader) {
   COVER("raft.dismissed_leader_steps_down");
   const auto rank = [&](MemberId id) {
@@ -465,7 +471,8 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
   UpdateFollowerHealth(from, *leader, reply);
-  // Probe at most once per heartbeat interval, although every read round also produces a reply.
+  // Probe at most once per heartbeat interval. Replies can arrive much more often than that,
+  // because linearizable reads send heartbeats too.
   if (!follower.may_probe) return;
   follower.may_probe = false;
   follower.HeardFrom();
@@ -496,7 +503,8 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   if (found == leader->followers.end()) return;
   Progress& follower = found->second;
   if (!delivered) COVER("raft.snapshot_failed");
-  // Pause repairs for an election timeout, so that stale replies do not cause a second snapshot.
+  // Don't repair this follower again for an election timeout, because its delayed heartbeat replies
+  // may still ask for the snapshot that was just sent.
   if (follower.repair_requested) {
     follower.repair_requested = false;
     follower.repair_cooldown = options_.election_ticks;

@@ -137,7 +137,8 @@ void Log::Reset(Position base, Members members) {
   configurations_.clear();
   configurations_.push_back({.index = base.index, .members = std::move(members)});
   ++members_version_;
-  // The snapshot is durable, even if the log on disk does not contain the reset yet.
+  // Everything through `base` counts as durable, because the installed snapshot contains it, even
+  // though the log on disk has not been reset yet.
   stable_ = base.index;
   unwritten_ = base.index + 1;
   reset_unwritten_ = true;
@@ -150,6 +151,7 @@ void Log::DropThrough(Index index) {
   base_bytes_ = BytesThrough(index);
   slots_.erase(slots_.begin(), slots_.begin() + static_cast<std::ptrdiff_t>(index - base_.index));
   base_ = base;
+  // Keep the configuration that is in effect at the new base, and all later ones.
   const auto kept = std::prev(std::upper_bound(
       configurations_.begin(), configurations_.end(), index,
       [](Index at, const Configuration& configuration) { return at < configuration.index; }));

@@ -37,7 +37,8 @@ class Log {
   // Returns a prefix of the entries (after, last]: as many as fit in `bytes_max`, but at least one.
   std::vector<EntryPtr> Slice(Index after, Index last, uint64_t bytes_max) const;
   // Returns the last position with an index <= `index` and a term <= `term`, or the base if there
-  // is none. This is where two conflicting logs may still agree (§3.5, one step per term).
+  // is none. This is where two conflicting logs may still agree, so the leader can backtrack a
+  // whole term at a time (§3.5).
   Position LastAtMost(Index index, Term term) const;
 
   uint64_t bytes() const {  // Memory used by all entries.
@@ -66,7 +67,7 @@ class Log {
   bool IsResetPending() const { return reset_unwritten_ || reset_write_ != 0; }
   size_t WritesBeyond(Index index) const;  // Counts in-flight writes with entries after `index`.
   LogUpdate TakeUnwritten(WriteId id);
-  // Write `id` and all earlier ones are durable.
+  // Records that write `id` and all earlier ones are durable.
   void Persisted(WriteId id);
 
   void CheckInvariants() const;
@@ -102,7 +103,7 @@ class Log {
 // Returns the memory that an entry uses. All byte limits of the log count entries by this size.
 uint64_t EntryBytes(const Entry& entry);
 
-// Returns the configuration in a kMembers entry. Aborts if the entry has none.
+// Returns the configuration in a kMembers entry. Aborts if it cannot be decoded.
 Members MembersOf(const Entry& entry);
 
 }  // namespace kv::raft

@@ -22,6 +22,7 @@ void Erase(Ids& ids, MemberId id) {
   if (at != ids.end() && *at == id) ids.erase(at);
 }
 
+// Whether `ids` is sorted and has no duplicates or zeros.
 bool IsSet(const Ids& ids) {
   const bool ascends =
       std::adjacent_find(ids.begin(), ids.end(), std::greater_equal<>()) == ids.end();
@@ -100,7 +101,7 @@ bool TargetsAreValid(const MemberChange& change) {
   return true;
 }
 
-// Applies one target to `next`, which must not be joint.
+// Gives one member the role and record that `target` specifies. `next` must not be joint.
 ChangeRefusal MoveMember(Members& next, const MemberTarget& target) {
   if (next.IsRemoved(target.id)) return ChangeRefusal::kWasRemoved;
   if (target.role == TargetRole::kRemoved && !next.IsMember(target.id)) {
@@ -209,7 +210,7 @@ std::optional<Members> DecodeMembers(std::string_view bytes) {
   if (records > kMembersMax) return std::nullopt;
   for (uint64_t i = 0; i < records && decoder.ok(); ++i) {
     const MemberId id = decoder.Number(8);
-    // Only ascending ids are valid, so that equal values have equal bytes.
+    // Require ascending ids, so that each configuration has exactly one encoding.
     if (!members.records.empty() && members.records.rbegin()->first >= id) return std::nullopt;
     members.records.emplace_hint(members.records.end(), id, decoder.Bytes(kRecordBytesMax));
   }

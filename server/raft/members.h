@@ -37,12 +37,12 @@ struct Members {
   std::vector<MemberId> outgoing{};       // The old voters while the configuration is joint.
   std::vector<MemberId> learners{};       // They receive the log but have no vote (§4.2.1).
   std::vector<MemberId> learners_next{};  // Outgoing voters that become learners after the change.
-  std::map<MemberId, std::string> records{};  // Each member's data, which is opaque to Raft.
+  std::map<MemberId, std::string> records{};  // Per-member metadata, opaque to Raft.
   std::vector<MemberId> removed{};            // Ids of removed members. An id is never used again.
 
   bool IsJoint() const { return !outgoing.empty(); }
   bool IsVoter(MemberId id) const;    // Outgoing voters count too.
-  bool IsLearner(MemberId id) const;  // `learners_next` does not count.
+  bool IsLearner(MemberId id) const;  // False for members in `learners_next`.
   bool IsMember(MemberId id) const;
   bool IsRemoved(MemberId id) const;
   bool IsSoleVoter(MemberId id) const;  // Whether the vote of `id` alone is a quorum.
@@ -125,7 +125,7 @@ enum class ChangeRefusal {
   kUnknownMember,   // The member to remove does not exist.
   kWasRemoved,      // The id belonged to a removed member and is never used again.
   kNothingChanges,
-  kInvalid,        // An id is zero or repeated, or a record is too large or for a removed member.
+  kInvalid,        // A zero or repeated id, an oversized record, or a record with kRemoved.
   kTooMany,        // kVotersMax or kMembersMax would be exceeded.
   kConfigChanged,  // MemberChange::from is not the current configuration.
   kInactive,       // The MemberGuard failed, because too few members answer.
@@ -140,7 +140,8 @@ struct ChangeOutcome {
 };
 ChangeOutcome PlanChange(const Members& from, const MemberChange& change);
 
-// Returns the configuration after a joint one: outgoing voters become learners or are removed.
+// Returns the configuration that follows a joint one. Old voters that are not among the new voters
+// become learners or are removed.
 Members LeaveJoint(const Members& joint);
 
 template <typename Matched>

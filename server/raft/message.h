@@ -79,14 +79,15 @@ struct AppendReply {
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };
 
-// Numbers the heartbeat rounds that confirm leadership for reads. It restarts at 1 in each term.
+// The number of a heartbeat round, which confirms leadership for reads. Each term starts at 1.
 using ReadRound = uint64_t;
 
 // The extent of corruption on a member's disk. Higher values are worse.
 enum class Health : uint8_t {
   kHealthy = 0,
   kCorrupt = 1,  // The member still applies entries, but sends no snapshots.
-  kStalled = 2,  // The member only stores entries and votes, until a snapshot replaces its state.
+  // The member still votes and stores entries, but applies none until a snapshot repairs it.
+  kStalled = 2,
 };
 
 // Tells a corrupt follower whether the leader is about to repair it with a snapshot.
@@ -109,7 +110,8 @@ struct HeartbeatReply {
   Flow flow = Flow::kOpen;
   Health health = Health::kHealthy;
   bool wants_repair = false;
-  Index paused_at = 0;  // Where applying has paused for a repair snapshot, or 0.
+  // The index at which the follower stopped applying entries to wait for a repair snapshot, or 0.
+  Index paused_at = 0;
   friend bool operator==(const HeartbeatReply&, const HeartbeatReply&) = default;
 };
 

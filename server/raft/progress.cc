@@ -41,7 +41,8 @@ bool Progress::Accepted(Index match) {
     window_.pop_front();
   }
   if (advanced) window_rejected_ = false;
-  // Don't end probing on a stale or duplicate reply, because each would resend a whole window.
+  // A stale or duplicate acknowledgement must not end probing. Otherwise each one would make the
+  // leader resend all unacknowledged entries.
   const bool probe_done = state_ == State::kProbe && match == match_ && !window_rejected_;
   const bool snapshot_done = state_ == State::kSnapshot && match_ >= pending_snapshot_;
   if (probe_done || snapshot_done) {
@@ -58,6 +59,7 @@ bool Progress::Rejected(Index rejected, Index next) {
     COVER("raft.late_rejection");
     return false;
   }
+  // Ignore the rejection unless it answers the current probe or an append that is still in flight.
   if (state_ == State::kProbe && rejected != next_ - 1) return false;
   if (state_ == State::kReplicate && rejected >= next_) return false;
   if (state_ == State::kReplicate) window_rejected_ = true;

@@ -46,7 +46,7 @@ class Progress {
   void SnapshotEnded(Index at);
   void HeardFrom();  // Allows another probe, because the follower has sent a message.
 
-  // The follower may soon need the entries after this index.
+  // Returns the index after which the leader should retain entries for this follower.
   Index wanted() const { return state_ == State::kSnapshot ? pending_snapshot_ : match_; }
 
   bool active = true;       // The follower sent a message since the last quorum check.
@@ -59,8 +59,8 @@ class Progress {
   bool fast_voter = false;
   Index commit_sent = 0;     // The latest commit index that was sent to the follower.
   bool append_due = false;   // The follower must get an append, even an empty one.
-  bool fetching = false;     // Entries for the follower are being read from the backlog.
-  bool catching_up = false;  // The follower still needs a snapshot or the backlog.
+  bool fetching = false;     // Compacted entries are being read from disk for the follower.
+  bool catching_up = false;  // The follower still needs a snapshot or compacted entries.
   bool may_probe = true;     // The next heartbeat reply may trigger an append (RULE 49).
   Health health = Health::kHealthy;
   bool wants_repair = false;
@@ -77,7 +77,7 @@ class Progress {
   // The follower rejected a pipelined append, and match_ has not advanced since.
   bool window_rejected_ = false;
   Index pending_snapshot_ = 0;  // The requested snapshot will be at this index or later.
-  struct Unanswered {           // An append with entries.
+  struct Unanswered {           // A non-empty append that is in flight.
     Index last = 0;
     uint64_t bytes = 0;
   };

@@ -1,5 +1,5 @@
 // Repair of corrupt members. A corrupt member avoids becoming leader, and a snapshot replaces its
-// state machine while it keeps its log. The idea of repairing each part from the other members is
+// state machine while it keeps its log. The idea of recovering damaged data from other members is
 // from Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
 #include <utility>
 
@@ -24,7 +24,8 @@ void Core::SetHealth(Health health, bool wants_repair) {
   RefreshStatus();
 }
 
-// Whether this follower must stop applying entries so as not to overtake its repair snapshot.
+// Whether this follower must stop applying entries, so that the repair snapshot that it is waiting
+// for won't be older than its own state.
 bool Core::IsPausedForRepair() const { return wants_repair_ && repair_offer_ == RepairOffer::kNow; }
 
 bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
@@ -35,8 +36,8 @@ void Core::StateReplaced(Position at, Members members) {
   KV_CHECK(snapshot_submitted_ && replacing_->at == at, "the core did not request this adoption");
   replacing_.reset();
   applying_ = applied_ = flushed_ = at.index;
-  // If the configuration at the log's base was lost, use the snapshot's, which is safe because it
-  // is committed.
+  // Corruption may have destroyed the configuration at the log's base. If so, use the snapshot's,
+  // which is safe because it is committed.
   if (log_.MembersAt(log_.base().index).voters.empty()) log_.SetBaseMembers(std::move(members));
   RefreshStatus();
 }
@@ -63,7 +64,7 @@ RepairOffer Core::OfferFor(MemberId follower) const {
 }
 
 void Core::UpdateFollowerHealth(MemberId from, Leader& leader, const HeartbeatReply& reply) {
-  if (reply.round == 0) return;  // A reply from AnswerOlderTerm carries no health.
+  if (reply.round == 0) return;  // Such a reply only reports a newer term, and has no health.
   Progress& follower = leader.followers.at(from);
   follower.health = reply.health;
   follower.wants_repair = reply.wants_repair;
@@ -72,7 +73,7 @@ void Core::UpdateFollowerHealth(MemberId from, Leader& leader, const HeartbeatRe
   if (from != leader.repairing || reply.paused_at == 0 || reply.paused_at > applied_) return;
   if (follower.repair_requested || follower.repair_cooldown > 0) return;
   follower.repair_requested = true;
-  // If the follower needs dropped entries, this snapshot also serves to catch it up.
+  // If the follower needs compacted entries, this snapshot also serves to catch it up.
   if (follower.next() <= log_.base().index) follower.BecomeSnapshot(applied_);
   need_snapshot_.push_back(from);
 }

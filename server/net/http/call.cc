@@ -49,7 +49,8 @@ void HttpCall::Send(ResponsePart outgoing) {
   if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
   CountQueued(0, LargeBytes(outgoing));
   if (outgoing.status) {
-    // Pass the final part in `last_`, because a task that captures only `self` needs no allocation.
+    // Store the final part in `last_` instead of capturing it, so that the task is small enough to
+    // avoid a heap allocation.
     last_ = std::move(outgoing);
     Post([self = shared_from_this()] { self->DeliverQueued(std::move(self->last_)); });
   } else {
@@ -59,7 +60,8 @@ void HttpCall::Send(ResponsePart outgoing) {
   }
 }
 
-// Charges a response to the memory budget while it waits in the loop's task queue.
+// Charges the memory budget for a response that waits in the loop's task queue. The charge changes
+// from `before` to `after` bytes.
 void HttpCall::CountQueued(int64_t before, int64_t after) {
   if (before == after) return;
   memory_.connection->ResizeResponse(before, after);
@@ -115,6 +117,7 @@ void HttpCall::Deliver(ResponsePart outgoing) {
     loop_->CallEnded();
   }
   if (session_ != nullptr) return session_->Deliver(*this, std::move(outgoing));
+  // The connection is gone, so tell the service that its message was not sent.
   if (outgoing.ready) loop_->Defer(std::move(outgoing.ready), false);
   Recount();
 }

@@ -1,5 +1,5 @@
-// An RPC as the transport presents it to a service, and the table of RPC methods. The adapters
-// (server/api/rpc/adapters.h) depend only on RpcCall and RpcMethod.
+// Defines RpcCall, a service's view of one RPC, and RpcMethod, an entry in the table of methods.
+// The adapters (server/api/rpc/adapters.h) depend only on these two.
 #pragma once
 
 #include <atomic>
@@ -46,9 +46,10 @@ struct RpcMethod {
   // JSON methods exchange JSON text instead of protobuf. kJsonLines allows a stream of responses.
   enum class Format { kGrpc, kJson, kJsonLines };
   Format format = Format::kGrpc;
-  // Checks the credentials once a request on an anonymous connection exceeds kAnonymousBytesMax.
-  // The request is held until `done` runs on the connection's loop, and an error fails the call.
-  // Null if the port has no authentication; any request then ends a connection's anonymous state.
+  // Checks the credentials early, as soon as a request on a connection that has not authenticated
+  // grows beyond kAnonymousBytesMax. The request waits until `done` runs on the connection's loop,
+  // and an error fails the call. This is null if the port has no authentication, in which case any
+  // request makes its connection count as authenticated.
   using Checked = absl::AnyInvocable<void(absl::Status) &&>;
   std::function<void(std::shared_ptr<RpcCall> call, Checked done)> authenticate = nullptr;
   // How long a call may last if its client sets no earlier deadline.
@@ -75,7 +76,7 @@ struct ResponsePart {
   // Called with true once `message` is sent, or with false if the client has disconnected.
   absl::AnyInvocable<void(bool) &&> ready;
   std::optional<absl::Status> status;
-  std::unique_ptr<SharedTail> tail = nullptr;  // The rest of `message`. Only for gRPC.
+  std::unique_ptr<SharedTail> tail = nullptr;  // Shared bytes that follow `message` (gRPC only).
 };
 
 inline ResponsePart OnlyStatus(absl::Status status) {
@@ -106,7 +107,7 @@ class RpcCall {
   virtual void Read(Next next) = 0;
   // Runs `task` if the call is cancelled or the client disconnects before the status is sent.
   virtual void OnCancel(Task task) = 0;
-  // Runs `task` on the connection's loop. After the call's status, the task may be dropped.
+  // Runs `task` on the connection's loop. Once the service has sent its status, it may never run.
   virtual void Post(Task task) = 0;
 
  protected:
@@ -161,8 +162,9 @@ class HttpCall final : public RpcCall,
   size_t index_ = 0;                           // The position in CallSession::calls_.
   bool open_ = true;                           // Whether the stream is open.
   std::optional<absl::Duration> deadline_at_;  // The client's deadline, as an uptime.
-  absl::Duration last_progress_;               // When a message or 64 KiB was last transferred.
-  size_t progress_bytes_ = 0;                  // The bytes transferred since `last_progress_`.
+  // When the call last made progress, that is, transferred a message or another 64 KiB.
+  absl::Duration last_progress_;
+  size_t progress_bytes_ = 0;         // The bytes transferred since `last_progress_`.
   size_t kept_header_bytes_ = 0;      // The size of the header values that the call has copied.
   std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
   Verb verb_ = Verb::kOther;
@@ -170,12 +172,12 @@ class HttpCall final : public RpcCall,
   bool is_grpc_ = false;
   // The request has the `client-api-version` header, which etcd's Go client sends.
   bool from_etcd_client_ = false;
-  bool resumable_ = false;       // If reset, the client should reopen the stream.
-  absl::Status rejection_;       // If not OK, why the call is rejected.
+  bool resumable_ = false;       // Whether a stream reset should tell the client to retry.
+  absl::Status rejection_;       // The error to reject the call with, or OK.
   size_t held_bytes_ = 0;        // The memory that the loop counts for this call.
   int64_t large_out_bytes_ = 0;  // The size of `out_`, as reported to ResizeResponse.
   size_t request_bytes_ = 0;     // The size of the message that the service works on.
-  size_t status_bytes_ = 0;      // The size of the final headers, until they are sent.
+  size_t status_bytes_ = 0;      // The memory of the status text, until it is sent.
   bool authenticating_ = false;  // RpcMethod::authenticate has not answered yet.
   bool running_ = false;         // The service has started and has not sent its status.
   bool ended_ = false;           // The status for the client is already chosen.
@@ -187,7 +189,7 @@ class HttpCall final : public RpcCall,
 
   bool headers_sent_ = false;  // The response headers are sent or queued.
   ResponsePart out_;
-  absl::Duration out_since_;  // When `out_` got its message.
+  absl::Duration out_since_;  // When the message in `out_` was queued.
 };
 
 }  // namespace kv::api

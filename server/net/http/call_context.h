@@ -38,7 +38,8 @@ class ClientWaits {
   std::weak_ptr<const std::atomic<bool>> cancelled_;  // Valid until the service responds.
 };
 
-// The prefix of WaitingPort's Unavailable errors. It tells clients that the request did not run.
+// The prefix of the Unavailable errors that a process returns while it has no running member (see
+// WaitingPort). It tells clients that the request was not executed.
 inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
 
 // The sender of a call, for logs and statistics.
@@ -52,7 +53,8 @@ struct ClientName {
 // the connection's loop, a service may add `headers` until it sends its first message and
 // `trailers` until it sends its status. Their keys must be lowercase string literals.
 struct CustomMetadata {
-  std::multimap<std::string, std::string> request;  // Omits keys that are parsed into Call.
+  // The request headers, except those that are parsed into fields of Call.
+  std::multimap<std::string, std::string> request;
   std::vector<std::pair<std::string_view, std::string>> headers;
   std::vector<std::pair<std::string_view, std::string>> trailers;
 };
@@ -68,11 +70,11 @@ struct Call {
   uint16_t port = 0;             // The client's port, or 0 for a Unix socket.
   bool require_leader = false;   // The client has sent the metadata `hasleader: true`.
   bool local = false;            // The client has connected over the loopback interface.
-  bool anonymous = false;        // The connection was anonymous when the call arrived.
+  bool anonymous = false;        // The connection had not authenticated when the call arrived.
   bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
   bool long_running = false;     // Set by a service to extend the server-side timeout.
   Principal principal;           // Set by the Authenticator before the service starts.
-  size_t fields_max = SIZE_MAX;  // The limit on the fields of a request, including nested ones.
+  size_t fields_max = SIZE_MAX;  // The most protobuf fields in a request, counting nested ones.
   size_t response_bytes_max = SIZE_MAX;  // The largest response that the transport can send.
   ClientWaits client_waits;
   ConnectionId connection;
@@ -80,7 +82,7 @@ struct Call {
   std::weak_ptr<CallMemory> memory;  // The account for memory that a service holds (HeldMemory).
   // The service records the durations of its phases here, before it responds. Null for streams.
   Phases* phases = nullptr;
-  std::shared_ptr<CustomMetadata> metadata;  // Null unless RpcMethod::has_metadata is set.
+  std::shared_ptr<CustomMetadata> metadata;  // Set only if RpcMethod::has_metadata is true.
 };
 
 }  // namespace kv::api

@@ -19,10 +19,12 @@ using absl::StatusCode;
 
 namespace {
 
-// Error messages can quote the request, so they are truncated: clients reject long headers.
+// Error messages are truncated to this size, because they can quote the request and clients reject
+// long headers.
 constexpr size_t kStatusBytesMax = 2 << 10;
-// If a call holds at least 1/64 of its connection's memory, Shed drops only that call, so that one
-// large request doesn't cost the client all its watches.
+// When memory runs out, Shed drops a single call instead of the whole connection if that call holds
+// at least 1/64 of the connection's memory. That way, one large request doesn't cost the client all
+// its watches.
 constexpr int64_t kHeavyCallDivisor = 64;
 constexpr size_t kQuotedBytesMax = 64;      // How much of a header an error may quote.
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
@@ -38,8 +40,8 @@ absl::Status Shortened(const absl::Status& status) {
   return MakeStatus(status.code(), "{}...", text.substr(0, size));
 }
 
-// etcd's Go client retries a write on another member only for this exact message (see its
-// retry.go).
+// Rewords a retryable error for etcd's Go client, which retries a write on another member only if
+// it sees this exact message (see its retry.go).
 absl::Status ForEtcdClient(const absl::Status& status) {
   if (!kTryAnotherMemberTag.IsOn(status)) return status;
   return absl::UnavailableError("there is no connection available");
@@ -150,6 +152,7 @@ void CallSession::OnPath(HttpCall& call, std::string_view path) {
     if (call.method_->has_metadata) call.call_.metadata = std::make_shared<CustomMetadata>();
     return;
   }
+  // Any other path is plain HTTP. If it names a JSON method, OnPlainHeaders looks that up later.
   call.method_ = nullptr;
   call.plain_ = std::make_unique<PlainHttp>();
   OnTarget(call, path);
@@ -163,14 +166,15 @@ void CallSession::OnTarget(HttpCall& call, std::string_view target) {
   call.kept_header_bytes_ += call.plain_->target.size();
 }
 
-// Prevents CSRF: browsers let any page POST to any address, even with the user's client
-// certificate.
+// Whether a web page from the request's Origin may call this server. This prevents CSRF: browsers
+// let any page POST to any address, and even attach the user's client certificate.
 bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   const PlainHttp& plain = *call.plain_;
   const HttpOptions& options = loop_->options();
   const tls::Stream* tls = connection_->tls();
   if (std::ranges::count(options.allowed_origins, plain.origin) > 0) return true;
   const bool same_host = plain.origin == (tls != nullptr ? "https://" : "http://") + authority_;
+  // With a client certificate, "*" is not honored: only this server's own pages are allowed.
   if (tls != nullptr && tls->has_certificate()) return options.serves_pages && same_host;
   if (!options.checks_origin || std::ranges::count(options.allowed_origins, "*") > 0) return true;
   if (!options.serves_pages) return false;
@@ -181,14 +185,16 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   // rejected.
   if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
     return true;
-  // A matching host is not enough, because an attacker can point it at this member (DNS rebinding).
+  // An Origin that matches Host is not enough, because an attacker can point their own domain at
+  // this member (DNS rebinding). The host must also be verified by TLS, be a known name, or be an
+  // IP address.
   return same_host &&
          (tls != nullptr || call.host_listed_ || IsHostAllowed(options.own_hosts, authority_) ||
           tls::IsAddress(std::string(HostOfAuthority(authority_))));
 }
 
-// Checks the headers of a non-gRPC request and looks up its JSON method. Other requests are left to
-// Route, which runs after the body has arrived so that an HTTP/1 connection can be reused.
+// Checks the headers of a non-gRPC request and looks up its JSON method. If it has none, Route
+// answers it later, after the body has arrived, so that an HTTP/1 connection can be reused.
 void CallSession::OnPlainHeaders(HttpCall& call) {
   PlainHttp& plain = *call.plain_;
   const HttpOptions& options = loop_->options();
@@ -216,6 +222,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
   const std::string path = ParseTarget(plain.target).path;
   const RpcMethod* method = FindMethod(methods, path);
   if (method == nullptr || method->format == RpcMethod::Format::kGrpc) {
+    // Fall back to the method registered for the first path segment, such as "/v3/".
     method = FindMethod(methods, path.substr(0, path.find('/', 1) + 1));
     if (method == nullptr) method = FindMethod(methods, kAnyPath);
   } else if (call.verb_ != HttpCall::Verb::kPost) {
@@ -231,6 +238,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
   Start(call, {});
 }
 
+// Answers a plain HTTP request that no RPC method handles, normally by calling its route handler.
 void CallSession::Route(HttpCall& call) {
   if (call.verb_ == HttpCall::Verb::kOptions) return Respond(call, {200, ""});
   if (!call.rejection_.ok()) return Fail(call, call.rejection_);
@@ -238,6 +246,7 @@ void CallSession::Route(HttpCall& call) {
   request.call = &call.call_;
   const HttpRoutes& routes = loop_->routes();
   auto route = routes.find(request.path);
+  // Without an exact match, fall back to the route for the parent directory.
   if (const size_t slash = request.path.rfind('/'); route == routes.end() && slash > 0) {
     route = routes.find(request.path.substr(0, slash + 1));
   }
@@ -285,7 +294,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
     call.last_progress_ = loop_->now();
   }
   call.Progress(bytes.size());
-  if (call.method_ == nullptr) return;  // Discard the body, because routes never read it.
+  if (call.method_ == nullptr) return;  // Only RPC methods read a body, so discard it.
   absl::Status status = call.plain_ == nullptr
                             ? call.in_.Add(bytes, loop_->options().message_bytes_max)
                             : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
@@ -303,6 +312,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
 // Holds a large request on an anonymous connection until its credentials have been checked.
 void CallSession::LimitAnonymous(HttpCall& call) {
   const std::shared_ptr<ConnectionMemory>& memory = connection_->memory();
+  // If the port has no authentication, SetClient just marks the connection as no longer anonymous.
   if (!call.method_->authenticate) return memory->SetClient(memory->client());
   const size_t bytes =
       std::max(call.in_.largest(), call.plain_ ? call.plain_->splitter.bytes() : 0);
@@ -383,6 +393,7 @@ void CallSession::Start(HttpCall& call, std::string message) {
 
 void CallSession::Read(HttpCall& call, HttpCall::Next next) {
   KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
+  // The service gets no messages while the credentials are being checked.
   const bool is_held_back = call.authenticating_ && call.open_ && !call.ended_;
   if (is_held_back) {
     call.next_ = std::move(next);
@@ -431,7 +442,8 @@ void CallSession::SubmitStatus(HttpCall& call, const absl::Status& status) {
   Submit(call);
 }
 
-// Sends `call.out_`. Plain HTTP has no trailers, so an error is sent as the body or the last line.
+// Sends `call.out_`. Plain HTTP has no trailers, so an error becomes the response body, or the last
+// line of a streamed response.
 void CallSession::Submit(HttpCall& call) {
   if (call.plain_ == nullptr) return SubmitOutput(call);
   PlainHttp& plain = *call.plain_;
@@ -488,7 +500,8 @@ void CallSession::ResetStream(HttpCall& call) {
   SendSoon();
 }
 
-// Uses std::exchange to free the buffers, because an assignment would keep their capacity.
+// Discards the buffered input. std::exchange frees the buffers, whereas assigning an empty value
+// would keep their capacity.
 void CallSession::DropInput(HttpCall& call) {
   std::exchange(call.in_, {});
   if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
@@ -518,7 +531,7 @@ void CallSession::Remove(HttpCall& call) {
     calls_[removed->index_] = std::move(calls_.back());
   }
   calls_.pop_back();
-  if (draining_) SendSoon();  // The session may be finished.
+  if (draining_) SendSoon();  // Send closes a drained connection after its last call.
 }
 
 void CallSession::OnClose() {
@@ -583,6 +596,8 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   // An unread response normally needs no timeout, because the memory budget evicts its client if
   // necessary. A server-streaming call does need one, because it can also pin old database files.
   const bool may_pin_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
+  // The timeout applies to a pending message of such a call, and to any call that has only its
+  // status left to send.
   const bool must_read = call.out_.message ? may_pin_files : call.ended_;
   const absl::Duration timeout =
       call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
@@ -611,11 +626,11 @@ std::string_view CallSession::user() const {
 
 bool CallSession::Shed() {
   HttpCall* heaviest = nullptr;
-  // The memory of cancelled calls, which their services will soon free.
+  // The memory of calls that are cancelled but still running. Their services will soon free it.
   int64_t cancelled_bytes = 0;
   for (const auto& call : calls_) {
     if (call->cancelled_) {
-      // A finished call doesn't count: it keeps its memory until the client reads or times out.
+      // If the service has already finished, the memory stays until the client reads or times out.
       if (call->running_) cancelled_bytes += call->bytes();
     } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
       heaviest = call.get();
@@ -623,8 +638,10 @@ bool CallSession::Shed() {
   }
   const int64_t bytes = connection_->memory()->bytes();
   if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCallDivisor) {
-    // A running call gets DEADLINE_EXCEEDED, because its write may have been applied and because
-    // etcd clients retry a read immediately on UNAVAILABLE. Streams need UNAVAILABLE to be resumed.
+    // A call that has not started gets RESOURCE_EXHAUSTED. A running stream gets UNAVAILABLE, so
+    // that the client resumes it. A running unary call gets DEADLINE_EXCEEDED, because a write may
+    // already have been applied, and because etcd clients would retry a read immediately on
+    // UNAVAILABLE.
     StatusCode code = StatusCode::kResourceExhausted;
     if (heaviest->running_) {
       const bool streams = heaviest->method_->takes_stream || heaviest->headers_sent_;

@@ -23,24 +23,26 @@ class CallSession {
   CallSession& operator=(const CallSession&) = delete;
   virtual ~CallSession() = default;
 
-  // Called by HttpConnection, which must close if Receive, FillOutput or Shed returns false.
+  // HttpConnection calls the functions in this group. It must close the connection if Receive,
+  // FillOutput or Shed returns false.
   virtual bool Receive(std::string_view bytes) = 0;
   // Writes the next output, if any, into the loop's out_buffer, up to its capacity.
   virtual bool FillOutput() = 0;
   // Drops the call that uses the most memory. Returns false if that would free too little.
   virtual bool Shed();
-  // A response is stalled if the client has kept its stream's window closed for this long, or has
-  // not read it within a minute.
+  // A response counts as stalled if the client has kept the stream's flow-control window closed for
+  // this long, or if the response is still unread after a minute.
   static constexpr absl::Duration kStallTime = absl::Seconds(2);
   struct Unsent {
     bool any = false;  // Whether any response is still waiting to be sent.
     int64_t stalled_bytes = 0;
   };
-  // Enforces the timeouts. Call it several times within the shortest timeout.
+  // Enforces the timeouts, and reports on unsent responses. Call it at an interval that is a
+  // fraction of the shortest timeout.
   virtual Unsent Tick();
   virtual void Drain() = 0;         // Accepts no more requests; finishes after the last response.
   virtual void AskToReconnect() {}  // See HttpServer::AskClientsToReconnect.
-  virtual void OnClose();           // The connection is closed.
+  virtual void OnClose();           // Cancels all calls after the connection has closed.
   virtual bool wants_input() const = 0;
   virtual size_t bytes() const = 0;   // Memory in use, excluding the calls' own.
   virtual bool finished() const = 0;  // There will be no more input or output.
@@ -54,15 +56,18 @@ class CallSession {
   void Fail(HttpCall& call, const absl::Status& status);
 
  protected:
-  // The stages of a call's lifetime, in order. Header names are lowercase.
+  // Subclasses call these functions, roughly in this order, as a call progresses. Header names must
+  // be lowercase.
   HttpCall& NewCall();
   void OnHeader(HttpCall& call, std::string_view name, std::string_view value);
-  static void OnTarget(HttpCall& call, std::string_view target);  // Only for plain calls.
+  // Records the URL of a non-gRPC call.
+  static void OnTarget(HttpCall& call, std::string_view target);
   void OnPlainHeaders(HttpCall& call);
   void OnData(HttpCall& call, std::string_view bytes);
   void OnEndOfStream(HttpCall& call);
   void Start(HttpCall& call, std::string message);
-  void Respond(HttpCall& call, HttpResponse response);  // Ends a plain call that has no service.
+  // Ends a non-gRPC call with a complete HTTP response that did not come from a service.
+  void Respond(HttpCall& call, HttpResponse response);
   void OnMessageSent(HttpCall& call);
   void ResetStream(HttpCall& call);  // Ends a call without a status.
   void OnStreamClose(HttpCall& call);
@@ -76,7 +81,8 @@ class CallSession {
   virtual bool IsWindowClosed(const HttpCall&) const { return false; }
   // Like IsWindowClosed, but ignores the connection's flow-control window.
   virtual bool IsOwnWindowClosed(const HttpCall&) const { return false; }
-  virtual void OpenWindow(HttpCall&) {}  // The service has taken a message.
+  // Lets the client send more, after the service has consumed a message.
+  virtual void OpenWindow(HttpCall&) {}
 
   HttpLoop* const loop_;
   HttpConnection* const connection_;

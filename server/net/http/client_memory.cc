@@ -12,10 +12,11 @@ namespace {
 // Anonymous connections may always keep 1/16 of the budget.
 constexpr int64_t kAnonymousShareDivisor = 16;
 constexpr int64_t kResponseShareDivisor = 8;  // Responses may always use 1/8 of the budget.
-// When choosing a victim under rule 3 (client_memory.h), the memory of a slow reader is multiplied
-// by this factor.
+// When the budget is full and the largest client is chosen for eviction, a slow reader's memory is
+// multiplied by this factor.
 constexpr int64_t kSlowReaderWeight = 8;
-// A response up to this size is never delayed, because the waiting call would use as much memory.
+// A response up to this size is never delayed, because keeping its call waiting would take about as
+// much memory as the response itself.
 constexpr int64_t kTinyBytes = 4 << 10;
 constexpr int64_t kSmallBytes = 64 << 10;
 constexpr size_t kWaitingCallBytes = 2 << 10;
@@ -48,6 +49,8 @@ void MemoryBudget::Enforce(bool evict_slow_readers) {
         others += each->bytes();
       }
     }
+    // Anonymous connections are evicted until half of the budget is free or they are down to their
+    // guaranteed share. Other connections are evicted only if the total still exceeds the budget.
     const int64_t anonymous_max =
         std::max(bytes_max_ / 2 - others, bytes_max_ / kAnonymousShareDivisor);
     PickLargest(/*anonymous=*/true, anonymous - anonymous_max, victims);
@@ -63,7 +66,7 @@ void MemoryBudget::PickSlowReaders(Victims& victims) {
   int64_t slow_bytes = 0;
   int64_t all_bytes = 0;
   for (ConnectionMemory* each : connections_) {
-    if (each->anonymous()) continue;  // Its responses don't delay anyone else's.
+    if (each->anonymous()) continue;  // Anonymous connections never make other responses wait.
     const int64_t bytes = each->response_bytes();
     all_bytes += bytes;
     if (each->keeps_reading_) continue;
@@ -75,6 +78,7 @@ void MemoryBudget::PickSlowReaders(Victims& victims) {
   if (slow_bytes <= all_bytes / 2) return;
   std::ranges::sort(slow, std::greater<>());
   for (const auto& [bytes, serial, connection] : slow) {
+    // Stop once the remaining slow readers hold at most 1/8 of the response memory.
     if (slow_bytes <= std::min(all_bytes, response_bytes()) / 8) break;
     COVER("memory.slow_reader_is_evicted");
     slow_bytes -= bytes;
@@ -92,13 +96,13 @@ void MemoryBudget::PickLargest(bool anonymous, int64_t excess, Victims& victims)
   for (ConnectionMemory* each : connections_) {
     if (each->anonymous() == anonymous) ranked.emplace_back(each->Weight(), each->serial_, each);
   }
-  // A connection's rank is a running total: its own weight plus that of the same client's smaller
-  // connections.
+  // Replace each connection's weight with a running total that includes the same client's lighter
+  // connections. That total is what the client still holds when this connection is next to go.
   std::ranges::sort(ranked);
   std::unordered_map<uint64_t, int64_t> clients;
   for (auto& [rank, serial, connection] : ranked) {
-    // Weight() includes an anonymous connection's age, which should only order the connections of
-    // one address. So sum plain bytes to compare different addresses.
+    // For anonymous connections, sum bytes instead of weights. Their weight grows with age, which
+    // should decide only among connections from the same address, not between addresses.
     int64_t& client_total = clients[connection->client()];
     client_total += anonymous ? connection->bytes() : rank;
     rank = client_total;
@@ -118,6 +122,8 @@ size_t MemoryBudget::SizeClass(int64_t bytes) const {
   return bytes <= std::min(kSmallBytes, bytes_max_ / 16) ? 0 : 1;
 }
 
+// Adds `more` bytes, which may be negative, to the client's unread responses and to the totals.
+// `client` is null for an anonymous connection, whose responses are not counted.
 void MemoryBudget::CountResponses(Responses* client, size_t size_class, int64_t more) {
   if (client == nullptr || more == 0) return;
   responses_[size_class] += more;
@@ -145,8 +151,9 @@ ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_
   budget_->AddCandidate(this);
 }
 
-// A legitimate client is anonymous only briefly, so weighting by age distinguishes it from a
-// connection flood, even one of equally small connections from the same address.
+// Returns the connection's eviction priority; the heaviest goes first. An anonymous connection gets
+// heavier with age, measured in connections opened since. Legitimate clients authenticate quickly,
+// so they outlast a connection flood, even one that comes from the same address.
 int64_t ConnectionMemory::Weight() const {
   constexpr int64_t kAgeMax = 1 << 20;
   if (anonymous_) return bytes() * std::min(budget_->connections_opened_ - serial_, kAgeMax);
@@ -193,13 +200,14 @@ bool ConnectionMemory::HasRoom(size_t bytes) {
   if (wanted <= std::min(kTinyBytes, budget.bytes_max_ / 64)) return true;
   const size_t size_class = budget.SizeClass(wanted);
   const std::shared_ptr<MemoryBudget::Responses> client = client_responses();
-  if (client == nullptr) return true;  // Rule 2 limits anonymous connections.
+  // An anonymous connection never waits. It is closed instead if it holds too much.
+  if (client == nullptr) return true;
   const int64_t own = (*client)[size_class];
   const int64_t reserve = budget.bytes_max_ / kResponseShareDivisor;
   const int64_t fair_share = reserve / (std::max(budget.recipients_[size_class].load(), 0) + 1);
   if (own + wanted <= fair_share) return true;
-  // The client's own responses count twice, so the more it holds, the sooner it waits (Choudhury
-  // and Hahne, "Dynamic queue length thresholds", 1998).
+  // `own` is also part of the total, so it counts twice: the more a client holds, the sooner it
+  // waits (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
   const int64_t room = std::max((budget.bytes_max_ - budget.held_bytes()) / 2, reserve);
   if (own + budget.responses_[size_class] <= room) return true;
   waited_ = true;
@@ -241,8 +249,8 @@ SharedTail::Buffer SharedTail::Share(const CallMemory& call, std::string bytes) 
           }};
 }
 
-// Reserves memory for the socket's copy of the buffer. The reservation is capped at the smallest
-// size that SizeClass still treats as large.
+// Reserves memory for the copy of the buffer that will go into the socket. The socket takes only a
+// part at a time, so reserve at most kSmallBytes + 1, which still counts as a large response.
 SharedTail::SharedTail(const CallMemory& call, Buffer buffer)
     : connection_(call.connection),
       buffer_(std::move(buffer)),

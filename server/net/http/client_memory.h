@@ -37,8 +37,8 @@ class MemoryBudget {
 
   // Adds `bytes`, which may be negative, and enforces rules 2 and 3 if the budget is then exceeded.
   void Add(int64_t bytes);
-  // Makes room for waiting responses. Call it about once a second, and 20 times a second while
-  // has_many_responses().
+  // Evicts slow readers if any response has had to wait for memory. Call it about once a second, or
+  // 20 times a second while has_many_responses() is true.
   void Review();
 
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
@@ -50,8 +50,8 @@ class MemoryBudget {
   friend class ConnectionMemory;
   friend class SharedTail;
 
-  // Unread response bytes. Small and large responses are counted separately, so that a client's
-  // gets and events never wait behind its lists.
+  // Unread response bytes, counted separately for small and large responses, so that a client's
+  // small gets and watch events never wait behind its large range reads.
   using Responses = std::array<std::atomic<int64_t>, 2>;
   using Victims = std::vector<std::shared_ptr<ConnectionMemory>>;
 
@@ -67,13 +67,14 @@ class MemoryBudget {
 
   const int64_t bytes_max_;
   std::atomic<int64_t> held_bytes_ = 0;
-  Responses responses_{};  // Total, excluding anonymous connections.
+  Responses responses_{};  // The sum over all clients, excluding anonymous connections.
   // The number of clients with unread responses, per size class.
   std::array<std::atomic<int>, 2> recipients_{};
   std::atomic<bool> response_waited_ = false;  // A response has had to wait since the last Review.
   std::atomic<int64_t> connections_opened_ = 0;
   Mutex mutex_;
-  // The candidates for shedding memory. A connection is removed while it is shedding.
+  // The connections that may be told to free memory. One that has been told is left out until it
+  // calls OnShed.
   std::unordered_set<ConnectionMemory*> connections_ ABSL_GUARDED_BY(mutex_);
   std::unordered_map<uint64_t, std::shared_ptr<Responses>> clients_ ABSL_GUARDED_BY(mutex_);
 };
@@ -81,21 +82,23 @@ class MemoryBudget {
 // The memory of one connection, including its calls.
 class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
  public:
-  enum class Reason { kSlowReader, kAnonymous, kLargestHolder };  // Rules 1 to 3.
-  // Tells the connection to free the largest part of its memory, and then to call OnShed or Close.
-  // Runs on any thread, without a lock.
+  // Why a connection must free memory. The values match rules 1 to 3 at the top of this file.
+  enum class Reason { kSlowReader, kAnonymous, kLargestHolder };
+  // A callback that tells the connection to free most of its memory and then call OnShed or Close.
+  // It may be called on any thread, with no lock held.
   using Shed = std::function<void(std::shared_ptr<ConnectionMemory>)>;
 
   // The connection is anonymous until SetClient. `address` is a RemoteAddress::number.
   ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address, Shed shed);
   ~ConnectionMemory() { budget_->RemoveCandidate(this); }
 
-  // A cheaper Add for the connection's own loop. The caller must also call MemoryBudget::Add.
+  // A cheaper version of Add that only the connection's loop may call. It doesn't update the
+  // budget, so the caller must also call MemoryBudget::Add.
   void AddOnLoop(int64_t bytes) {
     loop_bytes_.store(loop_bytes_.load(std::memory_order_relaxed) + bytes,
                       std::memory_order_relaxed);
   }
-  // Records whether the client reads its responses at the minimum rate.
+  // Records whether the client reads its responses fast enough not to count as a slow reader.
   void SetKeepsReading(bool value) { keeps_reading_.store(value, std::memory_order_relaxed); }
   void OnShed() { budget_->AddCandidate(this); }
   // Removes the connection from the candidates for shedding. Running calls may still hold memory.
@@ -123,9 +126,10 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   Reason reason() const { return reason_; }  // Why Shed was last called.
 
   bool anonymous() const { return anonymous_; }
-  // The ConnectionId::client that this connection belongs to. It is the address while anonymous.
+  // Identifies the client, as in ConnectionId::client. An anonymous client is known by its address.
   uint64_t client() const { return client_; }
-  void SetClient(uint64_t client);  // Moves all the connection's memory to this client.
+  // Charges all the connection's memory to `client`, and ends the connection's anonymous state.
+  void SetClient(uint64_t client);
 
  private:
   friend class MemoryBudget;
@@ -138,7 +142,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   }
 
   const std::shared_ptr<MemoryBudget> budget_;
-  const int64_t serial_;  // The value of MemoryBudget::connections_opened_ for this connection.
+  const int64_t serial_;  // How many connections were opened before this one.
   const Shed shed_;
   bool open_ = true;  // Only the connection's loop uses it.
   std::atomic<uint64_t> client_;
@@ -151,14 +155,14 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   std::atomic<int64_t> shared_bytes_ = 0;  // The size of this connection's SharedTails.
   Mutex mutex_;  // Held while `responses_` changes, so that SetClient can move the bytes.
   MemoryBudget::Responses responses_{};
-  // The totals of the connection's client, or null while the connection is anonymous.
+  // The unread responses on all connections of this client, or null while it is anonymous.
   std::shared_ptr<MemoryBudget::Responses> client_responses_ ABSL_GUARDED_BY(mutex_);
 };
 
 // The memory account of one call. A shared pointer to it keeps its HttpCall alive.
 struct CallMemory {
   std::shared_ptr<ConnectionMemory> connection;
-  size_t request_bytes = 0;  // The size of the request, unless the call takes a stream.
+  size_t request_bytes = 0;  // The size of the request, or 0 for a client-streaming call.
   std::atomic<int64_t> service_bytes = 0;
 };
 
@@ -169,7 +173,8 @@ size_t WaitingBytes(const std::weak_ptr<CallMemory>& call);
 // already sent. The destructor releases the charge. Usable from any thread, but not concurrently.
 class HeldMemory {
  public:
-  // kResponses memory is freed as soon as the client reads, with no further work by the server.
+  // kResponses is for responses on their way to the client, and counts toward its unread responses.
+  // kWork is for everything else.
   enum class Use { kWork, kResponses };
 
   explicit HeldMemory(const std::weak_ptr<CallMemory>& call, size_t bytes = 0, Use use = Use::kWork)

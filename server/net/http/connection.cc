@@ -28,19 +28,21 @@ constexpr absl::Duration kClosingTimeout = absl::Seconds(1);
 constexpr size_t kPieceBytes = 2 << 10;
 // The fixed memory of a socket, its HttpConnection and its session.
 constexpr size_t kConnectionBytes = 16 << 10;
-// CheckSocket runs after this many bytes have been sent, or sooner if memory is short.
+// The kernel's send queue is measured (CheckSocket) each time this many bytes have been sent, or
+// more often if memory is short.
 constexpr size_t kUncheckedBytes = 64 << 10;
-// Less buffered output than this is not counted as response memory, to avoid updating the counters
-// that all threads share.
+// Buffered output counts as response memory only from this size up, so that small responses don't
+// update the counters that all threads share.
 constexpr size_t kLargeBufferBytes = 4 << 10;
-// The minimum read rate: within each kReadRateInterval, a client must receive kReadRateBytesMin,
-// and at least 1/kReadRateDivisor of its responses. That is 32 KiB a second, and everything within
-// about a minute.
+// The minimum read rate. In each kReadRateInterval, a client must read at least kReadRateBytesMin
+// and at least 1/kReadRateDivisor of its unread responses. That means 32 KiB a second, or fast
+// enough to read everything in about a minute, whichever is more.
 constexpr absl::Duration kReadRateInterval = CallSession::kStallTime;
 constexpr int64_t kReadRateBytesMin = 64 << 10;
 constexpr int64_t kReadRateDivisor = 32;
 constexpr int kUnsentBytesMax = 64 << 10;
-// Shed closes a connection whose socket buffers hold at least this fraction (1/8) of its memory.
+// If the socket buffers hold at least 1/8 of a connection's memory, Shed closes the connection
+// instead of dropping one call.
 constexpr int64_t kHeavySocketDivisor = 8;
 
 size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): ioctl's type.
@@ -59,7 +61,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
           loop->budget(), peer_.number,
           [this, event_loop = loop->event_loop()](std::shared_ptr<ConnectionMemory> memory) {
             event_loop->Post([this, memory = std::move(memory)] {
-              // Check first, because `this` may be destroyed once the connection is closed.
+              // `this` may already be destroyed if the connection has closed, so ask `memory`.
               if (memory->open()) Shed();
             });
           })),
@@ -123,6 +125,7 @@ void HttpConnection::Receive() {
     std::string decrypted;
     const Socket::Input input = socket_.Read(buffer, decrypted);
     if (!Consume(input.bytes, began) || input.ended) return Close();
+    // Stop if the socket is drained, the session wants no more input, or the time slice is used up.
     if (input.received < buffer.size() || !WantsInput() || has_more_input_) return;
   }
 }
@@ -155,7 +158,8 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
     const std::string_view piece = plain.substr(0, kPieceBytes);
     if (!session_->Receive(piece)) return false;
     plain.remove_prefix(piece.size());
-    loop_->RunDeferredInTimeSlice(began);  // Charges stream messages to this time slice.
+    // Run the callbacks for stream messages now, so that they count against this time slice.
+    loop_->RunDeferredInTimeSlice(began);
     has_more_input_ = loop_->TimeSliceUsedUp(began);
     if (plain.empty() || closed()) return true;
   } while (!has_more_input_);
@@ -198,6 +202,7 @@ void HttpConnection::Send() {
     if (*sent == 0) break;
   }
   if (socket_.unsent_bytes() == 0 && session_->finished()) {
+    // Half-close the socket, and give the client a moment to read the rest and close its side.
     stage_ = Stage::kClosing;
     CloseAt(loop_->now() + kClosingTimeout);
     shutdown(fd(), SHUT_WR);
@@ -214,6 +219,8 @@ void HttpConnection::Send() {
   }
 }
 
+// Measures the kernel's socket queues, to learn how much output the client has received since the
+// last check and how much memory the queues hold.
 void HttpConnection::CheckSocket() {
   const size_t unread = BytesIn(fd(), SIOCOUTQ);
   const size_t outstanding = unread_bytes_ + sent_bytes_;
@@ -255,6 +262,7 @@ void HttpConnection::Tick() {
   const absl::Duration elapsed = std::min(loop_->now() - ticked_at_, kReadRateInterval / 2);
   ticked_at_ = loop_->now();
   slow_for_ += elapsed;
+  // Report a client whose responses have been waiting for memory for a long time.
   starved_for_ = memory_->TakeWaited() ? starved_for_ + elapsed : absl::ZeroDuration();
   if (starved_for_ >= RecentRejections::kLongWait) {
     starved_for_ = absl::ZeroDuration();
@@ -268,8 +276,8 @@ void HttpConnection::Tick() {
     progress_bytes_ = 0;
     slow_for_ = absl::ZeroDuration();
   }
-  // A client is a slow reader if it stays below the minimum rate, or if it reads only some streams
-  // and leaves most of its response bytes stalled.
+  // A client is a slow reader if it stays below the minimum rate, or if over half of its unread
+  // response bytes are on streams that it has stopped reading.
   memory_->SetKeepsReading(slow_for_ < kReadRateInterval &&
                            unsent.stalled_bytes <= memory_->response_bytes() / 2);
 }
@@ -289,7 +297,7 @@ void HttpConnection::Shed() {
   ++loop_->options().counts->shed;
   if (reason != kLargestHolder) {
     ReportRejection(reason == kSlowReader ? "slow readers" : "unauthenticated clients");
-    return Abort();  // All clients resume or retry after a connection reset.
+    return Abort();  // Clients reconnect and retry after a connection reset.
   }
   ReportRejection("client memory");
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);

@@ -3,8 +3,8 @@
 //
 //   kOpen ──session finished, all sent──▶ kClosing ──client closed, or 1 s later──▶ kClosed
 //
-// kClosing exists because closing a socket that holds unread bytes would reset the connection, and
-// the client might lose the last response.
+// The kClosing stage lets the client close first. Closing a socket that still has unread input
+// would reset the connection, and the client might lose the last response.
 #pragma once
 
 #include <cstdint>
@@ -43,7 +43,8 @@ class HttpConnection {
 
   // Makes the loop call Send at the end of this batch.
   void SendSoon();
-  // Sets the uptime at which to close, replacing the previous deadline (initially the handshake's).
+  // Sets the uptime at which the connection is closed. This replaces the previous deadline, which
+  // is initially the handshake timeout.
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
   bool idle() const;  // No request is in progress.
@@ -78,7 +79,7 @@ class HttpConnection {
   std::shared_ptr<CallSession> session_;  // Created at the first input, to save memory.
   std::string first_bytes_;               // Buffered until the protocol can be detected.
   std::string unprocessed_;               // Decrypted input left over for the next batch.
-  // The state of the socket's buffers in the kernel, at the last CheckSocket.
+  // The next two fields are the sizes of the kernel's socket buffers at the last CheckSocket.
   size_t unread_bytes_ = 0;        // Output that the client has not received.
   size_t queued_input_bytes_ = 0;  // Input queued while the session isn't reading.
   size_t sent_bytes_ = 0;          // Output that was sent since the last CheckSocket.
@@ -90,7 +91,7 @@ class HttpConnection {
   size_t held_bytes_ = 0;           // The memory that the loop counts for this connection.
   uint32_t events_;                 // The events that epoll watches for.
   bool sending_soon_ = false;
-  // Set when the time slice has run out. The loop calls Continue later for the remaining I/O.
+  // These are set when the time slice runs out. The loop then calls Continue to finish the I/O.
   bool continues_later_ = false;
   bool has_more_input_ = false;
   bool has_more_output_ = false;

@@ -7,11 +7,13 @@ namespace {
 
 constexpr int kPingStrikesMax = 2;
 constexpr size_t kSettingBytes = 6;
-constexpr double kStreamCost = 1.0 / 16;  // The cost of changing the window of one stream.
+// What one setting in a SETTINGS frame costs for each open stream.
+constexpr double kStreamCost = 1.0 / 16;
 
 }  // namespace
 
 bool FloodGuard::AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now) {
+  // Refill the token bucket for the time that has passed.
   frame_budget_ =
       std::min<double>(kFrameBudget, frame_budget_ + absl::ToDoubleSeconds(now - counted_at_) *
                                                          kFrameBudgetPerSecond);
@@ -24,6 +26,7 @@ bool FloodGuard::AllowFrames(std::string_view bytes, size_t open_streams, absl::
     frame_header_[frame_header_bytes_++] = static_cast<uint8_t>(bytes.front());
     bytes.remove_prefix(1);
     if (frame_header_bytes_ < frame_header_.size()) continue;
+    // The header is complete. Bytes 0 to 2 are the payload length, 3 is the type and 4 the flags.
     frame_header_bytes_ = 0;
     bytes_to_skip_ =
         size_t{frame_header_[0]} << 16 | size_t{frame_header_[1]} << 8 | frame_header_[2];
@@ -43,6 +46,8 @@ double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t ope
       // These frames are normal on a client connection, but rare on a connection for a single RPC.
       return calls_ == Calls::kOne ? 1 : 0;
     case NGHTTP2_RST_STREAM: {
+      // Only a "rapid reset" costs: one that hits the newest stream before the server has sent
+      // anything, or that exceeds the allowance of one reset per stream.
       const bool is_free =
           calls_ == Calls::kMany && free_resets_ > 0 && StreamOfFrame() != newest_stream_;
       return is_free ? 0 : 1;
@@ -76,7 +81,7 @@ void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
   }
   if (stream == 0) return;  // nghttp2 rejects such a frame.
   if (type == NGHTTP2_HEADERS && stream > highest_stream_) {
-    if (stream > highest_stream_ + 2) {  // Clients use only odd IDs.
+    if (stream > highest_stream_ + 2) {  // Client stream IDs are odd, so they go up by 2.
       skipped_after_ = highest_stream_;
       skipped_before_ = stream;
     }

@@ -15,12 +15,12 @@ namespace kv::api {
 
 class FloodGuard {
  public:
-  // A token bucket for frames that are free to send but cost the server work: rapid resets,
-  // SETTINGS, PRIORITY, empty DATA and unknown types. The budget can be generous, because a real
-  // flood has millions of frames. SETTINGS cost more when many streams are open, because a new
-  // initial window size updates every stream. A reset is free if the server has sent a response or
-  // the client has opened another stream in the meantime, so a client can cancel all its calls at
-  // once, or cancel each stream after its first message.
+  // The size and refill rate of a token bucket for frames that are cheap to send but cost the
+  // server work: rapid resets, SETTINGS, PRIORITY, empty DATA and unknown types. The budget can be
+  // generous, because a real flood has millions of frames. SETTINGS cost more when many streams are
+  // open, because a new initial window size updates every stream. Resetting a stream is free if,
+  // since it was opened, the server has responded or the client has opened another stream. So a
+  // client can cancel all its calls at once, or cancel each stream after its first message.
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
@@ -31,12 +31,14 @@ class FloodGuard {
   // Inspects all input of the connection, and returns false if the budget is exhausted. It parses
   // the frame headers itself because nghttp2 does not report all of these frames.
   bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
-  // Reports a connection error that nghttp2 misses, because it ignores frames on old streams it has
-  // no state for: DATA or HEADERS on one of the last 16 streams that the client ended, or on an ID
-  // in the last range that the client skipped (RFC 9113, section 5.1.1).
+  // Returns an HTTP/2 error code if the client has sent DATA or HEADERS on a dead stream: one of
+  // the last 16 that it ended, or an ID in the last range that it skipped (RFC 9113, section
+  // 5.1.1). nghttp2 misses these errors, because it ignores frames on old streams that it has
+  // forgotten.
   std::optional<uint32_t> connection_error() const { return connection_error_; }
 
-  // As in etcd, returns false for the third ping that comes within `interval` of the previous one.
+  // A ping that comes within `interval` of the previous one is a strike. As in etcd, this returns
+  // false from the third strike on. OnResponse clears the strikes.
   bool AllowPing(absl::Duration interval, absl::Duration now);
   // Call it when the server sends headers or data.
   void OnResponse() {
@@ -60,7 +62,7 @@ class FloodGuard {
   std::array<uint32_t, 16> ended_streams_{};  // A ring buffer of stream ids.
   size_t ended_count_ = 0;
   uint32_t highest_stream_ = 0;
-  uint32_t skipped_after_ = 0;  // The client has skipped the IDs between these two.
+  uint32_t skipped_after_ = 0;  // The exclusive bounds of the last range of skipped stream IDs.
   uint32_t skipped_before_ = 0;
   std::optional<uint32_t> connection_error_;
   // The stream of the last HEADERS frame, or 0 if the server has responded since.

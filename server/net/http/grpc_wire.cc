@@ -17,8 +17,8 @@
 namespace kv::api {
 namespace {
 
-// The most memory that is reserved when a message's length is known. The buffer then grows only as
-// bytes arrive, because a client could announce long messages and send nothing.
+// At most this much is reserved up front for a message. Beyond that, the buffer grows only as bytes
+// arrive, because a client could announce a long message and then send nothing.
 constexpr size_t kReservedMax = 16 << 10;
 
 // Decompresses gzip data. Fails if it is invalid, or if the result exceeds `bytes_max`.
@@ -122,6 +122,7 @@ absl::Status MessageDeframer::Add(std::string_view bytes, size_t bytes_max) {
     bytes.remove_prefix(part);
     missing_ -= part;
     if (missing_ > 0) continue;
+    // The first byte of the prefix is the compression flag.
     if (prefix_[0] != 0) {
       ASSIGN_OR_RETURN(message_, Gunzip(message_, bytes_max));
     }
@@ -138,6 +139,7 @@ void MessageDeframer::AddWhole(std::string message) {
 }
 
 size_t MessageDeframer::bytes() const {
+  // For a partly received message, count at least what BeginMessage has reserved.
   const size_t capacity = std::min(message_.size() + missing_, kReservedMax);
   return bytes_ + std::max(message_.size(), capacity);
 }

@@ -23,9 +23,9 @@ std::optional<absl::Duration> ParseTimeout(std::string_view text);
 // Whether the content type is gRPC with protobuf messages.
 bool IsGrpc(std::string_view content_type);
 
-// Returns the error message to show to clients, valid as long as `status`. Disk errors
-// (storage/disk/disk_error.h) contain local paths, so they are logged and replaced by a generic
-// one.
+// Returns the error message to show to clients. The view is valid as long as `status` is. Disk
+// errors (storage/disk/disk_error.h) contain local paths, so they are logged and the client gets a
+// generic message.
 std::string_view TextForClients(const absl::Status& status);
 
 // Encodes the header `grpc-message`: '%' and each byte that is not printable ASCII become %XX.
@@ -42,8 +42,9 @@ class MessageDeframer {
   // Allows compressed messages. Call it if the request has `grpc-encoding: gzip`.
   void AcceptGzip() { accepts_gzip_ = true; }
 
-  // Fails if a message exceeds `bytes_max`, before or after decompression, or is compressed
-  // although the request declares no encoding. Don't call Add again after a failure.
+  // Consumes the next bytes of the stream. Fails if a message exceeds `bytes_max`, before or after
+  // decompression, or is compressed although AcceptGzip was not called. Don't call Add again after
+  // a failure.
   absl::Status Add(std::string_view bytes, size_t bytes_max);
   void AddWhole(std::string message);  // Adds a message that has arrived without gRPC's framing.
 

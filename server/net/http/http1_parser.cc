@@ -24,7 +24,8 @@ namespace {
 
 namespace beast = boost::beast;
 
-// The limit for the lines between two chunks, and for the last chunk with its trailers.
+// The size limit for the chunk framing between two pieces of body data. It also covers the last
+// chunk and its trailers.
 constexpr size_t kChunkLinesBytesMax = 4 << 10;
 constexpr std::string_view kCrlf = "\r\n";
 
@@ -51,10 +52,12 @@ bool IsUriText(std::string_view text, std::string_view more) {
 
 // Whether `text` is HOST or HOST:PORT. An IPv6 address is in brackets.
 bool IsHostAndPort(std::string_view text) {
+  // Strip the port, if there is one.
   const size_t colon = text.find_last_not_of("0123456789");
   if (colon != text.npos && text[colon] == ':') text = text.substr(0, colon);
   if (!text.starts_with('[') || !text.ends_with(']')) return IsUriText(text, "");
   text = text.substr(1, text.size() - 2);
+  // An IPv6 address may be followed by a zone ID, as in [fe80::1%eth0].
   const size_t zone = std::min(text.find('%'), text.size());
   in6_addr address{};
   return inet_pton(AF_INET6, std::string(text.substr(0, zone)).c_str(), &address) == 1 &&
@@ -65,7 +68,8 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
  public:
   explicit BeastParser(Listener* listener) : listener_(listener) {
     header_limit(UINT32_MAX);  // TakeLine enforces the limits.
-    body_limit(UINT64_MAX);    // The session limits each message. A stream has no limit.
+    // A streamed body may be endless, so the session limits each message instead.
+    body_limit(UINT64_MAX);
   }
 
   size_t Parse(std::string_view input) override {
@@ -87,16 +91,18 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   using Error = beast::error_code;
   using Text = beast::string_view;
 
-  // Consumes up to one line of headers or chunk framing. Beast gets only whole lines, because with
-  // partial lines it finds some errors only at the next empty line, which may never come. An
-  // assertion in Boost before 1.86 also fails if the last chunk arrives byte by byte.
+  // Consumes up to one line of headers or chunk framing, and returns the number of bytes consumed.
+  // Beast is given only whole lines. With partial lines, it would detect some errors only at the
+  // next empty line, which may never come, and Boost before 1.86 would fail an assertion if the
+  // last chunk arrived byte by byte.
   size_t TakeLine(std::string_view input) {
     const size_t newline = input.find('\n');
     const std::string_view part = newline == input.npos ? input : input.substr(0, newline + 1);
     lines_ += part;
     line_bytes_ += part.size();
     const bool too_long = line_bytes_ > (in_body_ ? kChunkLinesBytesMax : kHeadBytesMax);
-    if (!begun_ && !too_long && kCrlf.starts_with(lines_)) {  // RFC 9112, section 2.2.
+    // Skip empty lines before the request line (RFC 9112, section 2.2).
+    if (!begun_ && !too_long && kCrlf.starts_with(lines_)) {
       if (lines_ == kCrlf) lines_.clear();
       return part.size();
     }
@@ -119,7 +125,8 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     } else if (ends_line) {
       lines_.erase(0, Put(lines_));
       if (lines_.empty()) lines_.shrink_to_fit();
-      // Reject if Beast still waits after an empty line, as it does for an unclosed quoted string.
+      // If Beast wants more input even after an empty line, an earlier line was malformed, for
+      // example by an unclosed quoted string.
       if (lines_.ends_with("\r\n\r\n")) Reject(400, "a line is incomplete");
     }
     return part.size();
@@ -234,8 +241,9 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   bool begun_ = false;
   bool in_body_ = false;
   bool at_line_start_ = true;
-  std::string lines_;       // The input that Beast has not taken yet.
-  size_t line_bytes_ = 0;   // The size of the headers so far, or of the lines since the last data.
+  std::string lines_;  // The input that Beast has not taken yet.
+  // Non-body bytes read so far in the headers, or since the last body data.
+  size_t line_bytes_ = 0;
   uint64_t data_left_ = 0;  // The remaining bytes of the body or the chunk.
 
   Head head_;

@@ -1,8 +1,8 @@
 // Parses one HTTP/1 request and rejects anything that RFC 9112 forbids, so that a proxy in front of
 // kvd can't split the same bytes into different requests (request smuggling).
 //
-// The result does not depend on how the bytes are split. Only http1_parser.cc includes Boost.Beast,
-// because its headers take long to compile.
+// The result is the same no matter how the input is divided among calls to Parse. Only
+// http1_parser.cc includes Boost.Beast, because its headers are slow to compile.
 #pragma once
 
 #include <cstddef>
@@ -26,7 +26,7 @@ class Http1Parser {
   class Listener {
    public:
     virtual ~Listener() = default;
-    virtual void OnRequestBegin() = 0;  // The first byte has arrived, apart from empty lines.
+    virtual void OnRequestBegin() = 0;  // Called at the first byte after any leading empty lines.
     // `target` is the path and query, even if the client sent an absolute URL.
     virtual void OnRequestLine(std::string_view method, std::string_view target) = 0;
     // `name` is in lower case. Trailers are not reported.

@@ -40,7 +40,8 @@ void Http1Session::Parse() {
   if (websocket_ != nullptr) websocket_->Parse(std::exchange(input_, {}));
 }
 
-// Keeps reading while a service runs, because only a read detects that the client disconnected.
+// Keeps reading after the request is complete, for as long as its service runs, because only a read
+// detects a disconnect. Pauses while a streaming service has an unread message.
 bool Http1Session::wants_input() const {
   if (input_.size() >= kPipelinedBytesMax) return false;
   if (call_ == nullptr) return !draining_ && input_.empty();
@@ -103,9 +104,11 @@ void Http1Session::OnRequestRejected(int code, std::string_view reason) {
 void Http1Session::Upgrade() {
   draining_ = true;
   if (auto rejection = handshake_.Rejection()) return Respond(*call_, *std::move(rejection));
-  // Any web page may open a WebSocket, so the request must pass all checks of a POST.
+  // Treat the request as a POST, so that it goes through the same checks. This matters because any
+  // web page may open a WebSocket.
   call_->verb_ = HttpCall::Verb::kPost;
   OnPlainHeaders(*call_);
+  // Don't upgrade if the path has no JSON method, or if the request has already been rejected.
   if (call_->method_ == nullptr || call_->headers_sent_) return;
   call_->headers_sent_ = true;
   call_->plain_->code = 101;
@@ -120,8 +123,9 @@ void Http1Session::OnMessageData(std::string_view bytes) {
 }
 
 void Http1Session::OnMessageEnd() {
-  // A unary request ends with its first message. A stream ends only if the message was an
-  // incomplete JSON object, which the JSON parser then rejects.
+  // A unary request ends with its first WebSocket message. A streaming request continues, unless
+  // the message was an incomplete JSON object: ending it then makes the JSON parser report the
+  // error.
   if (!call_->method_->takes_stream || call_->within_message()) OnEndOfStream(*call_);
 }
 
@@ -140,7 +144,9 @@ void Http1Session::SubmitOutput(HttpCall& call) {
   call.headers_sent_ = true;
   const PlainHttp& plain = *call.plain_;
   chunked_ = plain.streams && is_http11_;
-  if (plain.streams && !chunked_) draining_ = true;  // In HTTP/1.0, a stream ends with the socket.
+  // HTTP/1.0 has no chunks, so only closing the connection can end a streamed response.
+  if (plain.streams && !chunked_) draining_ = true;
+  // Don't reuse the connection if the response ends before the request or the service has.
   if (call.ended_ && (!call.in_closed_ || call.running_)) draining_ = true;
   framing_ += fmt::format("HTTP/1.1 {} {}\r\n", plain.code, ReasonPhrase(plain.code));
   for (const auto& [name, value] : plain.headers)
@@ -154,7 +160,8 @@ void Http1Session::SubmitReset(HttpCall&) {
   connection_->CloseAt(loop_->now());  // Closes even if a full socket blocks FillOutput.
 }
 
-// Writes pending framing first. A pong or close frame waits until the current frame is complete.
+// Writes pending headers and chunk or frame delimiters first, then the message. A WebSocket pong or
+// close frame waits until the current frame is complete.
 bool Http1Session::FillOutput() {
   if (reset_) return false;
   const std::string& out = loop_->out_buffer();
@@ -181,7 +188,8 @@ size_t Http1Session::Write(std::string_view bytes) {
   return size;
 }
 
-// Sends each stream message as exactly one chunk or frame, because some clients don't reassemble.
+// Sends each streamed message as exactly one HTTP chunk or WebSocket frame, because some clients
+// don't reassemble a message that is split across several.
 void Http1Session::WriteMessage(HttpCall& call) {
   std::string_view message = *call.out_.message;
   if (websocket_ != nullptr && message.ends_with('\n')) message.remove_suffix(1);
@@ -209,7 +217,8 @@ void Http1Session::EndResponse() {
   if (draining_) return;
   parser_ = Http1Parser::Make(this);
   if (input_.empty()) return;
-  // Parse in the next batch, so that many requests in one packet do not delay other connections.
+  // Parse the next pipelined request in a later batch, so that many requests in one packet don't
+  // delay other connections.
   loop_->event_loop()->Post([weak = weak_from_this()] {
     const std::shared_ptr<Http1Session> self = weak.lock();
     if (self == nullptr || self->connection_->closed()) return;

@@ -1,4 +1,4 @@
-// Serves HTTP/1 on one connection, one plain call (plain_http.h) at a time. A pipelined request
+// Serves HTTP/1 on one connection, one non-gRPC call (plain_http.h) at a time. A pipelined request
 // waits until the previous response has been sent, but a streaming response can begin while its own
 // request is still arriving.
 //
@@ -64,11 +64,11 @@ class Http1Session final : public CallSession,
 
   std::string framing_;  // Headers and chunk sizes, to be sent before the next byte of a message.
   bool chunked_ = false;
-  bool in_chunk_ = false;  // A chunk or a frame has begun.
-  bool reset_ = false;     // The response cannot be completed.
+  bool in_chunk_ = false;  // An HTTP chunk or a WebSocket frame is partly written.
+  bool reset_ = false;     // The response was aborted, so the connection must close.
 
   websocket::Handshake handshake_;
-  std::unique_ptr<websocket::Parser> websocket_;  // Null unless the connection has upgraded.
+  std::unique_ptr<websocket::Parser> websocket_;  // Set after an upgrade to WebSocket.
   // Control frames to send once the current frame is complete. Only the latest ping gets a pong.
   std::string pong_frame_;
   std::string close_frame_;

@@ -49,8 +49,8 @@ std::string_view CodeText(absl::StatusCode code) {
   return number < kCodes.size() ? kCodes[number] : "2";
 }
 
-// The headers grpc-status and, unless it is empty, grpc-message. Messages rarely repeat, so they
-// are kept out of HPACK's table of recent headers.
+// Builds the grpc-status header and, if the status has a message, the grpc-message header. Error
+// messages rarely repeat, so they are kept out of HPACK's dynamic table.
 class StatusHeaders {
  public:
   explicit StatusHeaders(const absl::Status& status)
@@ -92,8 +92,9 @@ struct Http2Endpoint::Callbacks {
     if (stream == nullptr) return 0;
     stream->header_bytes += name_size + value_size + kHeaderOverhead;
     if (stream->header_bytes > self.options_.header_bytes_max) {
-      // The headers are too large. A server skips the rest and rejects in OnRequestFrame. A client
-      // fails at once, because nghttp2 would validate each further header, even in an HPACK bomb.
+      // The headers are too large. As a server, skip the rest; OnRequestFrame then rejects the
+      // request. As a client, fail the connection at once, because nghttp2 would otherwise keep
+      // validating every header of an HPACK bomb.
       return self.options_.is_client ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
     }
     const std::string_view key = Text(name, name_size);
@@ -101,7 +102,7 @@ struct Http2Endpoint::Callbacks {
     if (!self.options_.is_client) {
       if (!self.Require(*stream, stream->check.AddHeader(key, text))) return 0;
       if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;      // Trailers are ignored.
-      if (key == "host" && stream->check.has_authority()) return 0;  // :authority replaces it.
+      if (key == "host" && stream->check.has_authority()) return 0;  // :authority overrides Host.
     }
     self.owner_->OnHeader(*stream, key, text);
     return 0;
@@ -128,6 +129,7 @@ struct Http2Endpoint::Callbacks {
   }
   static int OnData(nghttp2_session* session, uint8_t, int32_t id, const uint8_t* bytes,
                     size_t size, void* data) {
+    // Return the connection's flow-control credit at once. The stream's waits for OpenWindow.
     nghttp2_session_consume_connection(session, size);
     Http2Stream* stream = Self(data).Find(id);
     if (stream == nullptr || !Self(data).Require(*stream, stream->check.AddData(size))) return 0;
@@ -170,6 +172,8 @@ struct Http2Endpoint::Callbacks {
       remaining = (body.is_grpc ? kPrefixBytes : 0) + body.size() - stream->sent_bytes;
       *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
     }
+    // This is the last DATA frame. A gRPC server ends the stream with trailers instead of this
+    // frame.
     if (remaining <= room && body.status != nullptr) {
       *flags |= NGHTTP2_DATA_FLAG_EOF;
       if (body.is_grpc && !Self(data).options_.is_client) {
@@ -194,6 +198,7 @@ struct Http2Endpoint::Callbacks {
     const MessagePrefix prefix = PrefixOf(body.size());
     const size_t prefix_size = body.is_grpc ? kPrefixBytes : 0;
     self.output_->append(Text(head, kFrameHeadBytes));
+    // Copy the next `size` bytes of prefix + message + tail, skipping what has already been sent.
     size_t skip = stream->sent_bytes;
     size_t remaining = size;
     for (const std::string_view part :
@@ -367,7 +372,8 @@ void Http2Endpoint::RespondPlain(const Http2Stream& stream, int code, Headers he
   std::vector<nghttp2_nv> all = {Header(":status", code_text)};
   for (const auto& [name, value] : headers) {
     all.push_back(Header(name, value));
-    all.back().flags = NGHTTP2_NV_FLAG_NONE;  // nghttp2 copies the name in lower case.
+    // Clear NO_COPY_NAME, because nghttp2 lowercases the name only if it copies it.
+    all.back().flags = NGHTTP2_NV_FLAG_NONE;
   }
   nghttp2_submit_response(session_, stream.id, all.data(), all.size(),
                           has_body ? &Callbacks::kBody : nullptr);

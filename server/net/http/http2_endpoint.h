@@ -30,7 +30,7 @@ struct Http2Stream {
   Http2RequestCheck check;
   bool malformed = false;       // The request has failed `check`.
   size_t header_bytes = 0;      // The size of the received headers.
-  size_t unconsumed_bytes = 0;  // Received bytes not yet credited to the window.
+  size_t unconsumed_bytes = 0;  // Received bytes for which OpenWindow has yet to grant credit.
   size_t sent_bytes = 0;        // Bytes of the current message sent, including its prefix.
   size_t framed_bytes = 0;      // Size of the DATA frame that nghttp2 sends next.
 };
@@ -52,8 +52,8 @@ class Http2Endpoint {
   struct Body {
     const std::string* message = nullptr;  // Null if no message is ready.
     const absl::Status* status = nullptr;  // If not null, the stream ends after `message`.
-    bool is_grpc = true;                   // If false, there are no prefixes and no trailers.
-    std::string_view tail = {};            // The rest of `message`.
+    bool is_grpc = true;                   // Only gRPC has length prefixes and trailers.
+    std::string_view tail = {};            // More bytes to send as part of `message`.
     Headers trailers = {};                 // Custom metadata that is sent with `status`.
 
     size_t size() const { return message->size() + tail.size(); }
@@ -69,15 +69,18 @@ class Http2Endpoint {
     // The input events of a stream, in order. OnHeader reports trailers only if `is_client` is set.
     virtual Http2Stream* OnRequest() = 0;  // Returns null to refuse the stream.
     virtual void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) = 0;
-    // The headers are complete and valid, unless `error` reports that they are too large.
+    // Called when the headers are complete. `error` is OK if they are valid, or says that they are
+    // too large.
     virtual void OnHeaders(Http2Stream& stream, const absl::Status& error) = 0;
-    virtual void OnData(Http2Stream& stream, std::string_view bytes) = 0;  // See OpenWindow.
+    // The owner must call OpenWindow once it is ready for more data.
+    virtual void OnData(Http2Stream& stream, std::string_view bytes) = 0;
     virtual void OnEndOfStream(Http2Stream& stream) = 0;
     // The request is malformed and gets no more input. The owner must call Reset.
     virtual void OnMalformed(Http2Stream& stream) = 0;
     virtual void OnStreamClose(Http2Stream& stream, std::string_view reason) = 0;
 
-    // The output of a stream. The message is copied only once, into the output of FillOutput.
+    // NextBody returns what the stream has to send, and OnSent reports how much of it was sent. The
+    // message is copied only once, into the output of FillOutput.
     virtual Body NextBody(Http2Stream& stream) = 0;
     virtual void OnSent(Http2Stream& stream, size_t bytes, bool message_ends) = 0;
     // Called when the response is complete. Returns true to reset the stream, which makes the
@@ -105,8 +108,8 @@ class Http2Endpoint {
   void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
   // Grants flow-control credit for the bytes passed to OnData, so the other end may send more.
   void OpenWindow(Http2Stream& stream);
-  // Resets the stream. gRPC clients see CANCELLED, or INTERNAL if `resumable` is set; etcd clients
-  // resume a watch only after INTERNAL.
+  // Resets the stream. gRPC clients see CANCELLED, or INTERNAL if `resumable` is set. The
+  // difference matters because etcd clients resume a watch after INTERNAL but not after CANCELLED.
   void Reset(const Http2Stream& stream, bool resumable = false);
   void Detach(const Http2Stream& stream);  // Stops all Owner callbacks for the stream.
   bool IsWindowClosed(const Http2Stream& stream) const;  // Whether flow control blocks the output.
@@ -132,7 +135,8 @@ class Http2Endpoint {
   void OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame);
   // Calls OnMalformed the first time that `valid` is false. Returns whether the request is valid.
   bool Require(Http2Stream& stream, bool valid);
-  bool HasRoomFor(size_t bytes);  // If true, the frame is counted against `frames_left_`.
+  // Whether another frame fits into the output. If it does, this also decrements `frames_left_`.
+  bool HasRoomFor(size_t bytes);
 
   Owner* const owner_;
   const Options options_;

@@ -39,6 +39,7 @@ bool Http2RequestCheck::AddHeader(std::string_view name, std::string_view value)
     data_left_ = length;
     return !is_duplicate;
   }
+  // HTTP/2 forbids connection-specific headers.
   return Passes(nghttp2_check_header_name, name) && name != "connection" && name != "keep-alive" &&
          name != "proxy-connection" && name != "transfer-encoding" && name != "upgrade";
 }
@@ -66,6 +67,7 @@ bool Http2RequestCheck::AddOnce(unsigned header) {
 
 bool Http2RequestCheck::EndHeaders() {
   pseudo_headers_ended_ = true;
+  // CONNECT must have exactly the pseudo-headers :method and :authority.
   if (is_connect_) return (seen_ & ~kHost) == (kMethod | kAuthority);
   constexpr unsigned kRequired = kMethod | kScheme | kPath;
   return (seen_ & kRequired) == kRequired && (!path_is_asterisk_ || is_options_);

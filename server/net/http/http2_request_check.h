@@ -1,8 +1,8 @@
 // Checks that one HTTP/2 request is not malformed (RFC 9113, sections 8.1 to 8.3 and 8.5).
 //
-// nghttp2 has the same checks, but it also requires :authority to be a valid host and port, and no
-// option relaxes that alone. Go's etcd client 3.5.0 sends "#initially=[127.0.0.1:2379]". Here, as
-// in etcd, :authority may be any valid header value.
+// nghttp2 has the same checks, but they also require :authority to be a valid host and port, and no
+// option turns off only that rule. It would reject version 3.5.0 of etcd's Go client, which sends
+// "#initially=[127.0.0.1:2379]". Here, as in etcd, :authority may be any valid header value.
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,7 @@ class Http2RequestCheck {
   bool has_authority() const { return (seen_ & kAuthority) != 0; }
 
  private:
-  // The headers that may appear only once.
+  // The bits of `seen_`, one for each header that may appear only once.
   static constexpr unsigned kMethod = 1, kScheme = 2, kPath = 4, kAuthority = 8, kHost = 16;
 
   bool AddPseudoHeader(std::string_view name, std::string_view value);

@@ -11,7 +11,7 @@ namespace kv::api {
 namespace {
 
 constexpr size_t kQueuedFramesMax = 10'000;
-constexpr size_t kTightOutputBytes = 66 << 10;  // Four full frames.
+constexpr size_t kTightOutputBytes = 66 << 10;  // Room for four 16 KiB frames with their headers.
 constexpr absl::Duration kFloodCloseTimeout = absl::Seconds(1);
 constexpr std::string_view kOutOfMemoryReason =
     "the server has no memory left for clients, and this connection holds the most";
@@ -57,7 +57,8 @@ void Http2Session::Drain() {
 }
 
 void Http2Session::OnFlood(std::string_view reason) {
-  // Shed also ends up here, but HttpConnection has already reported that case.
+  // Shed also calls RejectFlood, when memory runs out. HttpConnection has already reported that
+  // case, so report only real floods.
   if (reason != kOutOfMemoryReason)
     connection_->ReportRejection("pings, resets and similar frames");
   draining_ = true;
@@ -163,6 +164,7 @@ void Http2Session::SubmitOutput(HttpCall& call) {
 Http2Endpoint::Body Http2Session::NextBody(Http2Stream& stream) {
   const HttpCall& call = CallOf(stream);
   const bool is_grpc = call.plain_ == nullptr;
+  // A non-gRPC response doesn't end yet if an error line still has to follow the current message.
   const bool ends = call.out_.status && (is_grpc || call.plain_->last_line.empty());
   const CustomMetadata* metadata = call.call_.metadata.get();
   return {.message = call.out_.message ? &*call.out_.message : nullptr,
@@ -178,8 +180,9 @@ void Http2Session::OnSent(Http2Stream& stream, size_t bytes, bool message_ends) 
   if (message_ends) OnMessageSent(CallOf(stream));
 }
 
-// Returns true to reset the stream of a gRPC client that is still sending. A non-gRPC request is
-// instead discarded until it ends or times out, because curl reports a reset as an error.
+// Returns true to reset the stream if a gRPC client is still sending after the response. curl
+// reports a reset as an error, so the rest of a non-gRPC request is read and discarded instead,
+// unless the connection is draining.
 bool Http2Session::OnResponseSent(Http2Stream& stream) {
   const HttpCall& call = CallOf(stream);
   return !call.in_closed_ && (call.plain_ == nullptr || draining_);

@@ -30,6 +30,7 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
  private:
   static HttpCall& CallOf(Http2Stream& stream) { return static_cast<HttpCall&>(stream); }
 
+  // The client's SETTINGS frame completes the handshake, so cancel the handshake timeout.
   void OnSettings() override { connection_->CloseAt(absl::InfiniteDuration()); }
   void OnFlood(std::string_view reason) override;
   Http2Stream* OnRequest() override;

@@ -22,7 +22,8 @@ namespace {
 
 constexpr int kBacklog = INT_MAX;  // The kernel lowers it to net.core.somaxconn.
 
-// Sockets held by ReserveListenUrls, keyed by the non-TLS URL. Global, as ports are process-wide.
+// The sockets that ReserveListenUrls holds, keyed by URL with TLS turned off. The map is global
+// because ports belong to the whole process.
 Mutex reserved_mutex;
 std::map<Url, Listeners> reserved ABSL_GUARDED_BY(reserved_mutex);
 
@@ -70,6 +71,7 @@ absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
   const Descriptor probe(socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   struct stat file{};
   if (lstat(path.sun_path, &file) == 0) {
+    // A socket file that refuses connections was left behind by a dead process and can be removed.
     const bool is_stale = S_ISSOCK(file.st_mode) &&
                           connect(probe.get(), address, sizeof path) != 0 && errno == ECONNREFUSED;
     if (!is_stale) {
@@ -122,7 +124,8 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_PASSIVE;
   addrinfo* found = nullptr;
-  // As in etcd, both 0.0.0.0 and :: mean IPv4 and IPv6, because a pod may have either.
+  // As in etcd, either wildcard (0.0.0.0 or ::) listens on both IPv4 and IPv6, because a Kubernetes
+  // pod may have an address of either family.
   const bool is_wildcard = url.host == "0.0.0.0" || url.host == "::";
   const char* host = is_wildcard ? nullptr : url.host.c_str();
   const char* service = is_wildcard ? "0" : nullptr;
@@ -140,6 +143,7 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
     SetPort(address->ai_addr, listeners.port);
     const int error = Listen(address->ai_addr, address->ai_addrlen, &listeners.sockets);
     if (error == 0) {
+      // If the kernel chose the port, the remaining addresses must use the same one.
       listeners.port = PortOf(listeners.sockets.back().get());
     } else if (IsAbsent(error)) {
       absent_error = error;

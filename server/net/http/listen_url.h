@@ -20,7 +20,7 @@ namespace kv::api {
 absl::StatusOr<Url> ParseListenUrl(std::string_view text);
 
 void SetPort(sockaddr* address, uint16_t port);          // `address` must be IPv4 or IPv6.
-std::optional<sockaddr_un> UnixAddress(const Url& url);  // Fails if the path is too long.
+std::optional<sockaddr_un> UnixAddress(const Url& url);  // Returns nullopt if the path is too long.
 
 // OpenListeners opens a non-blocking listening socket on each address of `url.host`, without
 // SO_REUSEPORT. If the port is 0, the kernel picks one port for all of them. An existing Unix
@@ -33,8 +33,9 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url);
 
 // Opens the listening sockets and closes them again: an early check for ports that are in use.
 absl::Status CheckListenUrls(const std::vector<std::string>& urls);
-// Like CheckListenUrls, but keeps the sockets open for the next OpenListeners of each URL. Clients
-// then wait in the listen backlog, whereas "connection refused" makes gRPC back off for seconds.
+// Like CheckListenUrls, but keeps the sockets open until OpenListeners is called for the same URL.
+// Early clients then wait in the listen backlog instead of getting "connection refused", which
+// would make gRPC back off for seconds.
 absl::Status ReserveListenUrls(const std::vector<std::string>& urls);
 
 }  // namespace kv::api

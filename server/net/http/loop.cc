@@ -20,12 +20,13 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTickInterval = absl::Milliseconds(20);
-// The tick interval while responses use much memory. It is short, because the memory of a drained
-// socket is only released at a tick.
+// The tick interval while unread responses take much memory. It is short because only a tick
+// notices that a client has drained its socket, and releases that memory from the budget.
 constexpr absl::Duration kFastTickInterval = absl::Milliseconds(50);
-constexpr absl::Duration kBusyTimePerBatch =
-    absl::Milliseconds(5);                // The time per batch for `busy_`.
-constexpr size_t kEvictionDivisor = 256;  // At the limit, a loop closes 1/256 of its connections.
+// How long one batch may spend on busy connections, and likewise on deferred tasks.
+constexpr absl::Duration kBusyTimePerBatch = absl::Milliseconds(5);
+// When the connection limit is reached, a loop closes 1/256 of its connections.
+constexpr size_t kEvictionDivisor = 256;
 // Anonymous connections are evicted first only while they exceed 1/16 of all connections.
 constexpr size_t kAnonymousConnectionsDivisor = 16;
 
@@ -63,7 +64,8 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       open_max_(ComputeDescriptorBudget().clients - static_cast<int>(HandshakesMax(options))),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
-  // Poll and run inline only on a port that serves RPCs. The admin port's handlers may be slow.
+  // Enable busy-polling and inline execution (event_loop.h) only on a port that serves RPCs,
+  // because the admin port's handlers may be slow.
   const bool fast = !methods->empty();
   std::shared_ptr<Loop> loop = runtime->NewLoop(
       options.thread_name,
@@ -100,6 +102,7 @@ void HttpLoop::ConnectionClosed() {
   --open_connections;
 }
 
+// Closes some connections if the limit has been reached, to make room for a new one.
 void HttpLoop::MakeRoom() {
   // A server with `connections_max`, such as the admin port, ignores the process-wide limit.
   const size_t open = connections_.size() - closed_count_;
@@ -108,7 +111,8 @@ void HttpLoop::MakeRoom() {
   if (!is_full || open == 0) return;
   // Close several connections at once, to amortize the scan over all connections below.
   const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kEvictionDivisor, 1));
-  // Anonymous connections go first, unless they are few. Otherwise idle ones go before busy ones.
+  // Choose which kind of connection to evict: unauthenticated ones if there are many, otherwise
+  // idle ones. If the chosen kind has too few, any connection may be evicted.
   const auto count_open = [this](auto matches) {
     return std::ranges::count_if(connections_,
                                  [&](const auto& c) { return !c->closed() && matches(*c); });
@@ -119,8 +123,8 @@ void HttpLoop::MakeRoom() {
   if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousConnectionsDivisor))
     is_evictable = &HttpConnection::idle;
   if (count_open(is_evictable) < count) is_evictable = [](const HttpConnection&) { return true; };
-  // Close the oldest connections of the clients that have the most. Idle and busy ones are counted
-  // separately, so that a flood of one kind can't evict the other kind at the same address.
+  // Close the oldest connections of the clients with the most connections. A client's idle and
+  // active connections are ranked separately, so that a flood of one kind can't evict the other.
   struct Candidate {
     size_t newer;  // The number of newer connections of the same client and kind.
     size_t index;
@@ -212,8 +216,8 @@ void HttpLoop::RunDeferred(absl::Duration until) {
   }
 }
 
-// Runs until nothing is deferred and each connection has sent what it can in this batch. A stream
-// can defer new work with each message that it sends, so deferred work has a time limit.
+// Runs the deferred tasks and lets each queued connection send. A stream can defer a new task with
+// every message that it sends, so the deferred tasks have a time limit.
 void HttpLoop::RunDeferredAndSend() {
   const absl::Duration until = Clock() + kBusyTimePerBatch;
   RunDeferred(until);
@@ -237,6 +241,7 @@ void HttpLoop::TickAfter(absl::Duration delay) {
   if (now() + delay >= tick_at_) return;
   tick_at_ = now() + delay;
   event_loop_->PostAfter(delay, [this, at = tick_at_] {
+    // Do nothing if an earlier tick has replaced this one.
     if (at == tick_at_) Tick();
   });
 }

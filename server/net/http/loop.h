@@ -52,10 +52,11 @@ class HttpLoop {
   const HttpOptions& options() const { return options_; }
   const RpcMethods& methods() const { return *methods_; }
   const HttpRoutes& routes() const { return *routes_; }
-  // Running calls keep the event loop alive. After Join, it drops the tasks that they post.
+  // This is shared because calls may outlive the HttpLoop. Tasks that they post after Join are
+  // dropped.
   const std::shared_ptr<EventLoop>& event_loop() const { return event_loop_; }
   const std::shared_ptr<MemoryBudget>& budget() const { return budget_; }
-  // The uptime, read once for each batch.
+  // now() returns the uptime as cached for this batch, while Clock() reads it afresh.
   absl::Duration now() { return now_ ? *now_ : now_.emplace(Clock()); }
   absl::Duration Clock() const { return runtime_->Uptime(); }
   // Whether work that started at `began` has used up a connection's time slice.
@@ -63,7 +64,8 @@ class HttpLoop {
   std::vector<char>& in_buffer() { return in_buffer_; }
   std::string& out_buffer() { return out_buffer_; }
 
-  // Runs `task`, or `callback(argument)`, soon, once no session or nghttp2 code is on the stack.
+  // Queues `task`, or `callback(argument)`, to run soon, when no session or nghttp2 code is on the
+  // stack.
   void Defer(Loop::Task task) { deferred_.push_back(std::move(task)); }
   template <typename Callback, typename Argument>
   void Defer(Callback callback, Argument argument) {
@@ -133,7 +135,7 @@ class HttpLoop {
   size_t next_to_tick_ = 0;  // How many of `connections_` the current tick has visited.
   LogLimit shortage_log_{.interval = absl::Minutes(1)};
   int64_t unreported_bytes_ = 0;
-  size_t running_calls_ = 0;  // This includes calls whose connection is closed.
+  size_t running_calls_ = 0;  // Includes calls whose connection has already closed.
   std::promise<void> stopped_;
 
   std::shared_ptr<EventLoop> event_loop_;

@@ -15,7 +15,7 @@ namespace kv::api {
 namespace {
 
 constexpr size_t kQueryParametersMax = 64;  // Further parameters are ignored.
-// Limit nesting here, because protobuf's parser does not limit it for arrays.
+// JSON nesting is limited here, because protobuf's JSON parser doesn't limit nested arrays.
 constexpr int kJsonDepthMax = 200;
 
 int HttpCodeOf(absl::StatusCode code) {
@@ -45,6 +45,7 @@ std::string PercentDecode(std::string_view text) {
 absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
                                MessageDeframer& messages) {
   while (!bytes.empty()) {
+    // Skip ignored input and the white space between objects. Skipped bytes count toward the limit.
     size_t skipped = 0;
     if (ignores_rest_) {
       skipped = bytes.size();
@@ -75,11 +76,12 @@ size_t JsonSplitter::Scan(std::string_view bytes) {
       at = std::find_if(at, bytes.end(), is_special);
       if (at == bytes.end()) break;
       escaped_ = *at == '\\';
-      in_string_ = escaped_;  // Anything but a backslash is the closing quote.
+      // `*at` is a backslash, which keeps us in the string, or else the closing quote.
+      in_string_ = escaped_;
       continue;
     }
-    // Stop at invalid JSON. That includes single quotes: protobuf accepts them, so they could hide
-    // brackets from the depth count.
+    // Give up on text that is not an object, is nested too deeply, or has single quotes. Protobuf
+    // accepts single-quoted strings, which could hide brackets from the depth count.
     ignores_rest_ = (depth_ == 0 && *at != '{') || depth_ > kJsonDepthMax || *at == '\'';
     in_string_ = *at == '"';
     if (*at == '{' || *at == '[') ++depth_;

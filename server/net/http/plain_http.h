@@ -25,7 +25,8 @@ class JsonSplitter {
   void AcceptMany() { accepts_many_ = true; }
   // Adds complete objects to `messages`. Fails if an object exceeds `bytes_max`.
   absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
-  void Finish(MessageDeframer& messages);  // An empty body counts as {}, except in a stream.
+  // Call this at the end of the body. An empty body counts as {}, unless AcceptMany was called.
+  void Finish(MessageDeframer& messages);
   size_t bytes() const { return text_.empty() ? 0 : text_.capacity(); }
 
  private:
@@ -41,7 +42,7 @@ class JsonSplitter {
   bool ignores_rest_ = false;  // The rest of the body is ignored.
 };
 
-// The state that a plain call has in addition to a gRPC call.
+// The additional state of a non-gRPC call.
 struct PlainHttp {
   // Sets `code` and `headers` for the first output of a JSON method.
   void BeginJson(const absl::Status& status);
@@ -64,7 +65,9 @@ struct PlainHttp {
 HttpRequest ParseTarget(std::string_view target);
 // Whether the host part of `authority` (HOST or HOST:PORT) is listed in `allowed`.
 bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority);
-std::string_view HostOfAuthority(std::string_view authority);  // Without the port and brackets.
-std::string QuoteJson(std::string_view text);                  // Replaces bytes that are not UTF-8.
+// Returns the host without the port, and without the brackets around an IPv6 address.
+std::string_view HostOfAuthority(std::string_view authority);
+// Returns `text` as a quoted JSON string, with U+FFFD in place of invalid UTF-8.
+std::string QuoteJson(std::string_view text);
 
 }  // namespace kv::api

@@ -1,5 +1,5 @@
-// Records for `kvctl status` which limits recently caused a client to be rejected, disconnected or
-// delayed.
+// Records which limits have recently caused a client to be rejected, disconnected or delayed, so
+// that `kvctl status` can report them.
 #pragma once
 
 #include <cstdint>

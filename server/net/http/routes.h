@@ -18,7 +18,8 @@ struct Call;
 struct HttpRequest {
   std::string path;  // Without the query. `path` and `query` are percent-decoded.
   std::multimap<std::string, std::string, std::less<>> query;
-  // The caller's context, valid as long as the HttpRespond. Null for an in-process request.
+  // The caller's context, which is valid as long as the request's HttpRespond callback exists. Null
+  // for an in-process request.
   const Call* call = nullptr;
 };
 
@@ -26,7 +27,7 @@ struct HttpResponse {
   int code = 200;
   std::string body;
   std::string_view content_type = "text/plain; charset=utf-8";         // Must be a literal.
-  std::vector<std::pair<std::string_view, std::string>> headers = {};  // The names are literals.
+  std::vector<std::pair<std::string_view, std::string>> headers = {};  // Names must be literals.
 };
 
 // Sends the response. Call it once, from any thread, even if the client or the server is gone.

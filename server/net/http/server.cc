@@ -33,6 +33,8 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     if (https && options.tls == nullptr) {
       return InvalidArgument("cannot listen on {}: there is no certificate; set --cert-file", text);
     }
+    // An address may be listed with both http:// and https://. Port 0 is the exception, because it
+    // picks a different port each time.
     const bool both_schemes = (url.port != 0 || url.is_unix()) &&
                               std::ranges::count(urls, url.WithTls(!https).Text()) > 0;
     if (both_schemes && !https) continue;  // The https:// listener serves both.
@@ -46,6 +48,7 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
         runtime, options.tls,
         tls::Handshaker::Options{
             .open_max = HandshakesMax(options),
+            // Running handshakes get at most a quarter of the memory and connection limits.
             .running_max = std::min(options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax,
                                     options.connections_max / 4),
             .timeout = options.handshake_timeout,

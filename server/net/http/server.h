@@ -51,7 +51,7 @@ struct HttpStats {
 };
 
 struct HttpOptions {
-  // An address that is listed with http:// and with https:// serves both.
+  // An address that is listed with both http:// and https:// accepts plaintext and TLS.
   std::vector<std::string> listen_urls = {};
   // If not empty, these URLs serve everything except gRPC, and `listen_urls` serve only gRPC.
   std::vector<std::string> listen_http_urls = {};
@@ -60,8 +60,8 @@ struct HttpOptions {
   int loops = 1;
   // The connection limit per loop. At the limit, a new connection evicts an anonymous or idle one.
   size_t connections_max = SIZE_MAX;
-  // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
-  // later HTTP/1 requests, it counts from their first byte.
+  // How long a new connection has to send its HTTP/2 settings or HTTP/1 headers. For later HTTP/1
+  // requests, the timeout starts at the first byte of the request.
   absl::Duration handshake_timeout = absl::Seconds(10);
   // How long a client may take to send each 64 KiB of a request.
   absl::Duration idle_call_timeout = absl::Minutes(1);
@@ -81,17 +81,20 @@ struct HttpOptions {
   bool checks_origin = false;
   // Allows requests from this server's own pages, even if `allowed_origins` doesn't list them.
   bool serves_pages = false;
-  // Without TLS, a same-origin page must use one of these names, an allowed host or an IP address.
+  // This server's own host names. To prevent DNS rebinding, a page that was loaded without TLS
+  // counts as the server's own only if its host is listed here or in `allowed_hosts`, or is an IP
+  // address.
   std::vector<std::string> own_hosts = {"localhost"};
 
   size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
   size_t message_fields_max = 20'000;          // Parsing this many fields takes up to 10 ms.
   uint32_t concurrent_streams_max = 1024;      // The limit for one connection.
   // The memory limit for all clients together, and the budget that enforces it (client_memory.h).
-  // The ports of a process share one budget. If it is null, the server makes its own.
+  // The ports of a process share one budget. If `budget` is null, the server creates its own.
   size_t memory_bytes_max = size_t{512} << 20;
   std::shared_ptr<MemoryBudget> budget = nullptr;
-  absl::Duration keepalive_min_time = absl::Seconds(5);  // A client's shortest ping interval.
+  // The shortest ping interval that a client may use.
+  absl::Duration keepalive_min_time = absl::Seconds(5);
   absl::Duration keepalive_interval = absl::Hours(2);    // Idle time before the server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);  // How long the server awaits a pong.
 
@@ -117,8 +120,8 @@ class HttpServer {
   // connections are accepted. HTTP/1 connections stay open, because closing one can fail a request.
   void AskClientsToReconnect();
 
-  // Accepts no new calls, lets running calls finish for at most `grace`, and cancels the rest.
-  // Blocks until the last service has ended its call.
+  // Stops accepting calls, lets running calls finish for at most `grace`, and cancels the rest.
+  // Blocks until the services have completed every call.
   void Stop(absl::Duration grace);
 
   int port() const { return port_; }  // The port of the first URL.

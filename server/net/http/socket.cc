@@ -42,7 +42,7 @@ struct Accepting : std::enable_shared_from_this<Accepting> {
   const Descriptor listener;
   const OnAccept accept;
   bool paused = false;
-  std::unique_ptr<SocketWatch> watch;  // It must be destroyed before the socket.
+  std::unique_ptr<SocketWatch> watch;  // Must be destroyed before `listener`.
 };
 
 }  // namespace

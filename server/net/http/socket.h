@@ -29,16 +29,17 @@ class Socket {
   explicit Socket(tls::Established connection);
 
   struct Input {
-    std::string_view bytes = {};  // The decrypted input.
+    std::string_view bytes = {};  // The input, decrypted if the socket uses TLS.
     size_t received = 0;          // How many bytes the kernel has delivered.
-    bool ended = false;           // Nothing follows `bytes`.
+    bool ended = false;           // The connection closed or failed after `bytes`.
   };
   // Calls recv once. Input::bytes points into `buffer`, or into `decrypted` if the socket uses TLS.
   // `decrypted` must be empty on entry.
   Input Read(std::span<char> buffer, std::string& decrypted);
 
-  // Write sends `bytes` and buffers whatever the kernel doesn't accept. While unsent_bytes() > 0,
-  // call Flush instead. Both return the number of bytes sent, or nullopt on error.
+  // Write sends `bytes` and buffers whatever the kernel doesn't accept. With `last`, it also ends
+  // the TLS session. While unsent_bytes() > 0, call Flush instead. Both return the number of bytes
+  // sent, or nullopt on error.
   std::optional<size_t> Write(std::string_view bytes, bool last = false);
   std::optional<size_t> Flush() { return Send(unsent_); }
   size_t unsent_bytes() const { return unsent_.size(); }
@@ -48,6 +49,7 @@ class Socket {
 
   int fd() const { return descriptor_.get(); }
   tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.
+  // The memory that this socket's buffers and TLS state use.
   size_t bytes() const { return unsent_.size() + (tls_ ? tls::Stream::kBytes : 0); }
 
  private:

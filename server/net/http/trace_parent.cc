@@ -7,7 +7,7 @@
 namespace kv::api {
 
 TraceParent ParseTraceParent(std::string_view text) {
-  // The fields are version, trace, span and flags.
+  // The header consists of a version, a trace ID, a span ID and flags, all in lowercase hex.
   constexpr std::string_view kForm = "vv-tttttttttttttttttttttttttttttttt-ssssssssssssssss-ff";
   const auto fits = [](char form, char c) {
     if (form == '-') return c == '-';

@@ -18,7 +18,8 @@ constexpr uint8_t kFinalBit = 0x80;
 constexpr uint8_t kReservedBits = 0x70;
 constexpr uint8_t kMaskBit = 0x80;
 constexpr size_t kMaskBytes = 4;
-constexpr uint8_t kShortLengthMax = 125;  // 126 and 127 announce a length of 2 and 8 bytes.
+// The values 126 and 127 mean that the real length follows in 2 or 8 bytes, respectively.
+constexpr uint8_t kShortLengthMax = 125;
 constexpr size_t kCharacterBytesMax = 4;
 constexpr std::string_view kNotUtf8 = "text must be UTF-8";
 
@@ -34,7 +35,7 @@ uint64_t FromBigEndian(std::string_view bytes) {
   return number;
 }
 
-// Whether a close frame may carry `code`: those in section 7.4, and later IANA additions.
+// Whether `code` is valid in a close frame, according to RFC 6455 §7.4 and later IANA additions.
 bool IsValidCloseCode(uint64_t code) {
   return (code >= 1000 && code <= 1003) || (code >= 1007 && code <= 1014) ||
          (code >= 3000 && code <= 4999);
@@ -80,6 +81,7 @@ std::optional<HttpResponse> Handshake::Rejection() const {
 }
 
 std::string Handshake::Response() const {
+  // RFC 6455 §1.3 prescribes this GUID.
   const std::string text = key_ + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
   std::array<unsigned char, SHA_DIGEST_LENGTH> digest{};
   SHA1(reinterpret_cast<const unsigned char*>(text.data()), text.size(), digest.data());
@@ -92,6 +94,7 @@ std::string Handshake::Response() const {
 
 void Parser::Parse(std::string_view bytes) {
   while (!bytes.empty() && !closed_) {
+    // Consume a payload in bulk, but a header one byte at a time.
     const std::string_view taken = bytes.substr(0, std::max<uint64_t>(payload_left_, 1));
     bytes.remove_prefix(taken.size());
     if (payload_left_ > 0) {
@@ -103,7 +106,8 @@ void Parser::Parse(std::string_view bytes) {
   }
 }
 
-// Checks the header so far (section 5.2), and begins the frame if the header is complete.
+// Validates the header bytes received so far (RFC 6455 §5.2), and begins the frame once the header
+// is complete.
 void Parser::ReadHeader() {
   // Byte 0 holds the final bit and the opcode; byte 1 holds the mask bit and the length.
   const auto first = static_cast<uint8_t>(header_[0]), second = static_cast<uint8_t>(header_[1]);
@@ -116,6 +120,7 @@ void Parser::ReadHeader() {
     return Close(kProtocolError, "the frame has a reserved bit or opcode");
   if (is_control && (!is_final_ || length > kShortLengthMax))
     return Close(kProtocolError, "a control frame must be one fragment of at most 125 bytes");
+  // A data frame must be a continuation frame exactly when a message is in progress.
   if (!is_control && message_type_.has_value() != (opcode_ == Opcode::kContinuation))
     return Close(kProtocolError, "only the first fragment of a message must have its type");
   size_t length_bytes = 0;
@@ -139,6 +144,8 @@ void Parser::ReadPayload(std::string payload) {
   if (opcode_ >= Opcode::kClose) {
     control_payload_ += payload;
   } else {
+    // A UTF-8 character may be split across reads or frames, so hold back the trailing bytes that
+    // are not valid yet. If there are too many for a partial character, the text is invalid.
     payload.insert(0, partial_utf8_);
     const size_t valid = message_type_ == Opcode::kText ? Utf8Bytes(payload) : payload.size();
     listener_->OnMessageData(std::string_view(payload).substr(0, valid));

@@ -1,6 +1,6 @@
 // The server's side of WebSocket (RFC 6455), without sockets and without extensions.
 //
-// No library fits: Beast's WebSocket stream needs Asio, and conda-forge lacks wslay.
+// We don't use a library, because Beast's WebSocket stream needs Asio and conda-forge lacks wslay.
 #pragma once
 
 #include <cstddef>
@@ -29,8 +29,8 @@ std::string CloseFrame(uint16_t code, std::string_view reason);  // `reason` has
 // The opening handshake (section 4.2).
 class Handshake {
  public:
-  // Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`, which is how a browser
-  // authenticates, or an empty string for other headers. `name` must be lowercase.
+  // Records a request header; `name` must be lowercase. For `Sec-WebSocket-Protocol: Bearer,
+  // TOKEN`, which is how a browser authenticates, it returns the token. Otherwise it returns "".
   std::string_view OnHeader(std::string_view name, std::string_view value);
   bool requested() const { return requested_; }
   std::optional<HttpResponse> Rejection() const;
@@ -40,7 +40,7 @@ class Handshake {
   bool requested_ = false;
   bool has_version_ = false;
   bool has_token_ = false;
-  std::string key_;  // Empty unless it is valid.
+  std::string key_;  // The Sec-WebSocket-Key, or empty if it is missing or invalid.
 };
 
 // Parses the frames of a client. It passes data on as it arrives, and stores at most one control
@@ -53,8 +53,8 @@ class Parser {
     virtual void OnMessageData(std::string_view bytes) = 0;
     virtual void OnMessageEnd() = 0;
     virtual void OnPing(std::string_view payload) = 0;
-    // The client has closed, or has broken the protocol. The arguments are for the server's close
-    // frame. The parser ignores all later input.
+    // The client has sent a close frame or violated the protocol. The server should reply with a
+    // close frame that has this code and reason. The parser ignores all later input.
     virtual void OnCloseFrame(uint16_t code, std::string_view reason) = 0;
   };
 
@@ -79,7 +79,7 @@ class Parser {
   size_t mask_offset_ = 0;
   std::string control_payload_;  // The payload of a control frame.
 
-  std::optional<Opcode> message_type_;  // The type of the message that has begun.
+  std::optional<Opcode> message_type_;  // Set while a message is in progress.
   uint64_t message_bytes_ = 0;
   std::string partial_utf8_;  // An incomplete UTF-8 sequence at the end of the text so far.
 };

@@ -17,7 +17,7 @@ int NumberOf(Version version) {
   return version == Version::kTls12 ? TLS1_2_VERSION : TLS1_3_VERSION;
 }
 
-// The cipher suites for TLS 1.2, in the syntax of OpenSSL.
+// Converts IANA cipher suite names to an OpenSSL cipher list for TLS 1.2.
 absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
   std::string list;
   for (const std::string& suite : suites) {
@@ -28,7 +28,8 @@ absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
       return InvalidArgument(
           "--cipher-suites: {} is unknown; \"openssl ciphers -stdname\" lists the names", suite);
     }
-    if (!name.starts_with("TLS_")) list += name + ":";  // The suites of TLS 1.3 are fixed.
+    // Skip TLS 1.3 suites (named "TLS_..."), which are not configurable.
+    if (!name.starts_with("TLS_")) list += name + ":";
   }
   return list.empty() ? "ECDHE+AESGCM:ECDHE+CHACHA20" : list + "!aNULL:!eNULL";
 }
@@ -42,9 +43,10 @@ absl::StatusOr<Owned<SSL_CTX>> NewSslContext(const Protocol& protocol, bool has_
   }
   SSL_CTX_set_min_proto_version(ctx, NumberOf(protocol.min));
   SSL_CTX_set_max_proto_version(ctx, NumberOf(has_keys ? Version::kTls13 : protocol.max));
-  // Force a SHA-256 suite, because the pre-shared keys are bound to it. OpenSSL prefers SHA-384.
+  // The pre-shared keys work only with SHA-256, so override OpenSSL's preference for SHA-384.
   if (has_keys) SSL_CTX_set_ciphersuites(ctx, "TLS_AES_128_GCM_SHA256");
-  // Allow only elliptic curves. Finite-field groups let an attacker cause 100 times the work.
+  // Allow only elliptic curves. With finite-field groups, an attacker could make each handshake 100
+  // times as expensive.
   SSL_CTX_ctrl(ctx, SSL_CTRL_SET_GROUPS_LIST, 0, std::string("X25519:P-256:P-384:P-521").data());
   SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
   SSL_CTX_clear_options(ctx, SSL_OP_ALLOW_NO_DHE_KEX);

@@ -58,6 +58,7 @@ class Context {
   X509* certificate() const;  // The port's certificate, or null if it has none.
   // The earliest expiry of the certificates that this process presents, including intermediate CAs.
   absl::Time certificates_expire() const { return certificates_expire_; }
+  // The earliest expiry of the revocation lists.
   absl::Time revocation_lists_expire() const;
 
  private:

@@ -33,7 +33,8 @@ std::string Date(absl::Time time) {
 }  // namespace
 
 absl::Status WriteKeyFile(const File& file) {
-  // Pre-create the temporary file of WriteFileAtomically, so that the key file gets mode 0600.
+  // WriteFileAtomically writes to this temporary file and renames it. Create the file first with
+  // mode 0600, so that the key file ends up with that mode.
   const std::string temporary = file.path + ".tmp";
   const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(temporary);
   if (!pinned) return Unavailable("cannot create {}: the data directory was emptied", temporary);

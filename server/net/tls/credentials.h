@@ -1,7 +1,7 @@
 // Holds a port's current TLS Context, and reloads it when the certificate or key files change.
 //
-// context(), disk() and tls_required() are thread-safe. The other functions block on the disk, and
-// only one thread at a time may call them.
+// context(), disk() and tls_required() are thread-safe. The other functions may block on file I/O,
+// and only one thread at a time may call them.
 #pragma once
 
 #include <atomic>
@@ -23,7 +23,8 @@ class Credentials {
  public:
   struct Options {
     std::string port;  // The port's name in the log: "client" or "peer".
-    // With auto_tls, cert_file and key_file name the one file that this class writes.
+    // With auto_tls, cert_file and key_file must be the same path. This class writes the
+    // self-signed certificate and its key there.
     Settings settings = {};
     Protocol protocol = {};
     std::vector<std::string> hosts = {};  // The hosts at which the port is reached with TLS.
@@ -44,7 +45,7 @@ class Credentials {
 
   // Only the peer port uses the remaining functions.
   bool has_secret() const { return !options_.settings.secret_file.empty(); }
-  void SetDisk(std::string uuid);  // See Stream::Options::disk.
+  void SetDisk(std::string uuid);  // Sets the data directory's UUID (Stream::Options::disk).
   std::string disk() const;
   // Whether this member rejects peer connections without TLS (server/app/tls_enforcer.h).
   void SetTlsRequired(bool required) { tls_required_ = required; }

@@ -20,9 +20,9 @@
 namespace kv::tls {
 namespace {
 
-constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
+constexpr char kHandshakeRecord = 22;  // The first byte of every TLS connection (RFC 8446 §5.1).
 constexpr size_t kReceivedBytesMax = 64 << 10;
-// How long a handshake may keep its slot while others wait for one.
+// How long a running handshake may hold its slot before it counts as stalled.
 constexpr absl::Duration kSlotStallTimeout = absl::Seconds(1);
 constexpr absl::Duration kSlotWaitTimeout = absl::Minutes(1);  // The longest wait for a slot.
 constexpr absl::Duration kHandshakeTickInterval = absl::Milliseconds(100);
@@ -43,8 +43,8 @@ void Remove(std::map<uint64_t, std::set<uint64_t>>& by_address, uint64_t address
   if (by_address[address].empty()) by_address.erase(address);
 }
 
-// Fails if a handshake that is waiting for a slot should be dropped. It uses poll() because recv()
-// can't report that the client has closed the connection while the ClientHello is unread.
+// Returns an error if a handshake that is waiting for a slot should be dropped. Uses poll(),
+// because recv() can't report a closed connection while the ClientHello is still unread.
 absl::Status CheckWaiting(int socket, size_t unread) {
   pollfd closed{.fd = socket, .events = POLLRDHUP, .revents = 0};
   if (poll(&closed, 1, 0) > 0) return absl::UnavailableError("it has closed the connection");
@@ -120,8 +120,8 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
   });
 }
 
-// Finds the client address with the most open handshakes and drops its oldest one. Handshakes that
-// have no slot are dropped first.
+// Finds the client address with the most open handshakes, and drops its oldest handshake that has
+// no slot. If all of them have slots, drops the oldest.
 void Handshaker::MakeRoom() {
   const auto by_count_then_age = [](const auto& entry) {
     const auto& [address, open] = entry;
@@ -170,7 +170,7 @@ void Handshaker::RunNext() {
 // Exchanges the pending handshake bytes with the socket. Returns whether the handshake is complete.
 absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   auto& [socket, stream] = handshake.connection;
-  // Only peeks, because the bytes that follow the handshake must stay in the socket.
+  // Only peek here, because any bytes that follow the handshake must stay in the socket.
   std::array<char, 16 << 10> buffer;
   const ssize_t got = recv(socket.get(), buffer.data(), buffer.size(), MSG_PEEK);
   if (got == 0 || (got < 0 && errno != EAGAIN)) {
@@ -188,12 +188,14 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
       return absl::UnauthenticatedError("it does not use TLS");
     }
     if (!handshake.is_outgoing()) {
+      // Ask for a slot once the ClientHello is complete, or too large to leave in the socket.
       if (HasWholeRecord(received) || received.size() > kWaitingBytesMax) AskForSlot(handshake);
       if (!handshake.slot_since) {
         RETURN_IF_ERROR(CheckWaiting(socket.get(), received.size()));
         return false;
       }
-      handshake.slot_since = runtime_->Uptime();  // Don't count time queued on this thread.
+      // Restart the stall timer, so that the client isn't blamed for this thread's backlog.
+      handshake.slot_since = runtime_->Uptime();
     }
     stream = std::make_unique<Stream>(std::move(context), handshake.options);
   }
@@ -269,7 +271,8 @@ void Handshaker::Tick() {
     }
   }
   for (const uint64_t number : late) End(number, absl::DeadlineExceededError("timeout"));
-  // A burst of legitimate clients also has stragglers, so evict only if half the slots are stalled.
+  // Evict only if at least half the slots are stalled, because even a burst of legitimate clients
+  // includes a few slow ones.
   if (2 * stalled.size() < options_.running_max) stalled.clear();
   for (const uint64_t number : stalled) {
     if (waiting_.empty()) break;

@@ -45,10 +45,12 @@ class Handshaker {
   static constexpr size_t kWaitingBytesMax = 8 << 10;
 
   struct Options {
-    size_t open_max = 128;                       // Waiting plus running handshakes.
-    size_t running_max = 128;                    // The number of slots.
-    absl::Duration timeout = absl::Seconds(10);  // Per stage of an incoming handshake.
-    bool http2 = true;                           // See Stream::Options.
+    size_t open_max = 128;     // Waiting plus running handshakes.
+    size_t running_max = 128;  // The number of slots.
+    // An incoming handshake has this long to send its ClientHello, and this long again to finish
+    // once it has a slot.
+    absl::Duration timeout = absl::Seconds(10);
+    bool http2 = true;  // See Stream::Options.
     // Called on the handshaker's thread when a handshake is dropped to make room. May be null.
     std::function<void(const RemoteAddress&)> on_evicted = nullptr;
   };
@@ -86,12 +88,13 @@ class Handshaker {
 
   // Only the loop's thread uses the fields below.
   uint64_t last_number_ = 0;
-  std::map<uint64_t, std::unique_ptr<Handshake>> open_;      // The key is the handshake's number.
-  using ByAddress = std::map<uint64_t, std::set<uint64_t>>;  // Handshake numbers; no empty sets.
-  ByAddress by_address_;                                     // All handshakes.
-  ByAddress waiting_;                                        // Those that wait for a slot.
-  uint64_t last_served_ = 0;                                 // The address that last got a slot.
-  size_t running_ = 0;                                       // The slots that are in use.
+  std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // The key is the handshake's number.
+  // Maps a client address to the numbers of its handshakes. No set is empty.
+  using ByAddress = std::map<uint64_t, std::set<uint64_t>>;
+  ByAddress by_address_;       // All handshakes.
+  ByAddress waiting_;          // Those that wait for a slot.
+  uint64_t last_served_ = 0;   // The address that last got a slot.
+  size_t running_ = 0;         // The slots that are in use.
   FairQueue<uint64_t> ready_;  // Handshakes with socket events. Tick removes finished ones.
   bool run_posted_ = false;
   bool tick_posted_ = false;

@@ -27,7 +27,7 @@ struct Settings {
   std::string crl_file = {};
   bool client_cert_auth = false;
   bool auto_tls = false;  // Uses a self-signed certificate, and doesn't verify servers.
-  // If names are listed, the certificate of the other end must have one of them.
+  // If one of these lists is not empty, the other end's certificate must match a name in it.
   std::vector<std::string> allowed_common_names = {};
   std::vector<std::string> allowed_hostnames = {};
   std::string secret_file = {};  // Pre-shared keys (base/secret_key.h). Only for the peer port.

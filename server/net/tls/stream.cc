@@ -17,9 +17,10 @@ namespace {
 constexpr size_t kRecordBytes = 16 << 10;
 constexpr size_t kRecordOverhead = 32;
 // The limit on KeyUpdate messages per connection, because each costs a key derivation. A legitimate
-// peer sends only one per millions of records.
+// peer sends millions of records between two of them.
 constexpr int kKeyUpdatesMax = 100;
-// The session ID context. With SSL_VERIFY_PEER, OpenSSL rejects pre-shared keys that lack it.
+// The session ID context. With SSL_VERIFY_PEER, OpenSSL rejects the session of a pre-shared key
+// unless it has this context.
 constexpr std::string_view kApplication = "kvd";
 // The protocol lists for ALPN. A length byte precedes each name.
 constexpr std::string_view kOnlyHttp2 = "\2h2";
@@ -107,6 +108,7 @@ struct Stream::Callbacks {
       self.rejection_ = "its key is not in the peer secret of this member";
       return 1;
     }
+    // Reject a client with our own data directory UUID, to prevent reflection attacks.
     if (identity == key->id + " " + self.options_.disk) {
       self.rejection_ = "the caller is this member itself, or runs on a copy of its disk";
       return 0;
@@ -239,7 +241,8 @@ bool Stream::Decrypt(std::string_view received, std::string& plain) {
   }
   input_ = {};
   if (!open) ERR_clear_error();
-  // Also fail if `output_` piles up, because each attempt to renegotiate queues an alert there.
+  // Also fail if `output_` has grown large: the other end could inflate it by trying to
+  // renegotiate, which queues an alert each time.
   return open && key_updates_ <= kKeyUpdatesMax && output_.size() < kRecordBytes;
 }
 
@@ -259,6 +262,7 @@ void Stream::Close() {
 }
 
 bool Stream::has_old_key() const {
+  // OpenSSL reports a handshake with a pre-shared key as a reused session.
   return SSL_session_reused(ssl_.get()) == 1 && context_->keys().front().id != key_id_;
 }
 
@@ -269,8 +273,9 @@ absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
     return MakeStatus(absl::StatusCode::kUnauthenticated,
                       "its key {} was dropped from the peer secret", key_id_);
   }
-  // Repeat the costly verification only if `path_` has become invalid. It may find another path,
-  // for example through a CA that was renewed with the same key.
+  // Repeat the costly verification only if the verified chain is no longer trusted or a certificate
+  // was revoked. It may still succeed with another chain, for example through a CA that was renewed
+  // with the same key.
   if (has_certificate() && (!IsTrusted(newest->trusted(), *path_.back()) ||
                             newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(presented_))) {
     if (const CertificateError fault = VerifyOtherEnd(*newest, /*now=*/std::nullopt)) {

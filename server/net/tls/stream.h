@@ -44,15 +44,16 @@ class Stream {
   // Appends the content of all complete records to `plain`. Returns false if the other end has
   // closed the stream or the bytes are invalid.
   bool Decrypt(std::string_view received, std::string& plain);
-  // Appends as few records as possible to the output. Returns false if the stream has failed.
+  // Encrypts `plain` and appends it to the output, in as few TLS records as possible. Returns false
+  // if the stream has failed.
   bool Encrypt(std::string_view plain);
   void Close();  // Appends close_notify to the output, once.
   std::string TakeOutput() { return std::exchange(output_, {}); }
 
-  // Revalidates the connection after a reload; cheap if nothing has changed. Fails if `newest` no
-  // longer has this stream's pre-shared key, or revokes or no longer trusts the other end's
-  // certificate. As in etcd, expiry is checked only during the handshake, because certificates tend
-  // to expire together and one missed renewal would drop every connection.
+  // Revalidates the connection after a reload, which is cheap if nothing has changed. Fails if
+  // `newest` lacks this stream's pre-shared key, or if the other end's certificate is now revoked
+  // or untrusted. As in etcd, expiry is checked only during the handshake, because certificates
+  // tend to expire together and one missed renewal would drop every connection.
   absl::Status Recheck(const std::shared_ptr<const Context>& newest);
   // Whether this stream's pre-shared key is being rotated out, meaning that it was not the first
   // key in the peer secret at the last Recheck.
@@ -75,7 +76,7 @@ class Stream {
   std::string_view input_;  // Valid only during Handshake and Decrypt.
   std::string output_;
   std::string key_id_;        // The ID of the pre-shared key that the client offered.
-  std::string key_identity_;  // The PSK identity that a client sends: "KEY-ID DISK".
+  std::string key_identity_;  // The PSK identity that a client sends: the key ID and Options::disk.
   Chain presented_;           // The certificates that the other end has presented.
   Chain path_;                // The path from the other end's certificate to a trusted one.
   CertificateError fault_;    // Why the certificate verification has failed.

@@ -72,8 +72,9 @@ size_t Applier::ApplyBatch(std::span<Work> batch) {
   if (!replies.empty()) batch = batch.first(replies.size());
   const absl::Duration now = parts_.runtime->Uptime();
   RecordApplyDelay(batch.back().entry->index, now);
-  // No replies means that corruption has stalled the state machine. Skip the entries, because the
-  // repair snapshot will contain them. Their requests fail with kUnknown.
+  // If there are no replies, corruption has stalled the state machine. Skip the entries, because
+  // the snapshot that repairs it will include them. Their completions are left unanswered, so they
+  // fail with kUnknown when they are destroyed.
   if (replies.empty()) return batch.size();
   const absl::Duration took = now - begun;
   if (parts_.metrics.applied) parts_.metrics.applied(took, batch.size());
@@ -83,7 +84,8 @@ size_t Applier::ApplyBatch(std::span<Work> batch) {
   }
   applied_(batch.back().entry->position());
   for (size_t i = 0; i < batch.size(); ++i) {
-    Work done = std::move(batch[i]);  // Frees the entry before the next batch.
+    // Move the work out so that its entry is released now, not after all queued batches.
+    Work done = std::move(batch[i]);
     if (done.completion) done.phases.apply_ms = Millis(now - done.committed_at);
     done.completion.Answer({.error = ReplicaError::kNone,
                             .reply = std::move(replies[i]),

@@ -55,7 +55,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     return NotFound("{} does not contain entry {}", path_, after);
   }
   const SeekPoint& begin = *std::prev(from);
-  // Read up to a seek point, so that the last entry is complete.
+  // End the read at a seek point or at the end of the file, so that no entry is cut in half.
   const auto until = std::ranges::lower_bound(from, seek_points_.end(),
                                               begin.offset + kSeekPointSpacing + bytes_max, {},
                                               &SeekPoint::offset);
@@ -71,7 +71,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
   Part part{.prev = begin.before, .entries = {}};
   uint64_t taken = 0;
   ByteReader reader(read.ToStringView());
-  // The loop returns on success, and breaks if the file is corrupt.
+  // Every `break` in this loop means that the file is corrupt.
   for (Index index = begin.before.index + 1;; ++index) {
     if (reader.AtEnd() && read.size() == size) return part;
     const Term term = reader.U64();
@@ -79,8 +79,8 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     const uint32_t checksum = reader.U32();
     const std::string_view data = reader.Bytes();
     if (!reader.ok()) break;
-    // Verify entry `after` too, although only its term is returned. A corrupt term would make the
-    // follower conclude that the logs have diverged.
+    // Verify the checksum of entry `after` too, because its term is returned in Part::prev. A
+    // corrupt term would make the follower conclude that the logs have diverged.
     if (index == after && MakeEntry(index, term, kind, std::string(data))->checksum != checksum)
       break;
     if (index <= after) {

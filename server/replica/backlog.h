@@ -21,7 +21,7 @@ namespace kv {
 
 class Backlog {
  public:
-  // The directory of `path` must exist, the file must not.
+  // The parent directory of `path` must exist, but the file itself must not exist yet.
   Backlog(rocksdb::Env* env, std::string path) : env_(env), path_(std::move(path)) {}
   Backlog(const Backlog&) = delete;
   Backlog& operator=(const Backlog&) = delete;
@@ -31,11 +31,11 @@ class Backlog {
   absl::Status Append(const raft::BacklogEntries& kept);
 
   struct Part {
-    Position prev;  // The position before the first entry.
+    Position prev;  // The index and term of the entry just before `entries`.
     std::vector<EntryPtr> entries;
   };
-  // Returns entries after index `after`: up to `bytes_max` bytes but at least one entry. If
-  // `bytes_max` is 0, returns no entry, only Part::prev.
+  // Returns the entries that follow index `after`, up to about `bytes_max` bytes. The first entry
+  // is returned even if it is larger. If `bytes_max` is 0, only Part::prev is filled in.
   absl::StatusOr<Part> Read(Index after, uint64_t bytes_max) const;
 
   void Clear();  // Deletes the file.
@@ -44,7 +44,7 @@ class Backlog {
  private:
   // An element of the file's sparse index: the offset at which a log entry starts.
   struct SeekPoint {
-    Position before;  // The position before that entry.
+    Position before;  // The index and term of the preceding entry.
     uint64_t offset = 0;
   };
 

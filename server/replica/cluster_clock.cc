@@ -14,6 +14,7 @@ void ClusterClock::OnWallClock(MemberId id, const ClockReading& reading) {
 }
 
 void ClusterClock::OnClusterTime(const ClockReading& reading, bool from_leader) {
+  // Move the local estimate only as far as needed to bring it within the reading's bounds.
   if (from_leader || !origin_) origin_ = std::clamp(BestOrigin(), reading.earliest, reading.latest);
 }
 
@@ -27,7 +28,8 @@ void ClusterClock::FollowQuorum(const raft::Members& members) {
       return clock != wall_clocks_.end() && predicate(clock->second);
     });
   };
-  // A quorum of the clocks shows at least `earliest`, and a quorum shows at most `latest`.
+  // Find the tightest range such that a quorum of the clocks is at or after `earliest`, and a
+  // quorum is at or before `latest`. The cluster time is then clamped to this range.
   absl::Time earliest = absl::InfinitePast();
   absl::Time latest = absl::InfiniteFuture();
   for (const auto& each : wall_clocks_) {
@@ -49,6 +51,7 @@ std::optional<absl::Duration> ClusterClock::skew() const {
   if (wall_clocks_.empty()) return std::nullopt;
   const ClockReading& own = wall_clocks_.at(self_);
   if (origin_) return std::clamp(*origin_, own.earliest, own.latest) - *origin_;
+  // There is no cluster time yet, so compare with the first member whose clock disagrees.
   for (const auto& [id, other] : wall_clocks_) {
     if (own.earliest - other.latest > kClockTolerance) return own.earliest - other.latest;
     if (other.earliest - own.latest > kClockTolerance) return own.latest - other.earliest;

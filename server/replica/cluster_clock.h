@@ -19,11 +19,12 @@
 
 namespace kv {
 
-// Bounds on a clock's origin, which is the time that the clock showed when this process's uptime
-// was zero. Unlike raw readings, origins are comparable regardless of when they were measured.
+// A reading of a clock, stored as bounds on the clock's origin: the time that it showed when this
+// process's uptime was zero. Unlike raw times, origins can be compared even if they were measured
+// at different moments.
 struct ClockReading {
-  // The clock showed `time` at some moment between the uptimes `asked` and `answered`. A slow
-  // answer only widens the bounds, so it never looks like clock skew.
+  // The clock showed `time` at some moment between `asked` and `answered`, which are uptimes of
+  // this process. A slow answer only widens the bounds, so it never looks like clock skew.
   ClockReading(absl::Time time, absl::Duration asked, absl::Duration answered)
       : earliest(time - answered), latest(time - asked) {}
 
@@ -38,10 +39,12 @@ class ClusterClock {
   // Records a member's wall clock. Record the local clock before calling any other function.
   void OnWallClock(MemberId id, const ClockReading& reading);
   void OnClusterTime(const ClockReading& reading, bool from_leader);
-  void Forget(MemberId id) { wall_clocks_.erase(id); }  // For an unreachable member.
-  void FollowQuorum(const raft::Members& members);      // Applies the second rule above.
+  void Forget(MemberId id) { wall_clocks_.erase(id); }  // Call it if `id` is unreachable.
+  // Corrects the cluster time if the wall clocks of a quorum are all ahead of it or all behind it.
+  void FollowQuorum(const raft::Members& members);
 
-  // The cluster time minus the uptime. Empty until another member or a majority has set it.
+  // The cluster time minus this process's uptime. Empty until the cluster time has been adopted
+  // from another member or derived from a quorum of wall clocks.
   std::optional<absl::Time> origin() const { return origin_; }
   // How far the local wall clock is ahead of the cluster time (negative if behind). Until there is
   // a cluster time, compares with the first member whose clock disagrees, if any.

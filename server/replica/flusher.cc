@@ -9,8 +9,8 @@
 namespace kv {
 namespace {
 
-// A member is idle if its log has not grown for kIdleFlushDelay. It then flushes buffers of at
-// least 8 MiB.
+// A member is idle if its log has not grown for kIdleFlushDelay. It then flushes the log's
+// memtables if they hold at least kIdleBufferBytes.
 constexpr absl::Duration kIdleFlushDelay = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
 // The longest time that applied entries stay unflushed. Until a flush, the log holds their only
@@ -36,7 +36,8 @@ uint64_t Flusher::BytesPerFlush() const {
   const uint64_t limit = options_.flush_log_bytes;
   const bool is_idle = last_append_at_ == absl::InfiniteDuration();
   if (is_idle) return limit / 8;
-  // Flush a small store earlier to save memory: each unflushed entry is held three times.
+  // Flush a small store earlier to save memory. Each unflushed entry is held three times: in the
+  // in-memory log, in the log's memtable and in the state machine's memtable.
   const uint64_t bytes = std::clamp(data_bytes_ / 4, limit / 2, limit);
   // Subtract up to 25% at random, so that the members do not all flush at the same moment.
   return bytes - bytes / 4 * jitter_ / kJitterSteps;
@@ -73,8 +74,8 @@ void Flusher::DropEarly(Index index) {
   if (flushed_ < index) FlushIfDue(/*log_full=*/true);
 }
 
-// Followers are paced too, so the write rate adapts to the disks of the fastest quorum. A slower
-// follower falls behind, which delays only its own clients.
+// The Pacer limits followers as well as the leader, so the write rate adapts to the disks of the
+// fastest quorum. A slower follower falls behind, which delays only its own clients.
 void Flusher::UpdateFlow() {
   const bool must_pause = core_.status().role != raft::Role::kLeader &&
                           !pacer_.Allows(core_.log().bytes(), loop_.Now());
@@ -103,6 +104,7 @@ void Flusher::ReportSlowFollowers() {
   if (now < next_slow_report_) return;
   const raft::Log& log = core_.log();
   for (const raft::FollowerStatus& follower : core_.Followers()) {
+    // Consider only reachable followers that asked to pause and can still catch up from the log.
     if (follower.flow == raft::Flow::kOpen || !follower.active || follower.match < log.base().index)
       continue;
     const uint64_t behind = log.BytesIn(std::min(follower.match, core_.commit()), core_.commit());

@@ -28,14 +28,15 @@ class VerifyResponse;
 
 namespace kv {
 
-// kProposeCall carries a ProposeRequest without a term. It is served only for 0.3.0 members, which
-// use it until they have applied the entry that raises the cluster version above 1.
+// kProposeCall is the legacy form of kProposeInTermCall, without a term in the request. It is
+// served only because 0.3.0 members keep sending it until they have applied the entry that raises
+// the cluster version above 1.
 inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kProposeInTermCall[] = "propose-in-term";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";
 
-// Convert a timeout to and from whole milliseconds, clamped between zero and one day.
+// These convert a timeout to and from whole milliseconds, clamped between zero and one day.
 uint64_t EncodeTimeout(absl::Duration left);
 absl::Duration DecodeTimeout(uint64_t milliseconds);
 
@@ -44,7 +45,7 @@ const absl::Status& OutcomeUnknown();
 // The error for a request that certainly had no effect (UNAVAILABLE): another member may serve it.
 const absl::Status& NotServed();
 
-// Returns a request from `self` to the member `to`. Request is a message with a ForwardHeader.
+// Returns an empty request whose ForwardHeader addresses it from `self` to the member `to`.
 template <typename Request>
 Request NewForward(const LocalIdentity& self, MemberId to) {
   Request request;
@@ -71,7 +72,8 @@ inline bool ShouldRetry(ReplicaError error) {
   return error == ReplicaError::kNoLeader || error == ReplicaError::kStopped;
 }
 
-// Returns nullopt if the request is malformed or meant for a previous owner of this address.
+// Returns nullopt if the request is malformed or is addressed to a different cluster or member,
+// such as one that used this network address before.
 template <typename Request>
 std::optional<Request> ParseForward(std::string_view bytes, const LocalIdentity& self) {
   std::optional<Request> request = ParseMessage<Request>(bytes);
@@ -91,9 +93,9 @@ std::optional<raft::MemberChange> DecodeChange(const kvd::internal::ChangeMember
 void Encode(const MembersResult& result, kvd::internal::ChangeMembersResponse* out);
 std::optional<MembersResult> DecodeResult(const kvd::internal::ChangeMembersResponse& in);
 
-// One member's --max-voters and --standby-learners.
+// The values of one member's --max-voters and --standby-learners flags.
 struct VoterLimit {
-  size_t max_voters = 0;  // 0 if the member has not published its flags, as with 0.3.0.
+  size_t max_voters = 0;  // 0 if the member has not published its flags. Version 0.3.0 never does.
   bool standbys = false;
   friend bool operator==(const VoterLimit&, const VoterLimit&) = default;
 };
@@ -103,20 +105,21 @@ struct MemberRecord {
   std::string name;  // Empty until the member has started once.
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string node_uuid;        // Identifies the data directory. Empty until it has joined.
+  std::string node_uuid;        // Identifies the data directory. Empty until the member joins.
   bool joins_as_voter = false;  // The learner becomes a voter once it has started and caught up.
   // The member joined through discovery, so the leader promotes, replaces and removes it
   // automatically.
   bool managed = false;
   bool standby = false;  // See IsStandby.
-  VoterLimit limit{};    // Only managed members publish it.
+  VoterLimit limit{};    // Set only for managed members.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;
 };
 std::string Encode(const MemberRecord& record);
 std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes);
 // Returns nullopt if the member's record is missing or malformed.
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id);
-// A standby is a managed learner in excess of the voter limit. It serves clients like a follower.
+// Whether the member is a standby: one that joined through discovery but stays a learner because
+// the cluster already has --max-voters voters. It serves clients like a follower.
 bool IsStandby(const raft::Members& members, MemberId id);
 
 }  // namespace kv

@@ -10,9 +10,11 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kSlowCpu = absl::Milliseconds(50);
-constexpr absl::Duration kSlowLink = absl::Milliseconds(250);  // Above cross-region latency.
+// The threshold is high enough that ordinary cross-region latency does not count as slow.
+constexpr absl::Duration kSlowLink = absl::Milliseconds(250);
 constexpr absl::Duration kSlowApplyLoop = absl::Milliseconds(250);
-// The period of a cgroup CPU limit. Timers can align with it and so hide the throttling delay.
+// The enforcement period of a cgroup CPU limit. Timers that happen to align with it never fire
+// late, so DelayOf also estimates the delay as the throttled fraction of this period.
 constexpr absl::Duration kThrottlePeriod = absl::Milliseconds(100);
 
 }  // namespace
@@ -26,6 +28,7 @@ std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const Health
     if (!health_stats.cpu.throttled || !health_stats.cpu_delay) return health_stats.cpu_delay;
     return std::max(*health_stats.cpu_delay, *health_stats.cpu.throttled * kThrottlePeriod);
   }
+  // For kLink, return the round trip to the farthest voter of the nearest quorum.
   std::vector<absl::Duration> trips;
   if (members.IsVoter(id)) trips.push_back(absl::ZeroDuration());  // The trip to itself.
   for (const auto& [peer, trip] : health_stats.round_trips) {
@@ -51,8 +54,8 @@ Slowness FindSlowness(MemberId id, const HealthStatsByMember& all, const raft::M
         std::pair(SlowCause::kLink, kSlowLink), std::pair(SlowCause::kApply, kSlowApplyLoop)}) {
     const std::optional<absl::Duration> delay = DelayOf(cause, id, all, members);
     if (!delay || *delay < limit) continue;
-    // Require the latest delay to be high too, because one slow entry keeps the median high for
-    // seconds after the member has caught up.
+    // `delay` is a median, which one slow entry keeps high for seconds after the member has caught
+    // up. So require the latest sample to be high too.
     if (cause == SlowCause::kApply && all.at(id).last_apply_delay < limit) continue;
     bool outlier = false;
     for (const MemberId voter : members.voters) {
@@ -60,6 +63,7 @@ Slowness FindSlowness(MemberId id, const HealthStatsByMember& all, const raft::M
       const std::optional<absl::Duration> other = DelayOf(cause, voter, all, members);
       if (other && *other * kOutlierFactor <= *delay) outlier = true;
     }
+    // Prefer a cause for which the member is an outlier. Otherwise report the first severe delay.
     if (outlier) return {cause, *delay, outlier};
     if (!severe && *delay >= kSevereDelay) severe = {cause, *delay};
   }

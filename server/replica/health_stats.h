@@ -17,10 +17,11 @@ namespace kv {
 
 inline constexpr uint32_t kDefaultLeaderPriority = 1;
 inline constexpr uint32_t kLeaderPriorityMax = 1000;
-inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);  // The slow sync threshold.
+// A log sync that takes this long counts as slow.
+inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);
 // At this delay, a member counts as slow even if no other member is faster.
 inline constexpr absl::Duration kSevereDelay = absl::Milliseconds(500);
-// An outlier is this many times slower than another voter.
+// A member is an outlier if it is at least this many times slower than some other voter.
 inline constexpr int kOutlierFactor = 4;
 
 // The numeric values are part of the wire format.
@@ -40,8 +41,9 @@ struct CpuLoad {
 };
 
 struct HealthStats {
-  // Log sync latency: the median over the last five seconds in which a sync happened. A hung sync
-  // counts once it exceeds the median. An idle member keeps its last value.
+  // The log's sync latency: the median of the last five samples. Seconds without a sync produce no
+  // sample, so an idle member keeps its last value. A sync that is still running counts once it has
+  // taken longer than both the median and kSlowDisk.
   std::optional<absl::Duration> sync_time{};
   absl::Duration sync_age = absl::InfiniteDuration();  // The time since the last sync ended.
   absl::Duration sync_pending{};  // How long the current sync has taken so far.
@@ -56,13 +58,18 @@ struct HealthStats {
   absl::Duration last_apply_delay{};
   std::optional<DiskSpace> disk{};
   uint32_t priority = kDefaultLeaderPriority;
-  // False if the member is stopping, corrupt, behind on applying, or a standby at its quota.
+  // False if the member is stopping, is corrupt, is behind on applying entries, or is a standby
+  // (see IsStandby) that has reached its storage quota.
   bool available = true;
 
   // The member's own LeaderPolicy sets the remaining fields.
-  Slowness slow{};  // The result of FindSlowness, unless the slowness is brief or a routine stall.
+
+  // The result of FindSlowness, ignoring brief stalls and ones that other voters have had too.
+  Slowness slow{};
+  // False while the member should not lead, because it recently started, was slow or was deposed.
   bool backoff_expired = true;
-  // Why the member last transferred leadership under load, and the remaining cooldown.
+  // After a leadership transfer under load, further ones are suspended for a cooldown period. These
+  // are the slowness that caused that transfer, and the time left in the cooldown.
   Slowness overload{};
   absl::Duration cooldown{};
 };
@@ -73,10 +80,12 @@ using HealthStatsByMember = std::map<MemberId, HealthStats>;
 // One member's view of the cluster's health, refreshed once a second.
 struct ClusterHealthStats {
   HealthStatsByMember members;  // Includes this member.
-  // Why clients should prefer other members. Empty unless the others form a healthy quorum.
+  // If this member is much slower than the others and they form a healthy quorum, this explains why
+  // clients should prefer them. Otherwise it is empty.
   std::string falls_behind;
-  std::string yields_leadership;  // Why this member would not stay the leader, or empty.
-  EntryPtr long_entry{};          // An entry that has been applying for over a second, or null.
+  // Why this member would hand the leadership to another voter if it were the leader, or empty.
+  std::string yields_leadership;
+  EntryPtr long_entry{};  // An entry that has been applying for over a second, or null.
   std::optional<absl::Duration> clock_skew{};  // See ClusterClock::skew.
 };
 
@@ -96,8 +105,7 @@ size_t VotersReached(MemberId id, const HealthStatsByMember& all, const raft::Me
 // Returns whether and why member `id` is slow right now. For reporting, use HealthStats::slow,
 // which filters out brief stalls.
 Slowness FindSlowness(MemberId id, const HealthStatsByMember& all, const raft::Members& members);
-// Describes the `slow` field as a phrase that follows "m1 has": "a slow disk (a sync takes 300
-// ms)".
+// Describes the `slow` field as a noun phrase, such as "a slow disk (a sync takes 300 ms)".
 std::string DescribeSlowness(const HealthStats& health_stats);
 
 }  // namespace kv

@@ -85,6 +85,7 @@ std::string HealthStatsExchange::Serve(bool probe_disk) {
   out.set_sync_age(ToWireMicros(own.sync_age));
   out.set_sync_pending(ToWireMicros(own.sync_pending));
   if (own.cpu_delay) out.set_cpu_delay(ToWireMicros(*own.cpu_delay));
+  // These two ratios are sent in millionths, which is the same as microseconds per second.
   if (own.cpu.use) out.set_cpu_use(ToWireMicros(absl::Seconds(*own.cpu.use)));
   if (own.cpu.throttled) out.set_throttled(ToWireMicros(absl::Seconds(*own.cpu.throttled)));
   for (const auto& [id, time] : own.round_trips) {
@@ -141,19 +142,21 @@ void HealthStatsExchange::Measure() {
   behind_ = parts_.core.applied() < mid_round_commit_;
   HealthStats& own = Refresh();
   const std::optional<absl::Duration> finished = parts_.log.meter().TakeMean();
-  // The time of a running sync is only a lower bound, so it must not lower the median.
+  // If no sync finished in this round, sample the running one. Its time so far is only a lower
+  // bound, so use it only if it is already slow and cannot lower the median.
   if (finished || own.sync_pending >= std::max(kSlowDisk, own.sync_time.value_or(kSlowDisk)))
     own.sync_time = AddSample(sync_times_, finished.value_or(own.sync_pending));
   own.cpu_delay = AddSample(cpu_delays_, lateness_ / ticks_);
   lateness_ = absl::ZeroDuration();
   ticks_ = 0;
   if (parts_.replica.cpu_load) own.cpu = parts_.replica.cpu_load();
+  // Replace the throttled fraction by its recent median. AddSample needs it as a duration.
   if (std::optional<double>& share = own.cpu.throttled; share) {
     share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
   }
   own.last_apply_delay = parts_.applier.TakeLongestWait();
-  // Count a long flush as apply delay. It also blocks a leader, because the log can't drop entries
-  // until the flush ends.
+  // Count a long state machine flush as apply delay. Like slow applying, it holds up writes on a
+  // leader, because the log can't drop entries until the flush ends.
   const absl::Duration flush = facts_.now - parts_.pacer.flush_began();
   if (parts_.pacer.flushing() && flush >= kLongFlush) {
     own.last_apply_delay = std::max(own.last_apply_delay, flush);
@@ -177,7 +180,7 @@ void HealthStatsExchange::Publish() {
   const Index before = applying_;
   applying_ = parts_.replica.machine->applying();
   const raft::Log& log = parts_.core.log();
-  // Report the entry if it was already being applied in the previous round.
+  // If the same entry was being applied a round (one second) ago, report it as long-running.
   if (applying_ == before && applying_ > log.base().index)
     health_stats.long_entry = log.At(applying_);
   health_stats.clock_skew = clock_.skew();
@@ -196,8 +199,8 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
     policy_.Observe(facts_);
     if (ReadOwnClock()) UpdateClusterTime();
     Publish();
-    // If the disk looks slow, request test syncs here and on the other members. In an idle cluster,
-    // nothing else would show whether it has recovered or how the other disks compare.
+    // If the local disk looks slow, request test syncs here and on the other members. In an idle
+    // cluster, nothing else would show whether it has recovered or how the other disks compare.
     const bool disk_may_be_slow =
         !sync_times_.empty() && std::max(sync_times_.back(), *Refresh().sync_time) >= kSlowDisk;
     if (disk_may_be_slow) ProbeDisk();
@@ -206,7 +209,8 @@ void HealthStatsExchange::OnTick(absl::Duration lateness) {
     }
     parts_.core.SetPreferredSuccessor(policy_.PreferredSuccessor(facts_));
   }
-  // Track the commit index during the first half of the round, then freeze it for Measure.
+  // Track the commit index only during the first half of the round. Measure then considers a member
+  // behind if it has not reached that index half a round later.
   if (now <= next_round_ - kRoundInterval / 2) mid_round_commit_ = parts_.core.commit();
   TransferIfDue();
 }
@@ -242,7 +246,8 @@ void HealthStatsExchange::OnAnswer(MemberId id, absl::Duration sent_at,
   }
   facts_.health_stats[id] = DecodeHealthStats(*response, facts_.members);
   AddSample(peer.trips, facts_.now - sent_at);
-  own.round_trips[id] = std::ranges::min(peer.trips);  // The minimum excludes CPU delays.
+  // Use the shortest recent round trip, because a busy CPU inflates the others.
+  own.round_trips[id] = std::ranges::min(peer.trips);
   ReadClocks(id, sent_at, *response);
   TransferIfDue(id);
 }
@@ -288,7 +293,8 @@ void HealthStatsExchange::TransferIfDue(MemberId just_answered) {
   if (status.role != raft::Role::kLeader || status.successor != 0) return;
   Refresh();
   const std::optional<LeaderPolicy::Transfer> transfer = policy_.Decide(facts_);
-  // Start a voluntary transfer only just after the successor has responded, when its data is fresh.
+  // Start a voluntary transfer only just after the successor has responded, so that the decision is
+  // based on fresh statistics.
   if (!transfer || (!transfer->forced() && transfer->to != just_answered)) return;
   if (parts_.core.TransferLeadership(transfer->to) != raft::TransferRefusal::kNone) return;
   if (!transfer->forced()) COVER("leadership.hand_over");
@@ -300,7 +306,8 @@ void HealthStatsExchange::TransferIfDue(MemberId just_answered) {
 
 void HealthStatsExchange::OnStatusChange(const raft::CoreStatus& status) {
   facts_.members = status.members;
-  // Clients arrive as soon as there is a leader, so get the cluster time before the next round.
+  // Clients arrive as soon as there is a leader, and their tokens need the cluster time. Poll the
+  // other members for it now instead of waiting for the next round.
   const bool is_first_leader = status.leader != 0 && !had_leader_;
   if (is_first_leader) had_leader_ = true;
   if (is_first_leader && parts_.replica.wall_clock) {
@@ -318,6 +325,7 @@ void HealthStatsExchange::OnStatusChange(const raft::CoreStatus& status) {
                  MemberDisplayName(status.members, successor_), reason);
     parts_.board.PublishTransfer({status.term, successor_, std::move(reason)});
   }
+  // Once another member replaces this one as leader, tell the policy whether that was intended.
   if (status.leader == self_) {
     was_leader_ = true;
     if (successor_ == 0) stepping_down_ = false;

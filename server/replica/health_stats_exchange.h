@@ -40,7 +40,8 @@ class HealthStatsExchange {
 
   void OnTick(absl::Duration lateness);
   void OnStatusChange(const raft::CoreStatus& status);
-  // If this member lost its leadership because a peer restarted, don't count that as its failure.
+  // Called when a peer has restarted. If there is no leader now, the restart may be why this member
+  // lost its leadership, so the loss is not reported to the policy as a failure.
   void OnPeerRestart() {
     if (parts_.core.status().leader == 0) was_leader_ = false;
   }
@@ -79,15 +80,16 @@ class HealthStatsExchange {
   std::map<MemberId, Peer> peers_;
   Window sync_times_, cpu_delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
-  absl::Duration lateness_;  // Timer lateness, summed over this round's `ticks_`.
+  absl::Duration lateness_;  // How late this round's ticks fired, in total.
   int ticks_ = 0;
   // The commit index halfway through the last round. A member that hasn't reached it is behind.
   Index mid_round_commit_ = 0;
-  Index applying_ = 0;  // StateMachine::applying in the last round.
+  Index applying_ = 0;  // The index of the entry that was being applied in the last round, or 0.
   bool behind_ = false, stopping_ = false;
-  bool had_leader_ = false;  // This process has known a leader.
+  bool had_leader_ = false;  // A leader has been known at some point since startup.
   bool was_leader_ = false;  // The most recent known leader was this member.
-  // This member was transferring leadership for a reason other than a hung disk.
+  // This member began to transfer its leadership, so losing it is not a failure. Stays false if the
+  // reason was a hung disk, which does count as a failure.
   bool stepping_down_ = false;
   MemberId successor_ = 0;       // The target of the transfer in progress.
   std::string transfer_reason_;  // The policy's reason for the transfer that has just begun.

@@ -11,11 +11,12 @@ namespace kv {
 namespace {
 
 constexpr int kSlowRounds = 3;
-// The rounds to wait before a transfer by priority. This gives test syncs time to refresh the
-// median latency of an idle disk.
+// How many one-second rounds to wait before transferring leadership to a voter with a higher
+// priority. This gives test syncs time to refresh the median latency of an idle disk.
 constexpr int kPriorityRounds = 5;
 constexpr int kRoutineStallRounds = 30;
-constexpr double kPeakDecay = 0.998;  // Per round. A peak falls to a quarter in about 12 minutes.
+// Recorded peak delays are multiplied by this each second, so they fall to 25% in about 12 minutes.
+constexpr double kPeakDecay = 0.998;
 constexpr int kForcedRetryElectionTimeouts = 3;
 constexpr int kFailuresMax = 6;
 constexpr absl::Duration kFailureLifetime = absl::Minutes(10);
@@ -25,17 +26,20 @@ constexpr absl::Duration kFreshSyncAgeMax = absl::Milliseconds(1500);
 constexpr double kLoadThreshold = 0.1;
 constexpr absl::Duration kLoadExpiryDelay = absl::Seconds(10);
 
+// Returns 5 seconds if there were no failures. Otherwise it doubles from 30 seconds to 16 minutes.
 absl::Duration BackOffAfter(int failures) {
   if (failures == 0) return absl::Seconds(5);
   return absl::Seconds(15 << std::min(failures, kFailuresMax));
 }
 
+// Whether the member's running sync is slow and has already taken twice as long as usual.
 bool SyncIsOverdue(const HealthStats& health_stats) {
   const absl::Duration usual = std::min(health_stats.sync_time.value_or(kSlowDisk), kSevereDelay);
   return health_stats.sync_pending > std::max(kSlowDisk, 2 * usual);
 }
 
-// Returns the delay for kDisk or kApply. Unlike DelayOf, it also shows a single long sync.
+// Returns a member's disk or apply delay. For the disk, DelayOf returns only the median, whereas
+// this also counts a long sync that is still running.
 absl::Duration CurrentDelay(SlowCause cause, const HealthStats& health_stats) {
   if (cause == SlowCause::kApply) return health_stats.apply_delay.value_or(absl::ZeroDuration());
   return std::max(health_stats.sync_time.value_or(absl::ZeroDuration()), health_stats.sync_pending);
@@ -94,7 +98,7 @@ void LeaderPolicy::Observe(Facts& facts) {
   HealthStats& own = facts.health_stats.at(self_);
   if (own.slow) backoff_until_ = now + BackOffAfter(failures_);
   own.backoff_expired = now >= backoff_until_;
-  // Forget one failure for every kFailureLifetime spent outside backoff.
+  // Forget one past failure each time this member has stayed out of backoff for kFailureLifetime.
   if (!own.backoff_expired) {
     forget_failure_at_ = now + kFailureLifetime;
   } else if (now >= forget_failure_at_) {
@@ -118,7 +122,7 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
     }
   }
   const Slowness found = FindSlowness(self_, facts.health_stats, facts.members);
-  // Once this member is reported as an outlier, its stall can no longer be dismissed as routine.
+  // A stall that was already reported as an outlier stays reported, even if it now looks routine.
   const bool reported = slowness_.outlier && outlier_rounds_ >= kSlowRounds;
   slow_rounds_ = found ? slow_rounds_ + 1 : 0;
   outlier_rounds_ = found.outlier ? outlier_rounds_ + 1 : 0;
@@ -128,9 +132,10 @@ void LeaderPolicy::ObserveSlowness(Facts& facts) {
   facts.health_stats.at(self_).slow = slow_rounds_ >= kSlowRounds ? slowness_ : Slowness();
 }
 
-// Identical disks stall at different times, for example when RocksDB flushes, so each would look
-// like an outlier in turn. A stall is therefore routine if a voter that is much faster right now
-// recently had a similar stall, unless this one has already lasted kRoutineStallRounds.
+// Whether this member's stall is routine and should be ignored. Identical disks stall at different
+// times, for example when RocksDB flushes, so each would look like an outlier in turn. A stall is
+// therefore routine if some voter that is much faster right now has recently had a similar one.
+// After kRoutineStallRounds, no stall is routine.
 bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts& facts) const {
   if (rounds >= kRoutineStallRounds) return false;
   return std::ranges::any_of(facts.health_stats, [&](const auto& member) {
@@ -152,8 +157,8 @@ void LeaderPolicy::ObserveCooldown(Facts& facts) {
     overload_ = other.overload;
     owns_cooldown_ = false;
   }
-  // Only the member that began a cooldown announces it. If others repeated it, the delay of each
-  // message would prolong it.
+  // Only the member that began a cooldown announces it. If the others echoed it back, each
+  // message's latency would push the end of the cooldown further out.
   own.cooldown = owns_cooldown_ ? std::max(cooldown_until_, now) - now : absl::ZeroDuration();
   own.overload = overload_;
 }
@@ -185,7 +190,8 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& 
   std::optional<Transfer> transfer = ForcedCause(facts);
   if (!transfer) return std::nullopt;
   if (transfer->cause == forced_cause_ && facts.now < forced_retry_at_) return std::nullopt;
-  // Compare Raft's view of the followers first, because RankOf uses statistics up to a second old.
+  // Rank the followers first by what Raft knows (least corrupt, then caught up), and only then by
+  // RankOf, whose statistics may be a second old.
   const auto key = [&](const raft::FollowerStatus& follower) {
     const int corruption = static_cast<int>(follower.health.value_or(raft::Health::kHealthy));
     const bool caught_up = IsConnected(follower) && follower.match >= facts.commit;
@@ -223,7 +229,8 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransfer(const Fact
 
 std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestVoluntaryTransfer(const Facts& facts,
                                                                           bool ready_only) const {
-  // Avoid a member in backoff, unless the alternative has priority 0 and would soon step down.
+  // Prefer successors that are out of backoff and have a nonzero priority. A leader with priority 0
+  // would soon step down again, so it is no better than one in backoff.
   const auto key = [&](MemberId id) {
     const HealthStats& health_stats = facts.health_stats.at(id);
     return std::pair(health_stats.backoff_expired && health_stats.priority > 0, RankOf(id, facts));
@@ -267,9 +274,9 @@ Slowness LeaderPolicy::SlownessThatCaused(const Transfer& transfer) const {
   return transfer.cause == Cause::kSlow ? slowness_ : Slowness();
 }
 
-// Whether to suppress a transfer because the load would just follow the leadership. After one
-// transfer under load, only a real fault (a much worse delay, or a newly slow disk) justifies
-// another.
+// Whether to suppress a transfer because the load, and so the slowness, would just move to the new
+// leader. During the cooldown that follows one transfer under load, only a real fault (a much worse
+// delay, or a newly slow disk) justifies another.
 bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts) const {
   if (facts.now >= loaded_until_ || facts.health_stats.at(self_).priority == 0) return false;
   const Slowness slow = SlownessThatCaused(transfer);
@@ -291,10 +298,11 @@ bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) con
     return !facts.health_stats.contains(id) || !SyncIsOverdue(facts.health_stats.at(id));
   };
   const HealthStats& next = facts.health_stats.at(transfer.to);
+  // Without a recent sync, there is no evidence that the successor's disk is fast.
   if (next.sync_age > kFreshSyncAgeMax) return false;
-  // A successor in backoff is still better than a slow leader. However, a leader that has failed
-  // before must first stay slow for the length of its own backoff. Otherwise a fault that follows
-  // the leadership would cause endless transfers.
+  // A successor in backoff is still better than a slow leader, so kSlow overrides the backoff. But
+  // if this leader has failed before, it must first have been slow for as long as its own backoff
+  // lasts. Otherwise a problem that slows down every leader would cause endless transfers.
   const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
   const bool overrides_backoff = transfer.cause == Cause::kSlow && waited;
   if (!next.backoff_expired && !overrides_backoff) return false;
@@ -313,6 +321,7 @@ void LeaderPolicy::OnTransferBegun(const Transfer& transfer, absl::Duration now)
 }
 
 void LeaderPolicy::OnDeposed(bool failed, absl::Duration now) {
+  // Stepping down because of slowness counts as a failure too.
   const bool was_slow = attempt_slowness_ && now < retry_at_;
   const bool is_failure = failed || was_slow;
   if (is_failure) failures_ = std::min(failures_ + 1, kFailuresMax);

@@ -5,9 +5,10 @@
 // available voter, because the leader can't continue. A voluntary transfer replaces a working
 // leader, so its cause must last for several seconds and the successor must be ready.
 //
-// Followers run the policy too. Each member decides whether it is slow, and publishes the verdict,
-// its backoff and any cooldown in its health statistics, so that later leaders respect them. The
-// class has no clock, thread or network, and is not thread-safe.
+// Followers run the policy too. Each member publishes in its health statistics whether it is slow,
+// whether it is in backoff (should not lead yet), and any cooldown (a pause in transfers under
+// load), so that later leaders respect them. The class has no clock, thread or network, and is not
+// thread-safe.
 #pragma once
 
 #include <map>
@@ -24,7 +25,7 @@ namespace kv {
 
 class LeaderPolicy {
  public:
-  // In order of precedence.
+  // The reasons for a transfer, most urgent first. All but the last two force a transfer.
   enum class Cause : uint8_t { kShutdown, kRemoval, kHungDisk, kCorruption, kSlow, kPriority };
 
   struct Facts {
@@ -35,8 +36,10 @@ class LeaderPolicy {
     bool shutting_down = false;
 
     // The remaining fields are set only on the leader.
-    bool stable_leader = false;  // Established, with no membership change in progress.
-    bool disk_hangs = false;     // raft::Core::IsDiskHung.
+
+    // The leader has committed an entry of its term, and no membership change is in progress.
+    bool stable_leader = false;
+    bool disk_hangs = false;  // The leader's disk has stopped completing writes.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers{};
     std::set<MemberId> up_to_date{};  // The followers that kept up during the last second.
@@ -52,8 +55,8 @@ class LeaderPolicy {
 
   LeaderPolicy(MemberId self, absl::Duration election_timeout, absl::Duration now);
 
-  // Updates the policy's state and the fields that it owns in this member's health statistics. Call
-  // it once a second.
+  // Updates the policy's state, and writes this member's slowness, backoff and cooldown to
+  // `facts.health_stats`. Call it once a second.
   void Observe(Facts& facts);
   // Returns the transfer that is due now, if any. Call OnTransferBegun once it has started.
   std::optional<Transfer> Decide(const Facts& facts) const;
@@ -62,7 +65,7 @@ class LeaderPolicy {
   // lost an election or stepped down because its disk hung.
   void OnDeposed(bool failed, absl::Duration now);
 
-  // Returns the best other voter, or 0, for Core::SetPreferredSuccessor.
+  // Returns the other voter that is best suited to lead, or 0 if there is none.
   MemberId PreferredSuccessor(const Facts& facts) const;
   // Whether to ask the other members for a test sync, so that idle disks get a fresh measurement.
   bool wants_probes() const { return candidate_rounds_ > 0; }
@@ -73,7 +76,9 @@ class LeaderPolicy {
   void ObserveCooldown(Facts& facts);
   bool IsRoutineStall(const Slowness& stall, int rounds, const Facts& facts) const;
 
-  std::optional<Transfer> ForcedCause(const Facts& facts) const;  // Leaves `to` unset.
+  // If this leader must step down, returns a transfer with the cause but no successor yet.
+  std::optional<Transfer> ForcedCause(const Facts& facts) const;
+
   std::optional<Transfer> ForcedTransfer(const Facts& facts) const;
 
   std::optional<Transfer> VoluntaryTransfer(const Facts& facts) const;
@@ -101,16 +106,17 @@ class LeaderPolicy {
   int failures_ = 0;
   absl::Duration backoff_until_, forget_failure_at_;
 
-  // Retries: every attempt blocks writes until it succeeds or times out.
+  // Retries: each transfer attempt blocks writes until it ends, so attempts are spaced out.
   int attempts_ = 0;           // The number of voluntary transfers that this leader has started.
   Slowness attempt_slowness_;  // The slowness that caused the last attempt.
   absl::Duration retry_at_;
   Cause forced_cause_ = Cause::kShutdown;  // The cause of the last forced transfer.
   absl::Duration forced_retry_at_;
 
-  // Cooldown: load moves with the leadership, so a transfer under load suspends further transfers.
-  Slowness overload_;           // The slowness that caused that transfer.
-  bool owns_cooldown_ = false;  // This member made that transfer.
+  // Cooldown: load follows the leader, so after one transfer under load, further ones are suspended
+  // for a while.
+  Slowness overload_;           // The slowness behind the transfer that began the cooldown.
+  bool owns_cooldown_ = false;  // This member began the cooldown.
   absl::Duration loaded_until_, cooldown_until_;
 };
 

@@ -4,8 +4,9 @@
 // pays off if more proposals are coming. Linger predicts that from the recent peak of concurrent
 // proposals, and releases a batch when it reaches half of that peak or after kTimeMax.
 //
-// As a result, up to three sequential clients never wait. Under open-loop load, the peak grows
-// until each batch waits for kTimeMax.
+// As a result, proposals never wait if there are at most three clients that each send one request
+// at a time. If clients send without waiting for responses, the peak grows until each batch waits
+// for kTimeMax.
 //
 // The class reads no clock; its owner passes the time. Not thread-safe.
 #pragma once
@@ -22,7 +23,8 @@ namespace kv {
 class Linger {
  public:
   static constexpr absl::Duration kTimeMax = absl::Milliseconds(2);
-  static constexpr size_t kBatchMax = 32;  // Never wait for more proposals: the gain is small.
+  // A batch of this size is sent at once, because a larger one would gain little.
+  static constexpr size_t kBatchMax = 32;
 
   // Returns the time until which the `gathered` proposals should wait, or nullopt to send them now.
   // `sent` is the number of earlier proposals that are still in flight.
@@ -36,7 +38,7 @@ class Linger {
   void OnTick() { last_peak_ = std::exchange(peak_, 0); }
 
  private:
-  size_t peak_ = 0;  // The most proposals in progress since the last tick.
+  size_t peak_ = 0;  // The peak number of concurrent proposals since the last tick.
   size_t last_peak_ = 0;
   std::optional<absl::Duration> until_;
 };

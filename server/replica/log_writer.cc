@@ -33,7 +33,8 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",
                                     {.after_batch = [this] { CommitQueued(); }, .polls = true})) {
-  // Update the watermark even if nothing is written, because existing entries may still commit.
+  // Schedule a watermark update even if nothing is ever written, because entries that are already
+  // in the log may still become committed.
   loop_->Post([this] {
     loop_->AssertCurrent();
     RaiseWatermarkLater();
@@ -82,7 +83,8 @@ void LogWriter::CommitQueued() {
   meter_.End(/*synced=*/!updates.empty());
   done_(std::move(writes));
   RaiseWatermarkLater();
-  if (!queued_.empty()) loop_->Post([] {});  // The next batch writes the rest.
+  // The loop calls CommitQueued after every batch of tasks, so an empty task gets the rest written.
+  if (!queued_.empty()) loop_->Post([] {});
 }
 
 void LogWriter::RaiseWatermarkLater() {
@@ -129,11 +131,11 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
   loop_->Post([this, position, bytes_left] {
     loop_->AssertCurrent();
     if (failed_) return;
-    // Commit the queued writes first, because the core already counts them as part of the log.
+    // Store the queued writes first, because the core already counts them as part of the log.
     while (!queued_.empty() && !failed_) CommitQueued();
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
-    // Flush the memtables to free the space of the dropped entries. A flush writes out the
-    // remaining entries, so do it only if they are a small part of the memtables.
+    // Dropped entries occupy the memtables until a flush. A flush also writes the remaining entries
+    // to disk, so it is worthwhile only if they are a small part of the memtables.
     if (Memory().write_buffers >= std::max(kBufferBytesKept, kBufferToLiveRatio * bytes_left))
       ReleaseBuffers();
   });

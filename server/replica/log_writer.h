@@ -39,7 +39,8 @@ class LogWriter {
   // `recorded` on the log loop.
   void BeginInstalling(Position position, Loop::Task recorded);
 
-  // Deletes the log through `position`, without a sync. `bytes_left` is the size of the rest.
+  // Deletes the log through `position`, without a sync. `bytes_left` is the size of the entries
+  // that remain.
   void DropThrough(Position position, uint64_t bytes_left);
 
   void SetBaseMembers(Position base, std::string members);

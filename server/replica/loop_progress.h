@@ -1,7 +1,7 @@
 // The progress of another loop (log or apply), as seen by the raft loop.
 //
-// The raft loop polls it whenever it runs, and is woken only on request. This saves a follower one
-// wake-up for every sync and every applied batch.
+// The raft loop reads this value whenever it runs anyway, and a change wakes it only if it has
+// asked for that. This saves a follower one wake-up for every sync and every applied batch.
 #pragma once
 
 #include <atomic>
@@ -18,9 +18,9 @@ class LoopProgress {
   }
 
   uint64_t Get() const { return point_.load(); }
-  // Called by the raft loop before it sleeps, with whether the next Advance should wake it. Returns
-  // true if `wake` is set and progress has already passed `seen`, so the loop must run again. No
-  // wake-up is lost, because both functions store before they load (seq_cst).
+  // The raft loop calls this before it sleeps. `wake` says whether the next Advance should wake it.
+  // Returns true if `wake` is set and progress has already passed `seen`, so the loop must run
+  // again. No wake-up is lost, because both functions store before they load (seq_cst).
   bool WakeOnAdvance(bool wake, uint64_t seen) {
     awaited_.store(wake);
     return wake && point_.load() > seen;

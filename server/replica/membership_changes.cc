@@ -16,11 +16,12 @@ namespace pb = kvd::internal;
 // them all.
 constexpr std::ptrdiff_t kChangesMax = 256;
 
-// Checks MemberChange::guard on the leader.
+// Checks the precondition that the caller chose for the change (`change.guard`). Runs on the
+// leader.
 raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Core& core) {
   const std::vector<raft::FollowerStatus> followers = core.Followers();
-  // Also require kReplicate. After a lost connection, FollowerStatus::active stays true for a
-  // while, but the state changes to kProbe at once.
+  // FollowerStatus::active alone is not enough, because it stays true for a while after a lost
+  // connection. The state, however, changes from kReplicate to kProbe at once.
   const auto active = [&](MemberId id) {
     const auto follower = std::ranges::find(followers, id, &raft::FollowerStatus::id);
     if (follower == followers.end()) return id == core.self();
@@ -34,8 +35,9 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
       if (!std::ranges::all_of(voters, active)) return raft::ChangeRefusal::kInactive;
       break;
     case raft::MemberGuard::kQuorumActive:
-      // Require an active majority of the remaining voters, even if the targets are down. They may
-      // return just in time to commit the change, which would leave the cluster without a quorum.
+      // Require a majority of the remaining voters to be active. Otherwise, a member that is being
+      // removed could supply the vote that commits the change (even if it is down now, it may
+      // return), and leave the cluster without a quorum.
       for (const raft::MemberTarget& target : change.targets) std::erase(voters, target.id);
       if (std::ranges::count_if(voters, active) <= std::ssize(voters) / 2) {
         return raft::ChangeRefusal::kInactive;
@@ -68,7 +70,7 @@ void MembershipChanges::Add(Request request) {
 
 void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCompletion caller) {
   std::optional<raft::MemberChange> change = DecodeChange(request);
-  // Dropping `caller` rejects a malformed request with its default error.
+  // For a malformed request, the destructor of `caller` responds with its default error.
   if (!change) return;
   caller.SetDefaultResult(OutcomeUnknown());
   auto done = [&machine = machine_, peer = std::move(caller)](const MembersResult& result) mutable {
@@ -106,6 +108,7 @@ void MembershipChanges::Advance() {
       Forward(request);
     }
   }
+  // Remove answered requests, except those that a pending forwarding callback still refers to.
   pending_.remove_if([](const Pending& pending) {
     return !pending.completion && pending.stage != Stage::kForwarded;
   });
@@ -151,12 +154,14 @@ void MembershipChanges::BeginTransfer(Pending& transfer) {
 void MembershipChanges::AnswerIfFinished(Pending& request) {
   if (request.transfer_to) {
     const raft::CoreStatus& status = core_.status();
+    // Wait until the transfer has ended and a leader is known.
     if (status.successor != 0 || status.leader == 0) return;
     const bool succeeded = request.transfer_to == status.leader;
     request.completion.Answer(
         {.error = succeeded ? ReplicaError::kNone : ReplicaError::kNotAccepted});
   } else if (core_.applied() >= request.last_attempt.position.index) {
     raft::Members members = machine_.members();
+    // A change is complete only once the cluster has left the joint configuration.
     if (!members.IsJoint()) return request.completion.Answer({.members = std::move(members)});
     COVER("replica.change_waits_for_leaving_joint");
   }
@@ -181,7 +186,8 @@ void MembershipChanges::OnForwardAnswered(Pending& request,
   if (!request.completion) return;
   const auto response = ParseAnswer<pb::ChangeMembersResponse>(answer);
   std::optional<MembersResult> result = response ? DecodeResult(*response) : std::nullopt;
-  // A transfer is idempotent, so it is retried even after an unknown outcome.
+  // Without a response, a retry is safe if the request is a transfer, which is idempotent, or if
+  // the error is UNAVAILABLE, which means that the call had no effect.
   const bool safe_without_result = request.transfer_to || absl::IsUnavailable(answer.status());
   const bool retriable = result ? ShouldRetry(result->error) : safe_without_result;
   if (retriable && draining_) {
@@ -198,6 +204,7 @@ void MembershipChanges::OnForwardAnswered(Pending& request,
     COVER("replica.change_outcome_unknown");
     request.completion.Answer({.error = ReplicaError::kUnknown});
   } else {
+    // Answer a successful change only after this member has applied it too.
     const bool changed = !request.transfer_to && result->error == ReplicaError::kNone;
     loop_.AnswerWhenApplied(changed ? response->index() : 0, request.deadline, request.completion,
                             *std::move(result));

@@ -37,8 +37,9 @@ class MembershipChanges {
   void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCompletion caller);
   void Advance();  // Starts, forwards or completes every request that can make progress.
   void OnCommitted(std::span<const EntryPtr> entries);
-  void OnSnapshot(Index through);  // Fails the changes at indexes <= `through` with kUnknown.
-  void OnTick();                   // Fails the requests whose deadline has passed.
+  // Fails with kUnknown each change whose log entry is covered by an installed snapshot.
+  void OnSnapshot(Index through);
+  void OnTick();  // Fails the requests whose deadline has passed.
   void Resume() { paused_ = false; }
   void Drain() { draining_ = true; }  // Stops retrying forwarded requests, for shutdown.
   bool AwaitsApply() const { return !pending_.empty(); }
@@ -66,7 +67,7 @@ class MembershipChanges {
   PeerDirectory& peers_;
   std::list<Pending> pending_;
   bool draining_ = false;
-  bool paused_ = false;  // Forwarding failed, and the retry waits for Resume.
+  bool paused_ = false;  // Forwarding failed, so retries wait until Resume is called.
 };
 
 }  // namespace kv

@@ -31,9 +31,9 @@ struct PeerAddress {
   // The peer's URLs in the local configuration. Empty if the local log does not yet have the entry
   // that adds the peer.
   std::vector<std::string> urls;
-  // Other URLs from the peer's handshake, for example while it moves to a new address. Messages may
-  // be sent there, but a known member is trusted only at `urls`, because any process can claim its
-  // identity in a handshake.
+  // Additional URLs that the peer announced in its handshake, for example because it is moving to a
+  // new address. Messages may be sent to them. However, any process can claim a member's identity
+  // in a handshake, so a known member is trusted only at `urls`.
   std::vector<std::string> handshake_urls{};
 
   std::vector<std::string> AllUrls() const;  // Returns the URLs in the order in which to try them.
@@ -49,10 +49,11 @@ bool HasAddress(const std::vector<std::string>& urls, const std::string& url);
 struct PeerObservation {
   MemberId by = 0;
   Index acknowledged = 0;          // The peer acknowledged the log through this index.
-  uint64_t newest_boot_epoch = 0;  // The peer's highest boot_epoch that `by` has seen.
+  uint64_t newest_boot_epoch = 0;  // The peer's highest start count that `by` has seen.
 };
-// Checks whether a member with this last log index and boot epoch has lost data. Returns the
-// evidence as a clause for an error message, or an empty string if there is none.
+// Checks whether a member has lost data, by comparing its last log index and boot epoch (start
+// count) with what another member remembers. Returns the evidence as a clause for an error message,
+// or an empty string if there is none.
 std::string StaleEvidence(const PeerObservation& known, Index last_index, uint64_t boot_epoch);
 
 // The identity of this process, which every handshake contains. Cluster and member ids are 0 until
@@ -79,13 +80,14 @@ class Network {
     std::function<void(raft::Envelope)> receive;
     // A snapshot was received into incoming/ and verified. The handler takes ownership of it.
     std::function<void(raft::Envelope offer, Snapshot snapshot)> receive_snapshot;
-    // Asks member `from` to confirm that it is really sending the incoming snapshot, which is
-    // rejected unless `done` gets true. Optional.
+    // Optional. Asks member `from` to confirm that it really is the sender of an incoming snapshot.
+    // The snapshot is accepted only if `done` is called with true.
     std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)> verify_snapshot;
     // A connection to the peer was lost, or messages to it were dropped.
     std::function<void(MemberId)> peer_lost;
 
     // The handlers below are optional.
+
     // The peer has refused a connection, and none is open in either direction. Its process has
     // probably exited, but a firewall looks the same. The report may be repeated.
     std::function<void(MemberId)> peer_down{};
@@ -94,15 +96,14 @@ class Network {
     // Returns the last index of this member's log, for handshakes.
     std::function<Index()> last_index;
     // Returns the last committed index that a peer is known to have acknowledged. If the peer's log
-    // ends before that index, or its boot_epoch went backwards, its disk has lost data, and the
-    // handshake rejects the peer with that reason.
+    // ends before that index, its disk has lost data, and the handshake rejects it.
     std::function<Index(MemberId)> acknowledged_by;
     // Called when a peer proves that the local disk has lost data. `evidence` names the peer and
     // the proof. Evidence is accepted only from a peer that this member dialed at its configured
     // address.
     std::function<void(std::string evidence)> on_stale_disk;
-    // Called each time a process from another cluster is rejected after mistaking this one for a
-    // member of its own. `caller` is its claimed identity, which is unverified.
+    // Called each time this process rejects a caller that belongs to another cluster and expected
+    // one of its own members here. `caller` is the identity that it claims, which is unverified.
     std::function<void(LocalIdentity caller)> on_foreign_cluster{};
   };
   // Starts to exchange Raft messages as the member `self`. Call it at most once.
@@ -110,12 +111,12 @@ class Network {
   // Sets the addresses of all members, optionally including this one, and disconnects from all
   // other peers. A connection survives a change of the member's URLs.
   virtual void SetPeers(std::vector<PeerAddress> peers) = 0;
-  // Sets the obsolete addresses, which this member's settings have replaced. They count as
-  // unreachable and are no longer dialed, either for Raft or for RPCs. Works before Start.
+  // Sets the former peer addresses that this member must no longer dial, for Raft or for RPCs,
+  // because its settings now list new ones (server/member/relocation.h). Works before Start.
   virtual void SetReplacedUrls(std::vector<std::string> urls) = 0;
 
   // Messages to one member are sent together and in order, or dropped if its queue is full. While
-  // the member can't be dialed, they use its incoming connection.
+  // that member can't be dialed, they are sent over the connection that it opened to this one.
   virtual void Send(std::vector<raft::Envelope> envelopes) = 0;
 
   // Sends the snapshot's files to the member `offer.to`, which verifies them before it handles

@@ -5,7 +5,7 @@
 namespace kv {
 namespace {
 
-// Unused credit accumulates for at most this long.
+// Limits bursts: the token bucket (`credit_`) holds at most this many seconds of the allowed rate.
 constexpr double kCreditSeconds = 0.02;
 constexpr double kMinSeconds = 0.001;
 // Until a flush is measured, the pacer assumes that flushing a whole log takes this long. On a fast
@@ -36,10 +36,12 @@ void Pacer::FlushEnds(absl::Duration now) {
 bool Pacer::Allows(uint64_t log_bytes, absl::Duration now) {
   if (!flushing_ || log_bytes >= log_bytes_max_) return true;
   const double expected_seconds = static_cast<double>(flush_bytes_) / flush_rate_;
-  // Estimate the flush's remaining seconds. The lower bound covers an overdue flush.
+  // Estimate how long the flush will still take. Assume at least a quarter of its expected
+  // duration, so that the rate stays limited when the flush is overdue.
   const double seconds_left =
       std::max({expected_seconds - absl::ToDoubleSeconds(now - flush_began_), expected_seconds / 4,
                 kMinSeconds});
+  // Refill the token bucket at the rate that would fill the log just as the flush ends.
   const double rate = static_cast<double>(log_bytes_max_ - log_bytes) / seconds_left;
   credit_ = std::min(credit_ + rate * absl::ToDoubleSeconds(now - credit_updated_at_),
                      rate * kCreditSeconds);

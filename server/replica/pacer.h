@@ -6,8 +6,8 @@
 // and a follower asks the leader to pause. Each request then waits briefly rather than for a whole
 // flush. On a fast enough disk, the allowed rate exceeds the load.
 //
-// Flush duration is the only input needed, because RocksDB delays a flush while its compactions are
-// behind, and an apply backlog shows up as less free space in the log.
+// Other bottlenecks need no separate input. If RocksDB's compactions are behind, flushes take
+// longer, and if applying is behind, the log has less free space. Both lower the allowed rate.
 //
 // The class reads no clock; its owner passes the time. Not thread-safe.
 #pragma once

@@ -16,9 +16,11 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
-// After a removal notice turns out to be unconfirmed, further ones are ignored for this long.
+// If the sender of a raft::Removed message does not confirm it, further such messages are ignored
+// for this long.
 constexpr absl::Duration kVerifyRetryDelay = absl::Seconds(1);
-constexpr size_t kNonMembersMax = 8;  // Limits tracked peers outside the configuration.
+// The maximum number of handshakes to remember from peers that are not in the configuration.
+constexpr size_t kNonMembersMax = 8;
 
 }  // namespace
 
@@ -36,7 +38,7 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
       peer.node_uuid = std::move(record->node_uuid);
     }
   }
-  // Forget added URLs once the configuration has them, and put the remaining ones first.
+  // Forget the URLs from AddAddress once the configuration has them. Until then, try them first.
   std::erase_if(added_urls_, [&peers](const auto& added) {
     const auto peer = peers.find(added.first);
     return peer == peers.end() || std::ranges::count(peer->second.urls, added.second.front()) > 0;
@@ -50,6 +52,7 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
     if (members.IsRemoved(member)) continue;
     PeerAddress& peer = peers[member];
     if (peer.id == 0) peer = {.id = member, .node_uuid = identity.node_uuid, .urls = {}};
+    // Ignore a handshake that came from a different data directory than the configured one.
     if (!peer.node_uuid.empty() && peer.node_uuid != identity.node_uuid) continue;
     std::ranges::copy_if(identity.peer_urls, std::back_inserter(peer.handshake_urls),
                          [&peer](const std::string& url) {
@@ -93,8 +96,8 @@ PeerAddress PeerDirectory::AddressOf(MemberId member) const {
   return peer == addresses_.end() ? PeerAddress() : peer->second;
 }
 
-// Also tries the URLs from the sender's handshake. The local configuration may be outdated, and the
-// sender's new address might be recorded only in the snapshot itself.
+// Tries the URLs from the sender's handshake as well as the configured ones, because the sender may
+// have moved, and its new address might be recorded only in the snapshot itself.
 void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion) {
   Verify(member, AddressOf(member).AllUrls(),
          [completion = std::move(completion)](const pb::VerifyResponse& response) mutable {
@@ -102,8 +105,9 @@ void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion)
          });
 }
 
-// Asks the sender to confirm the removal, at its configured URLs if it has any. A forged message
-// would be fatal, because a removed member can never restart from its data directory.
+// Asks the sender to confirm that this member was removed, using its configured URLs if it has any.
+// Believing a forged message would be fatal, because a removed member can never restart from its
+// data directory.
 void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
   if (verifying_removal_) return;
   verifying_removal_ = true;

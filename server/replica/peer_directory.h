@@ -36,7 +36,8 @@ class PeerDirectory {
 
   // Asks `member` whether it is sending a snapshot to this member. No response counts as false.
   void VerifySnapshot(MemberId member, Completion<bool> completion);
-  // Passes the message raft::Removed to the core if its sender confirms it.
+  // Handles a raft::Removed message, which says that this member was removed from the cluster. The
+  // core gets it only if the sender confirms it when called back.
   void VerifyRemoval(raft::Envelope envelope);
 
   // Calls `method` on the leader. After UNAVAILABLE, the next call tries the leader's next URL.
@@ -66,7 +67,8 @@ class PeerDirectory {
   // The URLs from AddAddress, until the configuration has them.
   std::map<MemberId, std::vector<std::string>> added_urls_;
   std::list<LeaderCall> leader_calls_;  // The AskLeader calls that are in flight.
-  // Counts failures to reach the leader, on network threads. CallLeader picks urls[count % size].
+  // Counts the failures to reach the leader, which CallLeader uses to rotate through its URLs. It
+  // is atomic because network threads increment it.
   const std::shared_ptr<std::atomic<size_t>> leader_failures_ =
       std::make_shared<std::atomic<size_t>>(0);
   bool verifying_removal_ = false;

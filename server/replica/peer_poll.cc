@@ -9,7 +9,8 @@ namespace {
 
 struct PollState {
   PeerAnswers answers;
-  std::map<uint64_t, size_t> pending_calls;  // Open calls per peer, until that peer has responded.
+  // The number of unfinished calls to each peer. A peer is erased once its answer is final.
+  std::map<uint64_t, size_t> pending_calls;
   absl::AnyInvocable<void(PeerAnswers) &&> done;
 
   void OnAnswer(uint64_t peer, const absl::StatusOr<std::string>& answer) {

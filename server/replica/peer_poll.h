@@ -25,8 +25,8 @@ struct PeerRequest {
 using PeerRequests = std::map<uint64_t, PeerRequest>;
 using PeerAnswers = std::map<uint64_t, absl::StatusOr<std::string>>;
 
-// Sends each request to all of its URLs. A peer's answer is the first response from any of them, or
-// else the last error.
+// Sends each request to all of its URLs. A peer's answer is the first successful response, or the
+// last error if all of its URLs fail.
 //
 // `done` runs on `loop` once every peer has responded or failed, which takes at most `timeout`, and
 // is dropped if the loop closes first. `network` may be null if there are no requests.
@@ -34,7 +34,7 @@ void PollPeers(Network* network, const std::shared_ptr<LoopHandle>& loop, const 
                const PeerRequests& requests, absl::Duration timeout,
                absl::AnyInvocable<void(PeerAnswers) &&> done);
 
-// Addresses a copy of `request`, a message with a ForwardHeader, to each member other than `self`.
+// Builds a copy of `request` for each member other than `self`, with the ForwardHeader filled in.
 template <typename Request>
 PeerRequests RequestsToOthers(const raft::Members& members, const LocalIdentity& self,
                               const Request& request) {

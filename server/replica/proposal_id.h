@@ -16,7 +16,8 @@ namespace kv {
 
 class ProposalIds {
  public:
-  static constexpr std::string_view kField = "\x42\x10";  // Protobuf's field 8, with 16 bytes.
+  // The protobuf tag of Command.proposal_id (field 8), followed by its length of 16 bytes.
+  static constexpr std::string_view kField = "\x42\x10";
   static constexpr size_t kBytes = kField.size() + 16;
 
   explicit ProposalIds(uint64_t random) { PutU64(prefix_, random); }

@@ -21,7 +21,8 @@ constexpr size_t kWritesInFlightMax = 2;  // Submit waits while this many log wr
 constexpr size_t kForwardBytesMax = size_t{4} << 20;  // The size limit of one forwarded batch.
 
 // All replies to a forwarded batch must fit into one 64 MiB peer message, or they are all lost.
-// Large replies share 52 MiB. Small ones aren't counted: they total at most 16384 * 512 B = 8 MiB.
+// Large replies may total 52 MiB. Small ones aren't counted: a batch has at most 16384 proposals,
+// so they add at most 16384 * 512 B = 8 MiB.
 constexpr size_t kForwardRepliesBytesMax = size_t{52} << 20;
 constexpr size_t kSmallReplyBytes = 512;
 
@@ -31,13 +32,13 @@ class BatchResponder {
   BatchResponder(size_t count, PeerCompletion caller)
       : results_(count), pending_(count), caller_(std::move(caller)) {}
 
-  // Called once for each slot, from any thread.
+  // Called once for each proposal, with its offset in the batch, from any thread.
   void Answer(size_t offset, ProposalResult result) {
     if (const size_t bytes = result.reply.body.size(); bytes > kSmallReplyBytes) {
       if (reply_bytes_ + bytes <= kForwardRepliesBytesMax) {
         reply_bytes_ += bytes;
       } else {
-        std::string().swap(result.reply.body);  // An assignment would keep the memory.
+        std::string().swap(result.reply.body);  // Frees the memory, which clear() would not.
         result.reply.status = AppliedWithoutResponse(
             "the leader had too many large responses for this member at once; send fewer such "
             "requests at a time");
@@ -51,7 +52,8 @@ class BatchResponder {
  private:
   std::vector<ProposalResult> results_;
   std::atomic<size_t> pending_;
-  size_t reply_bytes_ = 0;  // Only the apply loop has replies with a body, so no lock is needed.
+  // Needs no lock, because only the apply loop delivers replies that have a body.
+  size_t reply_bytes_ = 0;
   PeerCompletion caller_;
 };
 
@@ -64,8 +66,9 @@ std::optional<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::s
   return std::vector<ProposalResult>(count, {.error = ReplicaError::kNoLeader});
 }
 
-// Returns the followers that will soon apply the committed entries themselves. Any other follower
-// may get a snapshot instead, or may be removed first.
+// Returns the followers that will soon apply the committed entries themselves, because replication
+// to them is running normally. Any other follower may get a snapshot instead. Returns none during a
+// membership change, which may remove a follower before it sees the entries.
 std::vector<raft::FollowerStatus> FollowersThatKeepUp(const raft::Core& core) {
   if (core.members().IsJoint() || !core.status().members_committed) return {};
   std::vector<raft::FollowerStatus> followers = core.Followers();
@@ -153,9 +156,9 @@ void Proposals::Submit() {
     return;
   }
   if (pause_ != Pause::kNone || status.successor != 0) return;
-  // With one write syncing and another queued, a third would only wait too, so let proposals
-  // accumulate into one larger append. They wait for at most one tick, because the followers can
-  // commit them even if the local disk hangs.
+  // If one log write is syncing and another is queued, a third would gain nothing, so let proposals
+  // accumulate into one larger append. Hold them back only until the next tick, because the
+  // followers can commit them even if the local disk hangs.
   if (may_wait_for_disk_ && core_.AwaitedWrites() >= kWritesInFlightMax) {
     COVER("replica.proposals_gather");
     return;
@@ -176,7 +179,8 @@ void Proposals::Submit() {
   }
 }
 
-// Fails the proposals that were meant for the leader of another term. A follower then retries them.
+// Fails the leader_only proposals if this member is not the leader, or not in the term that they
+// require. A follower that forwarded such a proposal will retry it.
 void Proposals::RejectMisdirected() {
   const bool leads = core_.status().role == raft::Role::kLeader;
   const auto misdirected = [leads, term = core_.term()](const Proposal& proposal) {
@@ -190,6 +194,7 @@ void Proposals::RejectMisdirected() {
   std::erase_if(queued_, misdirected);
 }
 
+// Returns whether to hold the queued proposals back for a larger batch. If so, schedules a wake-up.
 bool Proposals::WaitsForMore() {
   if (draining_ || queued_.empty()) return false;
   size_t sent = appended_.size();
@@ -199,7 +204,8 @@ bool Proposals::WaitsForMore() {
   return until.has_value();
 }
 
-// Appends as many proposals as the log and the Pacer allow, and pauses if any remain.
+// Appends proposals until the log is full or its rate limiter, the Pacer, allows no more. Pauses if
+// any proposals remain.
 void Proposals::AppendQueued() {
   const absl::Duration now = loop_.Now();
   const std::string suffix = options_.command_suffix ? options_.command_suffix() : "";
@@ -303,7 +309,8 @@ void Proposals::OnForwardAnswered(uint64_t first,
     ProposalResult& result = (*results)[i];
     const Index index = result.position.index;
     if (result.error == ReplicaError::kUnknown) {
-      // Keep waiting, because this member may still find the command in its own log.
+      // Keep waiting for the command to appear in this member's own log, unless that can no longer
+      // happen because a later term or a snapshot has overtaken it.
       waiting.committed = index;
       const bool in_snapshot = index != 0 && index <= batch.snapshot_index;
       if (batch.superseded || in_snapshot) FailAsUnknown(batch, waiting);
@@ -384,7 +391,8 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
         loop_.Answer(appended.completion, {.position = at});
       } else if (origin_will_apply(appended.origin)) {
         // The follower gets the reply by applying the entry itself, so send it only the position
-        // now. Otherwise RPCs would pile up while the apply loop is blocked.
+        // now; kUnknown tells it to keep waiting. If the RPCs waited for the reply, they would pile
+        // up whenever the leader's apply loop is blocked.
         loop_.Answer(appended.completion, {.error = ReplicaError::kUnknown, .position = at});
       } else {
         next.completion = std::move(appended.completion);
@@ -395,14 +403,15 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
     if (!forwards_.empty()) MatchForwarded(next, now);
   }
   if (!work.empty()) RetryLostForwards(work.back().entry->term);
-  // Submit has already run in this batch, so run it again if there are new retries or fewer batches
-  // in flight.
+  // Submit has already run in this iteration of the loop. Wake the loop to run it again if there
+  // are new retries, or if there is now room to forward another batch.
   const bool sizes_changed = sizes_before != std::pair(queued_.size(), forwards_.size());
   if (!queued_.empty() && sizes_changed) loop_.WakeUp();
   return work;
 }
 
-// If this process forwarded the entry's command, completes the proposal with the local reply.
+// If this process forwarded the entry's command, attaches the waiting proposal to `work`, so that
+// it gets the reply when this member applies the entry.
 void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
   const std::optional<uint64_t> number = ids_.NumberOf(work.entry->data);
   if (!number || *number < forwards_.begin()->first) return;
@@ -414,7 +423,8 @@ void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
 }
 
 // `committed` is the term of an entry that has just committed. Terms in a log never decrease, so
-// the pending commands of earlier terms can no longer commit, and are retried.
+// the commands that were forwarded in earlier terms can no longer commit. Retries them, unless they
+// may have been applied as part of a snapshot.
 void Proposals::RetryLostForwards(Term committed) {
   for (auto& [first, batch] : forwards_) {
     if (batch.term >= committed) break;
@@ -432,6 +442,7 @@ void Proposals::RetryLostForwards(Term committed) {
   std::erase_if(forwards_, [](const auto& sent) { return sent.second.pending == 0; });
 }
 
+// Retries a proposal whose entry can no longer commit, or fails it if it is leader_only.
 void Proposals::OnOverwritten(Appended& appended) {
   COVER("replica.proposal_overwritten");
   if (appended.entry == nullptr) {
@@ -443,7 +454,8 @@ void Proposals::OnOverwritten(Appended& appended) {
          .completion = std::move(appended.completion)});
 }
 
-// A snapshot has no replies and doesn't say which commands it covers, so their outcome is unknown.
+// A snapshot contains no replies and doesn't say which commands it includes, so any proposal that
+// it may include has an unknown outcome.
 void Proposals::OnSnapshot(Position at) {
   while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
     auto& [key, appended] = *appended_.begin();
@@ -458,7 +470,8 @@ void Proposals::OnSnapshot(Position at) {
   for (auto& [first, batch] : forwards_) {
     if (batch.term > at.term) break;
     batch.snapshot_index = at.index;
-    // The other proposals keep waiting, because their entries may follow the snapshot.
+    // Fail only the proposals that are known to have committed at or before the snapshot's index.
+    // The rest keep waiting, because their entries may follow the snapshot.
     for (Proposal& proposal : batch.proposals) {
       if (proposal.committed != 0 && proposal.committed <= at.index) FailAsUnknown(batch, proposal);
     }
@@ -470,7 +483,8 @@ void Proposals::OnSnapshot(Position at) {
 void Proposals::OnStatusChange() {
   Resume();
   if (core_.status().role == raft::Role::kLeader || appended_.empty()) return;
-  // These proposals keep waiting, because the next leader may commit their entries.
+  // This member is no longer the leader, but the proposals that it appended keep waiting, because
+  // the next leader may commit their entries.
   COVER("replica.lose_leadership_with_waiters");
 }
 

@@ -65,7 +65,8 @@ class Proposals {
   void OnSynced(Index after);
   // Pairs each entry with the completion that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
-  void OnSnapshot(Position at);  // Fails proposals that the snapshot covers with kUnknown.
+  // Fails the proposals that the snapshot covers, with the error kUnknown.
+  void OnSnapshot(Position at);
   void OnStatusChange();
   void OnTick();  // Fails the proposals whose deadline has passed.
   void Resume() { pause_ = Pause::kNone; }
@@ -80,8 +81,8 @@ class Proposals {
   // Why Submit is paused. Any pause ends at a tick, a change of CoreStatus, or a log compaction.
   enum class Pause : uint8_t {
     kNone,
-    kLogFull,   // The leader waits for a state machine flush.
-    kPaced,     // The leader's Pacer allows no more. Also ends after Pacer::kInterval.
+    kLogFull,   // The leader's log is full until the state machine has been flushed.
+    kPaced,     // The leader has hit the Pacer's rate limit. Lasts at most Pacer::kInterval.
     kRejected,  // The leader rejected the proposals that this follower forwarded.
   };
   struct Appended {  // A proposal that was appended and waits for its commit.
@@ -135,7 +136,9 @@ class Proposals {
   Linger linger_;
   Pause pause_ = Pause::kNone;
   bool pace_timer_set_ = false;
-  bool may_wait_for_disk_ = true;  // False from each tick until the next append.
+  // Whether Submit may hold proposals back while the log is busy syncing. Each tick clears it until
+  // the next append, which limits the wait.
+  bool may_wait_for_disk_ = true;
   bool draining_ = false;
 };
 

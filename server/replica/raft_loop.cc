@@ -5,7 +5,7 @@
 namespace kv {
 namespace {
 
-// Limits for one RunSomeAnswers call. They are small, because heartbeats and votes wait for it.
+// Limits for one RunSomeAnswers call. They are small, because the call delays heartbeats and votes.
 constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
 constexpr int kAnswersMax = 1024;
 // The shortest delay of WakeUpAt. It prevents a busy loop if a timer fires early.
@@ -33,7 +33,8 @@ void RaftLoop::WakeUp() {
   loop_->Post([] {});
 }
 
-// Sets a timer only if none fires by `due`, so many requests share one. Timers are never cancelled.
+// Sets a new timer only if no existing one fires by `due`, so that many requests share one timer.
+// Timers are never cancelled.
 void RaftLoop::WakeUpAt(absl::Duration due) {
   if (wake_up_at_ <= due) return;
   wake_up_at_ = due;

@@ -74,7 +74,9 @@ class ABSL_LOCKABLE RaftLoop {
   void OnApplied();
   void OnTick();
   void RunSomeAnswers();
-  void Close();  // Runs all queued and parked answers. No task runs afterwards.
+  // Runs all pending answers, including those that AnswerWhenApplied has parked. No task runs
+  // afterwards.
+  void Close();
 
  private:
   struct Parked {

@@ -36,8 +36,9 @@ void Reads::OnGranted(const raft::ReadGrant& grant) {
   granted_.emplace(grant.index, std::move(round.mapped()));
 }
 
-// Requeues the reads. They get a new id, so that a late reply to the old one confirms nothing. They
-// wait for a tick or a new leader, because without a leader the core would drop them at once.
+// Moves the reads of a dropped round to the next round. That round has a new id, so a late reply to
+// the old one confirms nothing. It starts only after a tick or a leader change, because without a
+// leader the core would drop it again at once.
 void Reads::OnDropped(raft::ReadId id) {
   auto round = confirming_.extract(id);
   if (!round) return;

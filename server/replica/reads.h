@@ -18,7 +18,7 @@ class Reads {
   struct Read {
     absl::Duration deadline;
     Completion<ReadResult> completion;
-    bool awaits_apply = true;  // If false, the read succeeds when the index is confirmed.
+    bool awaits_apply = true;  // If false, the read succeeds as soon as the index is confirmed.
   };
 
   Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)

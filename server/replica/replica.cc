@@ -24,20 +24,20 @@ constexpr size_t kReadsMax = 100'000;  // The limit on pending reads.
 constexpr absl::Duration kRaiseVersionTimeout = absl::Seconds(10);
 // How long a restarted member listens for a leader before it campaigns (raft::Options).
 constexpr absl::Duration kStartupDelay = absl::Milliseconds(600);
-// The highest cluster version of 0.3.0. With --lease-reads, a 0.3.0 leader serves reads for 300 ms
-// after a quorum has acknowledged a heartbeat, relying on those voters' promise not to elect anyone
-// else. It stops taking leases once a voter runs a later release, whose handshake lacks that
-// promise, but this member's previous process may have made it just before the restart. So until
-// the cluster version is higher, a restarted member withholds its vote for kStartupDelay: twice the
-// lease, for clock drift.
+// The highest cluster version that kvd 0.3.0 supports. With --lease-reads, a 0.3.0 leader serves
+// reads for 300 ms after a quorum has acknowledged a heartbeat, because those voters have promised
+// not to elect anyone else. Later releases make no such promise, but this member may have made one
+// as 0.3.0, just before it restarted. So until the cluster version is higher than this, a restarted
+// member withholds its vote for kStartupDelay, which is twice the lease to allow for clock drift.
 constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader delays announcing a commit index, so that the next append can carry it. A
 // sequential client sends its next command within 1 ms, so followers wake once per command, not
 // twice.
 constexpr absl::Duration kCommitNoticeDelay = absl::Milliseconds(1);
-// How long a read waits for the fastest voters before asking all. A shorter delay costs wake-ups.
+// A read is first confirmed with only the fastest voters, and with all voters after this delay. A
+// shorter delay would cause more wake-ups.
 constexpr absl::Duration kReadRoundDelay = absl::Milliseconds(5);
-// An idle leader skips every second heartbeat, because they dominate an idle cluster's CPU time.
+// An idle leader skips every other heartbeat, because heartbeats use most of an idle cluster's CPU.
 constexpr int kIdleHeartbeatTicks = 2;
 
 ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machine) {
@@ -89,7 +89,8 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
         AfterBatch();
       })) {
   if (!parts_.fatal) parts_.fatal = AbortOnDiskError;
-  // The log loop sends Write::after_sync itself, which saves a hop through the raft loop.
+  // After a sync, the log loop itself sends the messages that were waiting for it, which saves a
+  // hop through the raft loop.
   log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {
     for (raft::Write& write : writes) Send(std::move(write.after_sync));
     if (log_progress_.Advance(writes.back().id)) loop_->WakeUp();
@@ -154,8 +155,8 @@ void Replica::Start() {
     peers_->OnHandshake(std::move(peer));
     peers_->SetMembers(core_.members());
   });
-  // A peer's acknowledged index is recorded in the replicated log. The leader also knows the peer's
-  // match index, and uses the higher of the two.
+  // Returns the last index that `peer` is known to have acknowledged: the higher of the index
+  // recorded in the replicated log and, on the leader, the peer's match index.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     Index acknowledged = 0;
     handle->With([&](Loop&) {
@@ -236,8 +237,8 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
     });
   };
   if (parts_.machine->health() == raft::Health::kHealthy) return add(proposal);
-  // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. Once
-  // committed, it would block all later commands if no member is healthy.
+  // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. If such
+  // a command committed while no member is healthy, nobody could apply it or any later command.
   std::string command_copy = proposal.command;
   absl::Status can_apply = CheckApplies();
   auto on_result = [add, waiting = std::move(proposal),
@@ -277,8 +278,8 @@ void Replica::Read(absl::Duration timeout, ReadDone done) {
 }
 
 void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
-  // Wait for the apply loop if the state machine is stalled: it may have lost data, so the caller
-  // can't rely on its state plus the committed entries.
+  // The caller normally combines the local state with the committed entries. A stalled state
+  // machine may have lost data, so in that case wait for the apply loop, as Read does.
   const bool awaits_apply = parts_.machine->health() == raft::Health::kStalled;
   BeginRead(timeout, awaits_apply, std::move(done));
 }
@@ -392,8 +393,8 @@ void Replica::AfterBatch() {
   if (Index index = apply_progress_.Get(); index > core_.applied()) OnApplied(index);
   ReportHealth();
   flusher_->UpdateFlow();
-  // Raise the version before Submit, so that a new cluster has its version before it runs the
-  // requests that were waiting for its first leader.
+  // Propose the cluster version before Submit, so that a new cluster sets its version before it
+  // runs the requests that were waiting for its first leader.
   if (version_check_term_ != core_.term()) RaiseClusterVersion();
   proposals_->Submit();
   reads_->StartRound();
@@ -407,13 +408,15 @@ void Replica::AfterBatch() {
   if (const raft::Time due = core_.next_deadline(); due > 0)
     loop_->WakeUpAt(absl::Nanoseconds(due));
   board_->PublishLog(core_);
-  // Cap at the stable index: later entries on disk may be stale ones, about to be overwritten.
+  // Record the commit index only up to the last synced entry. Beyond it, the disk may still hold
+  // stale entries that are about to be overwritten.
   log_->SetCommit(std::min(core_.commit(), core_.log().stable()));
   loop_->RunSomeAnswers();
   if (!CloseIfDrained()) RequestWakeUp();
 }
 
-// Reads the log directly, because Output::committed may be held back until the local disk syncs.
+// On the leader, passes the newly committed entries to `on_committed`. Takes them from the log,
+// because Output::committed may be held back until the local disk has synced them.
 void Replica::ReportCommitted() {
   if (!parts_.on_committed || core_.status().role != raft::Role::kLeader) return;
   reported_commit_ = std::max(reported_commit_, core_.applied());
@@ -429,6 +432,7 @@ void Replica::ReportHealth() {
   core_.SetHealth(std::max(state, log), state != raft::Health::kHealthy && repair_allowed_);
 }
 
+// Saves the membership configuration as of the start of the log in the log store.
 void Replica::RecordBaseMembers() {
   const Position base = core_.log().base();
   log_->SetBaseMembers(base, raft::Encode(core_.log().MembersAt(base.index)));
@@ -444,8 +448,8 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  // Exit if the local log has lost acknowledged entries. The handshake checks this too, but can
-  // miss it because its data is up to a tick old.
+  // Exit if the local log has lost acknowledged entries. The peer handshake checks for this too,
+  // but can miss it, because the indexes that it compares are up to a tick old.
   if (output.lost) {
     const PeerObservation observed{.by = output.lost->leader,
                                    .acknowledged = output.lost->acknowledged};
@@ -492,7 +496,7 @@ void Replica::HandleOutput(raft::Output&& output) {
 }
 
 void Replica::Write(raft::Write&& write) {
-  // Charge a follower's entries to the Pacer. On the leader, Proposals has already done so.
+  // Count a follower's entries against the log's rate limit. On a leader, Proposals has done so.
   if (core_.status().role != raft::Role::kLeader) {
     for (const EntryPtr& entry : write.update.entries) {
       flusher_->pacer().Charge(raft::EntryBytes(*entry));
@@ -539,11 +543,13 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   if (parts_.on_leader_change) parts_.on_leader_change(status.leader);
 }
 
+// Returns the highest cluster version that every member is known to support.
 uint32_t Replica::VersionOfAllMembers() const {
   if (!core_.status().established) return options_.bootstrap_record_version;
   uint32_t lowest = self_.max_cluster_version;
   for (const raft::FollowerStatus& follower : core_.Followers()) {
-    // Wait until all members are connected. A disconnected one may return with an older release.
+    // Use the known minimum unless all members are connected, because a disconnected one may come
+    // back with an older release.
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
     if (!connected || identity == nullptr) return options_.bootstrap_record_version;
@@ -557,6 +563,7 @@ void Replica::RaiseClusterVersion() {
   if (!options_.raise_cluster_version || !leads || shutdown_) return;
   const bool is_new_term = version_check_term_ != core_.term();
   version_check_term_ = core_.term();
+  // Don't propose again while an earlier proposal from this term may still be pending.
   if (!is_new_term && loop_->Now() < raise_deadline_) return;
   const uint32_t version = VersionOfAllMembers();
   std::optional<std::string> command = options_.raise_cluster_version(version);
@@ -645,7 +652,8 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     proposals_->Drain();
     changes_->Drain();
     health_stats_->OnShutdown();
-    // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
+    // If this member is transferring leadership, CloseIfDrained waits up to one election timeout
+    // for the successor to be elected.
     if (core_.status().successor != 0) {
       shutdown_->election_deadline = loop_->Now() + options_.raft.election_ticks * options_.tick;
     }
@@ -654,7 +662,8 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
 
 bool Replica::CloseIfDrained() {
   if (!shutdown_) return false;
-  // The successor may need this member's vote, and closing the connections could drop it.
+  // Stay connected during the election, because closing the connections could lose this member's
+  // vote for its successor.
   const bool awaits_election =
       core_.status().leader == 0 && loop_->Now() < shutdown_->election_deadline;
   const bool transferring = awaits_election || core_.status().successor != 0;

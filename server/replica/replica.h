@@ -88,8 +88,9 @@ class Replica {
   // one thread enter the log in call order, if at all. They must not read keys, because they skip
   // the dry run that Propose performs on a corrupt member.
   void Commit(std::string command, absl::Duration timeout, ProposalDone done);
-  // Like Read, but doesn't wait for the apply loop: earlier writes may only have been reported to
-  // ReplicaParts::on_committed. The caller must then check that it still leads in the same term.
+  // Like Read, but doesn't wait for the apply loop: earlier writes have been reported to
+  // ReplicaParts::on_committed, but may not be applied yet. When `done` runs, the caller must check
+  // that this member is still the leader in the same term.
   void ConfirmLeadership(absl::Duration timeout, ReadDone done);
 
   // Calls `done` when the leader has applied the change and has left any joint configuration. A
@@ -115,8 +116,8 @@ class Replica {
   void Quarantine(std::set<MemberId> members);
 
   // Calls `notify` on the raft loop after each tick in which entries were applied, the leader
-  // changed, or no leader was known, so that idle members need no polling. Replaces any earlier
-  // callback.
+  // changed, or no leader was known. This spares background tasks from polling on an idle member.
+  // Replaces any earlier callback.
   void NotifyWhenActive(std::function<void()> notify);
 
   // Calls `done` with a PurgePass that erases the entries through `index` from the log's files. If
@@ -127,7 +128,8 @@ class Replica {
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // A member with corrupt log files avoids becoming or staying the leader.
   void SetLogCorrupt(bool corrupt) { log_corrupt_ = corrupt; }
-  // These two values are sent to the other members with the health statistics.
+  // These two values are sent to the other members with the health statistics. A "full standby" is
+  // a standby member whose own quota rejects all puts, while the voters still have room.
   void SetFullStandby(bool full) { board_->PublishFullStandby(full); }
   void SetDiskSpace(DiskSpace disk) { board_->PublishDisk(disk); }
   // Fails if this member might not apply new entries, because corruption has stalled the state
@@ -143,7 +145,8 @@ class Replica {
   Term term() const { return board_->term(); }
   MemberId leader() const { return board_->leader(); }  // Returns 0 if no leader is known.
   bool leading() const { return leader() == id(); }
-  uint64_t backlog_bytes() const ABSL_NO_THREAD_SAFETY_ANALYSIS;  // The size of the Backlog's file.
+  // The size of the file in which the leader keeps old log entries for lagging followers.
+  uint64_t backlog_bytes() const ABSL_NO_THREAD_SAFETY_ANALYSIS;
   // The total size of the proposals that were admitted but haven't completed.
   uint64_t inflight_bytes() const {
     return inflight_proposals_.bytes.load(std::memory_order_relaxed);
@@ -170,7 +173,7 @@ class Replica {
   struct Shutdown {  // A Stop that is in progress.
     absl::Duration deadline;
     absl::AnyInvocable<void() &&> stopped;
-    absl::Duration election_deadline{};  // How long to wait for the successor's election.
+    absl::Duration election_deadline{};  // When to stop waiting for the successor's election.
   };
 
 #define KV_RAFT_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
@@ -189,7 +192,8 @@ class Replica {
   uint32_t VersionOfAllMembers() const KV_RAFT_LOOP;
   void RaiseClusterVersion() KV_RAFT_LOOP;
   void NotifyIfActive() KV_RAFT_LOOP;
-  void RequestWakeUp() KV_RAFT_LOOP;  // Asks the log and apply loops for a wake-up, if needed.
+  // If anything is waiting for the log or apply loop, asks it to wake the raft loop on progress.
+  void RequestWakeUp() KV_RAFT_LOOP;
   bool CloseIfDrained() KV_RAFT_LOOP;
 #undef KV_RAFT_LOOP
 

@@ -39,8 +39,8 @@ struct ReplicaOptions {
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
   // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
   std::function<std::string()> command_suffix;
-  // Can reject or extend a command before it is appended or forwarded. `now` is the uptime. Runs on
-  // the raft loop. May be empty.
+  // Called before a command is appended or forwarded. It may add to the command, or reject it with
+  // an error. `now` is the uptime. Runs on the raft loop. May be empty.
   std::function<absl::Status(std::string& command, absl::Duration now)> admit_command;
 };
 
@@ -61,19 +61,19 @@ struct ReplicaParts {
   Network* network = nullptr;
   StateMachine* machine = nullptr;
   rocksdb::Env* env = nullptr;          // The file system of ReplicaOptions::data_dir.
-  std::unique_ptr<LogStore> log_store;  // The LogWriter takes this and the watermark.
+  std::unique_ptr<LogStore> log_store;  // The LogWriter takes ownership of this and `watermark`.
   std::unique_ptr<LogWatermark> watermark;
   // Called after a disk failure, and must exit the process. If it returns, the replica acknowledges
   // nothing more. By default it logs the message and aborts.
   std::function<void(const absl::Status& error)> fatal;
   // Returns the last index that a member is known to have acknowledged, as recorded in the
-  // replicated log. A leader also uses its match index. Runs on any thread. May be empty.
+  // replicated log. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;
   // Called on any thread when a peer proves that this member has lost acknowledged data, for
-  // example because an old copy was restored. The member must stop (Network::Handlers). May be
-  // empty.
+  // example because an old copy of its disk was restored. The member must then stop. May be empty.
   std::function<void(std::string evidence)> on_stale_disk;
-  // See Network::Handlers. May be empty.
+  // Called after rejecting a process from another cluster that mistook this member for one of its
+  // peers. `caller` is unverified. May be empty.
   std::function<void(LocalIdentity caller)> on_foreign_cluster;
   // Called on the raft loop for every leader change, in order, with 0 if no leader is known.
   // term(), leader() and Status() already return the new values. May be empty.

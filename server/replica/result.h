@@ -38,7 +38,8 @@ struct ReadResult {
 
 struct MembersResult {
   ReplicaError error = ReplicaError::kNone;
-  // Why the leader rejected the change, if `error` is kNotAccepted. kNone if it was overwritten.
+  // If `error` is kNotAccepted, this says why the leader rejected the change. It is kNone if the
+  // leader appended the change, but the entry was later overwritten.
   raft::ChangeRefusal refusal = raft::ChangeRefusal::kNone;
   raft::Members members{};  // The configuration after a successful change.
 };

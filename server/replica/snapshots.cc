@@ -128,8 +128,9 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
   core_.Step(std::move(envelope));
 }
 
-// Installs a snapshot in three steps, so that a crash at any point is recoverable: record the
-// intent in the log store, replace the state, reset the log (in the core's next write).
+// Installs a snapshot in three steps, so that a crash at any point is recoverable. First the log
+// store records that the installation has begun, then the applier replaces the state, and finally
+// the core's next write resets the log.
 void Snapshots::InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
                                 Loop::Task installed) {
   auto received = received_.extract(offer.at);
@@ -147,8 +148,9 @@ void Snapshots::InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log
     core_.SnapshotInstalled(offer.at, *std::move(members));
     std::move(then)();
   });
-  // A repair keeps the log, so don't record the intent: at the next startup, the record could hide
-  // lost log entries from LoadStoredState.
+  // If the log already contains the snapshot's position, the snapshot repairs a corrupt state and
+  // the log is kept. Skip the first step then, because at the next startup its record could make
+  // LoadStoredState mistake lost log entries for an interrupted installation.
   if (core_.log().Contains(offer.at))
     return applier.InstallSnapshot(std::move(snapshot), std::move(done));
   log.BeginInstalling(offer.at,

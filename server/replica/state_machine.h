@@ -51,9 +51,9 @@ inline absl::Status CorruptMemberError() {
   return kTryAnotherMemberTag.AddTo(ToStatus(api::Error::kCorruptMember));
 }
 
-// From this cluster version on, a member applies entries without waiting for its own disk. 0.3.0
-// started every cluster at version 1, where it treats a state machine that is ahead of the log as
-// corrupt, so applying ahead any earlier would break a rollback.
+// From this cluster version on, a member may apply committed entries before its own log has synced
+// them. Doing so at version 1 would break a rollback to kvd 0.3.0, which at that version treats a
+// state machine that is ahead of the log as corrupt.
 inline constexpr uint32_t kApplyAheadVersion = 2;
 
 struct Committed {
@@ -65,10 +65,11 @@ class StateMachine {
  public:
   virtual ~StateMachine() = default;
 
-  // Applies a prefix of `run` in order, atomically with the new applied position, and returns one
-  // Reply per applied entry (empty unless wanted). The prefix is limited by memory use, and is
-  // empty only if the state machine is stalled. All members reject a malformed command identically.
-  // Exits the process if a write fails or the cluster needs a newer build.
+  // Applies a prefix of `run` in order, and stores the new applied position atomically with the
+  // changes. Returns one Reply per applied entry, which is filled in only if `wants_reply` is set.
+  // The prefix is limited by memory use, and is empty only if the state machine is stalled. All
+  // members reject a malformed command identically. Exits the process if a write fails or the
+  // cluster needs a newer build.
   virtual std::vector<Reply> Apply(std::span<const Committed> run) = 0;
 
   // Whether the state is corrupt or stalled. InstallSnapshot makes it healthy again. Thread-safe.
@@ -91,7 +92,8 @@ class StateMachine {
   virtual absl::StatusOr<Position> Durable() const = 0;
   virtual uint64_t data_bytes() const = 0;    // Thread-safe. Never waits for the disk.
   virtual raft::Members members() const = 0;  // The configuration at applied(). Thread-safe.
-  virtual absl::Status Flush() = 0;  // Advances Durable(). DataLoss if corrupt. Thread-safe.
+  // Advances Durable(). Returns DataLoss if the state is corrupt. Thread-safe.
+  virtual absl::Status Flush() = 0;
   // Writes a snapshot at applied() or a later position to the new directory `path`. Thread-safe.
   virtual absl::StatusOr<Snapshot> CreateSnapshot(const std::string& path) = 0;
   // Durably replaces the state with the verified snapshot, and takes ownership of its directory.

@@ -73,8 +73,8 @@ ReplicaStatus StatusBoard::Get() const {
 
 Index StatusBoard::AcknowledgedBy(MemberId member) const {
   MutexLock lock(mutex_);
-  // Use the commit index that was saved with `followers`, because a newer one might cover another
-  // leader's entries.
+  // Cap the match index at the commit index that was saved together with `followers`. A newer
+  // commit index might cover another leader's entries, which the match index says nothing about.
   const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);
   return follower == status_.followers.end() ? 0
                                              : std::min(follower->match, status_.followers_commit);

@@ -43,13 +43,13 @@ class StatusBoard {
   void PublishFollowers(const raft::Core& core);
   void PublishHealthStats(ClusterHealthStats health_stats);
   void PublishTransfer(LeaderTransfer transfer);
-  void PublishClockOrigin(absl::Time origin);                   // See ClusterClock::origin.
+  void PublishClockOrigin(absl::Time origin);                   // The cluster time at uptime 0.
   void PublishDisk(DiskSpace disk);                             // Any thread may call it.
   void PublishFullStandby(bool full) { full_standby_ = full; }  // Any thread may call it.
 
   bool full_standby() const { return full_standby_; }
   std::optional<DiskSpace> disk() const;
-  ReplicaStatus Get() const;  // Fills only the fields that come from the core.
+  ReplicaStatus Get() const;  // Returns the published fields. Replica::Status adds the others.
   // The last committed index that `member` has acknowledged to this leader; 0 on a follower.
   Index AcknowledgedBy(MemberId member) const;
   Term term() const { return term_.load(std::memory_order_relaxed); }
@@ -63,7 +63,8 @@ class StatusBoard {
   std::atomic<int64_t> clock_origin_ = kNoOrigin;  // In Unix microseconds.
   std::atomic<Term> term_ = 0;
   std::atomic<MemberId> leader_ = 0;
-  std::atomic<int64_t> leaderless_since_;  // Uptime (ns) when the leader was lost, or else -1.
+  // The uptime in nanoseconds when the leader was lost, or -1 while there is a leader.
+  std::atomic<int64_t> leaderless_since_;
   std::atomic<bool> full_standby_ = false;
   mutable Mutex mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(mutex_);

@@ -10,7 +10,8 @@
 namespace kv {
 namespace {
 
-// Whether RULE 107 explains why the state machine is ahead of a log that ends at `last`.
+// Whether the state machine may legitimately be ahead of a log that ends at `last`, because it
+// applied entries that only other members had synced (RULE 107 in server/raft/README.md).
 bool WasAppliedAhead(MemberId self, Position last, const StateMachine& machine) {
   const Position applied = machine.applied();
   return machine.cluster_version() >= kApplyAheadVersion && applied.index > last.index &&
@@ -31,8 +32,8 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
   }
   if (contents.Holds(applied)) {
     if (applied.index < contents.last().index) COVER("replica.replay_after_start");
-    // Use the configuration at `applied` as base_members. That is safe, because configurations
-    // through `applied` are committed and never rolled back.
+    // base_members should be the configuration at the log's base, but the one at `applied` is safe
+    // too, because configurations through `applied` are committed and never rolled back.
     return raft::StoredState{.hard_state = contents.hard_state,
                              .base = contents.base,
                              .base_members = machine.members(),

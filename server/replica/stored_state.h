@@ -15,10 +15,11 @@
 namespace kv {
 
 // Returns the Raft core's initial state. If the log contains the state machine's applied position,
-// the later entries will be replayed. Those up to the log watermark's commit index are replayed
-// without waiting for a leader. If the state machine is ahead for one of the two reasons above,
-// durably resets the log to its position. Otherwise returns DataLoss. Call it before the loops
-// start, with `contents` read from `store` and checked by LogWatermark::Open.
+// the later entries will be replayed; those that the log watermark records as committed don't wait
+// for a leader. If the state machine is ahead because of an interrupted snapshot installation or
+// unsynced entries, durably resets the log to the applied position. Otherwise returns DataLoss.
+// Call it before the loops start, with `contents` read from `store` and checked by
+// LogWatermark::Open.
 absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Contents contents,
                                                   LogStore& store, LogWatermark& watermark,
                                                   const StateMachine& machine);

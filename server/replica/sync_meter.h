@@ -38,6 +38,7 @@ class SyncMeter {
     if (total % kCountLimit == 0) return std::nullopt;
     return absl::Microseconds(total / kCountLimit) / (total % kCountLimit);
   }
+  // pending() is the duration of the current sync so far; age() is the time since the last one.
   absl::Duration pending() const { return Since(begun_, absl::ZeroDuration()); }
   absl::Duration age() const { return Since(ended_, absl::InfiniteDuration()); }
 
@@ -53,7 +54,8 @@ class SyncMeter {
   Runtime& runtime_;
   std::atomic<int64_t> begun_ = kNever;
   std::atomic<int64_t> ended_ = kNever;
-  std::atomic<int64_t> total_ = 0;  // Microseconds * kCountLimit + the number of syncs.
+  // Packs two numbers into one atomic: total microseconds * kCountLimit + the number of syncs.
+  std::atomic<int64_t> total_ = 0;
 };
 
 }  // namespace kv

@@ -24,7 +24,8 @@ absl::Status NotSentError(const std::string& target, std::string_view why) {
 
 std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
                              size_t body_bytes_max) {
-  // Replace an oversized response by an error, or the caller would close the whole connection.
+  // Send an error instead of an oversized response, which would make the caller close the
+  // connection.
   if (result.ok() && result->size() > body_bytes_max) {
     result = UnknownError("the answer has {} bytes, more than the limit of {}", result->size(),
                           body_bytes_max);
@@ -197,7 +198,9 @@ void CallTable::Session::OnMessage(std::string bytes) {
   if (!ParseFromPeer(bytes, call)) return connection_.Abort();
   if (open_->fetch_add(1) + 1 >= kOpenCallsMax) {
     connection_.Pause();
-    if (*open_ < kOpenCallsMax) connection_.Resume();  // A call has finished meanwhile.
+    // Undo the pause if another thread finished a call in the meantime, because its Resume may have
+    // come before the Pause.
+    if (*open_ < kOpenCallsMax) connection_.Resume();
   }
   // `answer` may run on any thread, even after the connection has closed.
   auto answer = [connection = connection_.shared_from_this(), open = open_, id = call.id(),

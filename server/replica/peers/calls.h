@@ -27,7 +27,7 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
   // Fails the calls whose deadline has passed. Returns whether any calls are still pending.
   bool Sweep(absl::Duration now);
   void Close();     // Fails all pending and future calls.
-  bool outdated();  // See Connection::outdated.
+  bool outdated();  // Whether the connection uses a pre-shared key that is being rotated out.
 
  private:
   struct Pending {
@@ -39,8 +39,8 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
   };
   using Calls = std::map<uint64_t, Pending>;  // Keyed by call ID.
 
-  // Queues `call` and returns an empty string, or returns why it cannot. Sets `dial` if a
-  // connection must be opened.
+  // Queues `call`. Returns an empty string on success, and otherwise the reason for rejecting it.
+  // Sets `*dial` if a connection must be opened.
   std::string_view Queue(Pending& call, bool* dial);
   void Dial();
   void OnAccepted() override;
@@ -59,7 +59,7 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;
   uint64_t next_id_ ABSL_GUARDED_BY(mutex_) = 1;
   Calls calls_ ABSL_GUARDED_BY(mutex_);
-  uint64_t last_sent_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls are sent in ID order.
+  uint64_t last_sent_ ABSL_GUARDED_BY(mutex_) = 0;  // The highest call ID sent so far.
   size_t unsent_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 

@@ -14,14 +14,14 @@ constexpr size_t kOutputBytes = 64 << 10;
 
 // A caller pings after receiving nothing for this long.
 constexpr absl::Duration kPingDelay = absl::Seconds(2);
-// A connection is closed if the callee or the caller, respectively, sends nothing for this long.
+// How long the callee and the caller may each stay silent before the other end disconnects.
 constexpr absl::Duration kCalleeSilenceTimeout = absl::Seconds(5);
 constexpr absl::Duration kCallerSilenceTimeout = absl::Seconds(10);
 // The time limit for receiving the request headers.
 constexpr absl::Duration kMethodTimeout = absl::Seconds(10);
-// The time limit for receiving each kReadBytes of a message.
+// While a message is arriving, the callee must get at least kReadBytes of it within this time.
 constexpr absl::Duration kMessageTimeout = absl::Minutes(1);
-// The minimum age of a connection before it is reopened to try a new key.
+// During a key rotation, a connection must be this old before it is reopened with the new key.
 constexpr absl::Duration kReconnectAgeMin = absl::Seconds(2);
 
 }  // namespace
@@ -59,9 +59,11 @@ bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
       if (const auto connection = self.lock()) connection->Abort();
     };
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
-    memory_->SetClient(origin_.number);  // Already authenticated by TLS, if that is enabled.
+    // Don't treat the peer as an anonymous client, because TLS (if enabled) has authenticated it.
+    memory_->SetClient(origin_.number);
   }
-  // Lock before Watch, because the new loop may call OnReady before `generation_` is updated.
+  // Lock before calling Watch. Otherwise the new loop could run OnReady before `generation_` is
+  // updated, and the event would be ignored as stale.
   MutexLock lock(mutex_);
   const uint64_t generation = generation_ + 1;
   if (!pipe_->Watch(loop, [self = shared_from_this(), generation] { self->OnReady(generation); })) {
@@ -125,8 +127,8 @@ bool Connection::Receive(uint64_t generation) {
   return *received > 0;  // Read again even after a short read, because EOF may follow.
 }
 
-// Returns the next event for the handler. Received messages are delivered before the end or an
-// error.
+// Returns the next event for the handler. All received messages are delivered before kEnd, even if
+// the connection has failed.
 std::optional<Connection::Event> Connection::NextEvent(uint64_t generation) {
   MutexLock lock(mutex_);
   if (generation != generation_) return std::nullopt;
@@ -253,6 +255,8 @@ void Connection::Tick() {
   if (error_) return;
   const absl::Duration now = runtime_->Uptime();
   const absl::Duration silence = now - last_input_;
+  // kMessageTimeout applies only while a callee waits for the rest of a message. Restart its timer
+  // at all other times, and whenever another kReadBytes have arrived.
   const bool awaits_rest_of_message = !is_caller() && !paused_ && stream_.within_message();
   if (!awaits_rest_of_message || stream_.received_bytes() - progress_bytes_ >= kReadBytes) {
     last_progress_ = now;

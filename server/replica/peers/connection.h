@@ -33,8 +33,9 @@ class Connection final : public std::enable_shared_from_this<Connection> {
     virtual void OnAccepted() {}  // Tells the caller that the callee has accepted the call.
     virtual void OnMessage(std::string message) = 0;
     virtual void OnRoom() {}  // has_room() has become true.
-    // The last callback. OK means that the other end closed its side and, for a caller, that the
-    // call succeeded. An error means that the connection was lost or the callee rejected the call.
+    // The last callback. An OK status means that the other end closed its side normally; at the
+    // caller, this also means that the call succeeded. An error means that the connection was lost
+    // or the callee rejected the call.
     virtual void OnEnd(const absl::Status& why) = 0;
   };
   // Returns the callee's handler for a method, or null if there is no such method.
@@ -43,16 +44,17 @@ class Connection final : public std::enable_shared_from_this<Connection> {
 
   struct Limits {
     size_t message_bytes = 0;
-    // has_room() is true while fewer bytes than this are queued for the socket. Send bulk data only
-    // then, so that heartbeats don't queue behind it.
+    // has_room() is true while fewer bytes than this are queued for the socket. Senders should hold
+    // back bulk data while it is false, so that heartbeats don't queue behind that data.
     size_t send_buffer_bytes = size_t{128} << 10;
   };
 
-  // The caller's end.
+  // Creates the caller's end of a call.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
              const Limits& limits, std::shared_ptr<Handler> handler,
              std::string_view authority = GrpcStream::kAnyMember);
-  // The callee's end. Its memory counts against `budget`, which may close it to free memory.
+  // Creates the callee's end. Its memory counts against `budget`, which may close the connection to
+  // free memory.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits,
              HandlerFactory handler_factory, std::shared_ptr<api::MemoryBudget> budget);
   ~Connection();
@@ -71,8 +73,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Resume();
   // Sends keepalive pings and enforces timeouts. Call it about once a second.
   void Tick();
-  // Whether the connection should be reopened because its peer key is being rotated out. Always
-  // false in the first two seconds, which limits the rate of reconnects.
+  // Whether the connection should be reopened because its pre-shared TLS key is being rotated out.
+  // Always false in the first two seconds, which limits the rate of reconnects.
   bool outdated() const;
 
   bool is_caller() const { return handler_factory_ == nullptr; }
@@ -111,10 +113,11 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
   bool paused_ ABSL_GUARDED_BY(mutex_) = false;
   std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
-  uint64_t generation_ ABSL_GUARDED_BY(mutex_) = 0;  // Invalidates callbacks after ReadOn.
+  // ReadOn increments this, so that callbacks still queued on the previous loop do nothing.
+  uint64_t generation_ ABSL_GUARDED_BY(mutex_) = 0;
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
-  // For kMessageTimeout: when its timer last restarted, and the bytes received until then.
+  // The time and the received byte count at which the kMessageTimeout timer last restarted.
   absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = opened_at_;
   uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 

@@ -14,8 +14,9 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// The delay before redialing a lost peer: short, because a refused connection triggers a fast
-// failover, but long enough for a dying process to close its port.
+// The delay before redialing after a lost connection. It is short, because a refused redial shows
+// that the peer is down and so speeds up a failover. It is not zero, because a dying process needs
+// time to close its port.
 constexpr absl::Duration kRedialLostDelay = absl::Milliseconds(20);
 constexpr absl::Duration kRedialDelay = absl::Milliseconds(100);
 constexpr absl::Duration kRedialRefusedDelay = absl::Milliseconds(300);
@@ -171,7 +172,8 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
     spdlog::info("connected to member {:x} ({})", id_, answer.self().name());
     return port_->PeerIdentified(answer.self());
   }
-  OnRefused();  // For example, the peer has restarted and is not ready yet.
+  // The handshake failed, for example because the peer has restarted and is not ready yet.
+  OnRefused();
   MutexLock lock(mutex_);
   if (current_attempt_ != attempt) return;
   Report(refusal);
@@ -192,7 +194,8 @@ void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   DialLater(kRedialLostDelay);
 }
 
-// Reports the peer as down, unless a connection with it is still open and may hold unread messages.
+// Reports the peer as down after a refused connection or handshake. Does nothing while another
+// connection with the peer is open, because that one may still hold unread messages.
 void PeerLink::OnRefused() {
   if (connected() || sessions_->Has(id_)) return;
   if (const auto handlers = port_->handlers(); handlers != nullptr && handlers->peer_down) {
@@ -351,6 +354,7 @@ class PeerSessions::Session final : public Connection::Handler {
       return connection_.Close(absl::OkStatus());
     }
     peer_ = message.handshake().member_id();
+    // Register this connection. After the swap, `older` holds the peer's previous one, if any.
     Route older{.connection = connection_.shared_from_this()};
     {
       MutexLock lock(sessions_->mutex_);

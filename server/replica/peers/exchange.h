@@ -22,13 +22,14 @@ class PeerSessions;
 
 inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange";
 
-// The send queue of one connection. Appends stay in order, or the follower would reject them. All
-// other Raft messages overtake appends. Not thread-safe.
+// The send queue of one connection. Append messages stay in order, because the follower would
+// otherwise reject them. All other Raft messages are sent ahead of them. Not thread-safe.
 class Outbox {
  public:
   // Returns false if it has dropped envelopes because the queue is full.
   bool Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options);
-  // Sends while the connection has room. Message is ToPeer or FromPeer.
+  // Sends queued envelopes while the connection has room. `Message` is the protobuf that carries
+  // them: ToPeer on an outgoing connection, and FromPeer on an incoming one.
   template <typename Message>
   void Send(MemberId to, Connection& connection, const PeerNetworkOptions& options);
   bool empty() const { return bytes_ == 0; }
@@ -47,7 +48,8 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
 
   void Open();
   void Close();  // A closed link cannot be opened again.
-  // Sets the peer's new URLs, but keeps an open connection, because the peer may not have moved.
+  // Sets the peer's new URLs. An established connection stays open, because the peer may still be
+  // running at its old address.
   void UpdateAddress(const PeerAddress& peer);
   // Returns false and leaves `envelopes` unchanged if there is no connection.
   bool Send(std::vector<raft::Envelope>& envelopes);
@@ -92,7 +94,7 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   std::string url_ ABSL_GUARDED_BY(mutex_);     // The URL that the current attempt calls.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;  // Both sides accepted the handshake.
-  // When the peer was last connected, or this link was opened.
+  // When the last connection was lost or, if there has been none, when this link was created.
   absl::Duration unreachable_since_ ABSL_GUARDED_BY(mutex_);
   // The last connection error that was logged.
   std::string last_logged_error_ ABSL_GUARDED_BY(mutex_);

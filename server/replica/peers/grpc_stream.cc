@@ -22,7 +22,8 @@ GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max,
 absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
   const bool valid = endpoint_.Receive(bytes, now);
   if (!fault_.ok()) return fault_;
-  // Also check expects_input(), because it is the only sign of some protocol errors.
+  // After some protocol errors, nghttp2 reports success but stops expecting input. Treat that as an
+  // error too, unless the call has ended.
   if (valid && (closed_ || endpoint_.expects_input())) return absl::OkStatus();
   return kNotHttp2Tag.AddTo(
       absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?"));
@@ -48,13 +49,16 @@ void GrpcStream::OnHeaders(api::Http2Stream&, const absl::Status& error) {
   if (!error.ok()) return fault_.Update(error);
   if (is_caller_ && http_status_ != "200") return OnEndOfStream(stream_);
   accepted_ = true;
-  if (!is_caller_) endpoint_.Respond(stream_);  // The caller of `Ask` waits for these headers.
+  // The callee sends its response headers at once, because CallLink sends nothing until they
+  // arrive.
+  if (!is_caller_) endpoint_.Respond(stream_);
 }
 
 void GrpcStream::OnData(api::Http2Stream&, std::string_view bytes) {
   if (!fault_.ok()) return;
   received_bytes_ += bytes.size();
   fault_ = in_.Add(bytes, message_bytes_max_);
+  // Grant more flow-control credit only while no complete message is waiting for Take.
   if (in_.count() == 0) endpoint_.OpenWindow(stream_);
 }
 
@@ -76,6 +80,7 @@ void GrpcStream::OnStreamClose(api::Http2Stream&, std::string_view reason) {
 
 std::optional<std::string> GrpcStream::Take() {
   if (in_.count() == 0) return std::nullopt;
+  // Taking the last queued message lets the other end send more.
   if (in_.count() == 1) endpoint_.OpenWindow(stream_);
   return in_.Take();
 }

@@ -25,9 +25,11 @@ inline constexpr StatusTag kNotHttp2Tag{"kvd/not-http2"};
 
 class GrpcStream final : private api::Http2Endpoint::Owner {
  public:
-  // `method` is /package.Service/Method for the caller's end, or kCallee for the callee's end.
+  // Pass this as the constructor's `method` to create the callee's end. The caller's end passes
+  // "/package.Service/Method" instead.
   static constexpr std::string_view kCallee = "";
-  // A caller sends `authority` as the callee's name. Members ignore it, but a proxy routes by it.
+  // The default value of the :authority header. Members ignore the header, but a proxy routes by
+  // it.
   static constexpr std::string_view kAnyMember = "member";
   GrpcStream(std::string_view method, size_t message_bytes_max,
              std::string_view authority = kAnyMember);
@@ -46,7 +48,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   // Returns the next output, about `room` bytes at most; empty if there is none.
   std::string Output(size_t room);
 
-  // Whether the callee has accepted the call. It receives no message before then.
+  // Whether the callee has accepted the call. No message arrives before then.
   bool accepted() const { return accepted_; }
   // The method that the callee must serve. Empty until the call is accepted.
   std::string method() const { return accepted_ ? path_ : ""; }
@@ -90,7 +92,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   uint64_t received_bytes_ = 0;
 
   std::deque<std::string> out_;
-  size_t unsent_bytes_ = 0;  // The size of `out_`, with the prefixes.
+  size_t unsent_bytes_ = 0;  // The bytes in `out_`, including the gRPC length prefixes.
   std::optional<absl::Status> close_status_to_send_;
 };
 

@@ -84,6 +84,7 @@ void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) {
   {
     MutexLock lock(mutex_);
     if (stopped_) return;
+    // Start with all links in `removed`, and move back those whose member and disk are unchanged.
     removed.swap(links_);
     for (PeerAddress& peer : peers) {
       auto it = removed.find(peer.id);

@@ -46,9 +46,10 @@ class SnapshotReceivers;
 
 struct PeerNetworkOptions {
   std::vector<std::string> listen_urls;  // Peer URLs, or "host:port".
-  std::string data_dir;                  // Snapshots are received into its incoming/.
+  std::string data_dir;                  // Received snapshots go into `data_dir`/incoming.
   rocksdb::Env* env = nullptr;
-  size_t outbox_bytes_max = size_t{32} << 20;  // Per peer. One message always fits.
+  // The size limit of each peer's send queue. An empty queue accepts a message of any size.
+  size_t outbox_bytes_max = size_t{32} << 20;
   // The size limit of a message. It must exceed any entry, and raft::Options::max_append_bytes.
   size_t message_bytes_max = size_t{64} << 20;
   // How many bytes may be queued for a peer's socket. A heartbeat cannot overtake them.
@@ -95,7 +96,7 @@ class PeerNetwork final : public Network {
   std::map<MemberId, std::shared_ptr<PeerLink>> Links() const;
   void Probe();  // Measures the round trip to each peer.
   void SweepLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void Sweep();  // Fails the calls whose deadline has passed.
+  void Sweep();  // Fails the calls whose deadline has passed, and retires links with an old key.
 
   const std::shared_ptr<PeerPort> port_;
   const std::shared_ptr<PeerSessions> sessions_;
@@ -107,7 +108,8 @@ class PeerNetwork final : public Network {
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
   std::map<MemberId, std::shared_ptr<PeerLink>> links_ ABSL_GUARDED_BY(mutex_);
   std::map<std::string, std::shared_ptr<CallLink>> calls_ ABSL_GUARDED_BY(mutex_);
-  // Links with an old peer key. They finish their open calls but get no new ones, and then close.
+  // Links whose pre-shared TLS key is being rotated out. They get no new calls, and close once
+  // their open calls have finished.
   std::vector<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
   bool sweep_posted_ ABSL_GUARDED_BY(mutex_) = false;
 };

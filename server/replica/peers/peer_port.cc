@@ -144,7 +144,7 @@ std::vector<std::shared_ptr<Connection>> PeerPort::OpenConnections() {
   return open;
 }
 
-// At the connection limit, closes the oldest connection of the host that has the most.
+// At the connection limit, finds the host with the most incoming connections and closes its oldest.
 void PeerPort::EvictIfFull() {
   std::vector<std::shared_ptr<Connection>> accepted = OpenConnections();
   std::erase_if(accepted, [](const auto& connection) { return connection->is_caller(); });
@@ -278,6 +278,7 @@ std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
   const bool wrong_member = theirs.to_member_id() != self_.member_id;
   const bool wrong_disk =
       !theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid;
+  // A caller from another cluster falls through to CheckIdentity, which has a clearer error for it.
   if (theirs.cluster_id() == self_.cluster_id && (wrong_member || wrong_disk)) {
     return fmt::format("expected member {:x} on disk {}, but this is member {:x} on disk {}",
                        theirs.to_member_id(), theirs.to_node_uuid(), self_.member_id,
@@ -291,6 +292,8 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
   const pb::Handshake& theirs = answer.self();
   const LocalIdentity own = self();
   const bool same_cluster = theirs.cluster_id() == own.cluster_id;
+  // Any process can claim a member's identity. Believe what the peer says about this member's disk,
+  // and record its boot epoch, only if the expected member answered at a trusted URL.
   const bool trusted = same_cluster && dialed.IsTrustedAt(url) && theirs.member_id() == dialed.id &&
                        theirs.node_uuid() == dialed.node_uuid;
   const auto callbacks = handlers();
@@ -338,7 +341,8 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
   std::shared_ptr<const Network::Handlers> callbacks = handlers();
   if (callbacks == nullptr) return;
   if (options_.received) options_.received(peer, batch.ByteSizeLong());
-  size_t entries = 0;  // Limited to kPeerFieldsMax, because even empty entries take much memory.
+  // Limit the number of entries per batch, because even empty ones take a lot of memory to decode.
+  size_t entries = 0;
   for (const pb::Envelope& packed : batch.envelopes()) {
     entries += packed.append().entry_count();
     std::optional<raft::Envelope> envelope;

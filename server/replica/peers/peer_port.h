@@ -54,15 +54,16 @@ class PeerPort {
   void FillHandshake(const PeerAddress* dialed, kvd::internal::Handshake* handshake) const;
   // Validates an incoming handshake. Returns the reason to reject it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
-  // Adds the peer's acknowledged log index and newest boot epoch to `answer`, so that the peer can
-  // detect that its own data is stale. Adds nothing while another process of that member is
-  // connected: the caller then runs on a copy of the disk, and would wrongly advise the operator to
-  // remove a healthy member.
+  // Adds the peer's acknowledged log index and newest boot epoch (start count) to `answer`, so that
+  // the peer can detect that its own data is stale. Adds nothing while another process with the
+  // same member ID is connected. In that case the peer is a duplicate running on a copy of the
+  // disk, and it would wrongly advise the operator to remove the healthy member.
   void FillObservation(const kvd::internal::Handshake& theirs,
                        kvd::internal::HandshakeAnswer* answer) const;
-  // Validates a handshake response. Returns the reason to reject it, or "" to accept it, in which
-  // case LinkLost must be called when the connection ends. If the peer is trusted at `url`, also
-  // records its boot epoch, and calls `on_stale_disk` if the response proves the local disk stale.
+  // Validates a handshake response. Returns the reason to reject it, or "" to accept it. After an
+  // acceptance, call LinkLost when the connection ends. If the peer is trusted at `url`, this also
+  // records its boot epoch, and calls `on_stale_disk` if the response proves that the local disk
+  // has lost data.
   std::string CheckAnswer(const PeerAddress& dialed, const std::string& url,
                           const kvd::internal::HandshakeAnswer& answer);
 
@@ -111,7 +112,7 @@ class PeerPort {
 
   mutable Mutex mutex_;
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
-  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
+  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);
   // Each peer's configured node UUID.
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);
   std::vector<std::string> replaced_urls_ ABSL_GUARDED_BY(mutex_);

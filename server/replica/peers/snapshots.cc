@@ -68,7 +68,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
       connection->Send(chunk.SerializeAsString());
       reading_ = false;
       if (!connection->has_room()) return;  // OnRoom resumes the upload.
-      // Stop if OnRoom has started another task in the meantime.
+      // Claim `reader_` again, unless OnRoom has started another SendPieces in the meantime.
       if (reading_.exchange(true)) return;
     }
   }
@@ -135,7 +135,8 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     pb::SnapshotChunk chunk;
     if (rejected_) return Resume();
     if (!ParseFromPeer(bytes, chunk)) return Reject("a message is malformed");
-    // The first message is the header. Reading stays paused until its sender has been verified.
+    // The first message is the header. Reading stays paused until the member that it names has
+    // confirmed, over a separate connection, that it is really sending a snapshot.
     if (receiver_ == nullptr) {
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Reject(std::move(refusal));
       const auto handlers = port().handlers();
@@ -158,6 +159,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     if (const auto connection = connection_.lock()) connection->Resume();
   }
 
+  // Checks the header and creates `receiver_`. Returns why the snapshot is rejected, or "".
   std::string Begin(const pb::SnapshotChunk& chunk) {
     if (!chunk.has_header()) return "the first message must be a snapshot header";
     std::string refusal = port().CheckHandshake(chunk.header().handshake());

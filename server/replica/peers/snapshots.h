@@ -1,6 +1,6 @@
-// Sends and receives snapshots. Each uses its own connection, so it doesn't delay other messages,
-// and flow control limits it to the receiver's disk speed. Partial snapshots are deleted.
-// Thread-safe.
+// Sends and receives snapshots. Each snapshot has its own connection, so it doesn't delay other
+// messages, and flow control slows the sender to the speed of the receiver's disk. Partly received
+// snapshots are deleted. Thread-safe.
 #pragma once
 
 #include <memory>
@@ -34,7 +34,7 @@ class SnapshotReceivers : public std::enable_shared_from_this<SnapshotReceivers>
   Mutex mutex_;
   // The members that are sending a snapshot. Each may send only one at a time.
   std::set<MemberId> senders_ ABSL_GUARDED_BY(mutex_);
-  uint64_t next_ ABSL_GUARDED_BY(mutex_) = 1;  // The name of the next directory.
+  uint64_t next_ ABSL_GUARDED_BY(mutex_) = 1;  // Names the next directory in incoming/.
 };
 
 }  // namespace kv

@@ -27,9 +27,10 @@ constexpr absl::Duration kLookupTickInterval = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // After this time, the next name server is asked.
 constexpr int kLookupTries = 3;  // Tries per name server. The timeout doubles with each round.
 constexpr absl::Duration kIpv4LookupDelay = absl::Milliseconds(500);
-constexpr int kLookupReads = 16;      // This is enough for a long DNS response over TCP.
-constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without content.
-// TCP_NOTSENT_LOWAT. It is small, because heartbeats cannot overtake bytes that the kernel holds.
+constexpr int kLookupReads = 16;      // Reads per socket event; enough for a long DNS response.
+constexpr int kEmptyReadsMax = 1000;  // Limits consecutive TLS reads that yield no plaintext.
+// TCP_NOTSENT_LOWAT: how much unsent data the kernel may buffer. It is small, because a heartbeat
+// has to wait behind that data.
 constexpr int kKernelUnsentBytesMax = 128 << 10;
 // TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged this long.
 constexpr int kUnacknowledgedMs = 10'000;
@@ -56,6 +57,8 @@ class TcpPipe final : public Pipe {
   void Unwatch() override { watch_.reset(); }
 
   std::optional<size_t> Read(char* to, size_t room) override {
+    // Plaintext is read directly into `to`. TLS input is decrypted into `unread_`, which may take
+    // several reads.
     for (int reads = 0; unread_.empty(); ++reads) {
       if (ended_ || reads == kEmptyReadsMax) return std::nullopt;
       const api::Socket::Input input = socket_.Read({to, room}, unread_);
@@ -66,7 +69,8 @@ class TcpPipe final : public Pipe {
     unread_.erase(0, size);
     return size;
   }
-  // Returns 0 until the kernel has taken the whole write, so that only one write is ever buffered.
+  // Reports 0 bytes written until the kernel has taken all of `bytes`. The caller keeps retrying
+  // the same bytes meanwhile, so the socket never buffers more than one write.
   std::optional<size_t> Write(std::string_view bytes) override {
     if (socket_.unsent_bytes() == 0) {
       write_size_ = bytes.size();
@@ -103,15 +107,15 @@ class TcpPipe final : public Pipe {
   api::Socket socket_;
   const tls::Credentials* const credentials_;  // May be null.
   std::string unread_;                         // Decrypted input that Read has not returned yet.
-  bool ended_ = false;                         // Nothing follows `unread_`.
+  bool ended_ = false;                         // The socket has no more input after `unread_`.
   size_t write_size_ = 0;                      // The size of the write in progress.
   bool warned_ = false;                        // The expiry of the certificate was logged.
   std::shared_ptr<void> watch_;                // It must be destroyed before the socket.
 };
 
-// Opens one TCP connection: resolves the host and tries its addresses in turn. The addresses share
-// the timeout, which excludes the lookup, because slow DNS would otherwise fail every attempt. Runs
-// on one loop, and is kept alive by its own timers.
+// Opens one TCP connection: resolves the host and tries its addresses in turn, each with an equal
+// share of the timeout. The DNS lookup doesn't count against the timeout, or slow DNS would make
+// every attempt fail. Runs on one loop, and is kept alive by its own timers.
 class Attempt final : public std::enable_shared_from_this<Attempt> {
  public:
   using Connected = absl::AnyInvocable<void(absl::StatusOr<Descriptor>) &&>;
@@ -125,7 +129,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
       if (AddNumericAddress()) return Connect();
       return LookUp();
     }
-    error_ = ENAMETOOLONG;  // The result if there is no address to try.
+    error_ = ENAMETOOLONG;  // Connect reports this if the path is too long for a sockaddr_un.
     if (const std::optional<sockaddr_un> path = api::UnixAddress(url_)) {
       addresses_.emplace_back(reinterpret_cast<const char*>(&*path), sizeof *path);
     }
@@ -215,6 +219,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
                                                                              ares_freeaddrinfo);
     if (channel_ == nullptr) return;  // EndLookup is destroying the channel.
     if (lookups_ == 0) return;        // The other lookup has found addresses.
+    // Use the first lookup that succeeds, and fail only when all of them have failed.
     lookups_ = status == ARES_SUCCESS ? 0 : lookups_ - 1;
     if (lookups_ > 0) return;
     const ares_addrinfo_node* const first = found == nullptr ? nullptr : found->nodes;
@@ -298,7 +303,8 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 
 }  // namespace
 
-// The state of one Dial, which may reconnect to try another key or plaintext.
+// The state of one Dial call. After a failed TLS handshake, it may reconnect to try the next
+// pre-shared key, or plaintext.
 struct TcpTransport::Dialing {
   EventLoop* loop;
   Url url;

@@ -1,8 +1,8 @@
 // The production Transport, over TCP. The loops passed to it must come from a ThreadRuntime.
 //
-// A connection uses TLS if its URL begins with https:// or this member has a peer secret, whose
-// keys the caller tries in turn. An http:// URL falls back to plaintext until the member requires
-// TLS (server/app/tls_enforcer.h).
+// A connection uses TLS if its URL begins with https:// or this member has a peer secret. The
+// secret can hold several pre-shared keys, which Dial tries in turn. An http:// URL falls back to
+// plaintext until the member requires TLS (server/app/tls_enforcer.h).
 #pragma once
 
 #include <memory>

@@ -40,7 +40,8 @@ class Pipe {
 
   // Fails if the other end is no longer trusted. Call it about once a second.
   virtual absl::Status Check() { return absl::OkStatus(); }
-  // Whether the connection uses a peer key that is being rotated out. Check fails once it is gone.
+  // Whether the connection uses a pre-shared key that is being rotated out. Once that key has been
+  // removed, Check fails.
   virtual bool has_old_key() const { return false; }
 
   virtual size_t bytes() const { return 0; }  // Memory in use.
@@ -63,7 +64,7 @@ class Transport {
   // Listens at `url`, and calls `accept` on `loop` with each new connection. Returns the port.
   using Accept = std::function<void(std::unique_ptr<Pipe>)>;
   virtual absl::StatusOr<int> Listen(const std::string& url, Loop& loop, Accept accept) = 0;
-  virtual void StopListening() = 0;  // Call it after the loop of Listen has stopped.
+  virtual void StopListening() = 0;  // Call it after the loop passed to Listen has stopped.
 };
 
 }  // namespace kv

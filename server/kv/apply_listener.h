@@ -21,8 +21,9 @@ struct AppliedRevisions {
 class ApplyListener {
  public:
   virtual ~ApplyListener() = default;
-  // Whether the state machine should collect events. It asks both before and after writing a batch,
-  // so once this returns true, OnApplied covers every revision that becomes readable later.
+  // Whether the state machine should collect events and call OnApplied. The state machine asks
+  // again after writing each batch, so a listener that starts returning true is notified of every
+  // revision that becomes readable from then on.
   virtual bool WantsEvents() const = 0;
   // Called on the apply loop, in revision order.
   virtual void OnApplied(AppliedRevisions applied) = 0;

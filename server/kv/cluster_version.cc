@@ -19,8 +19,8 @@ const uint32_t kMaxClusterVersion = kNewestOfRelease + 1;
 const uint32_t kMaxClusterVersion = kNewestOfRelease;
 #endif
 const uint32_t kMinClusterVersion = kOldestOfRelease;
-// This release must be able to join a cluster at the initial version. A 0.3.0 leader stays at that
-// version while an initial member is missing, and the replacement may already run this release.
+// A cluster led by kvd 0.3.0 stays at the initial version while one of its initial members is
+// missing. That member's replacement may already run this release, and must be able to join.
 const uint32_t kOldestVersionToJoin = kInitialClusterVersion;
 #endif
 

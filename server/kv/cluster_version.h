@@ -18,9 +18,9 @@
 
 namespace kv {
 
-// The version of a state that is empty or was imported from etcd. 0.3.0 started every cluster at
-// this version and served clients before it raised it, so the state machine keeps the rules of
-// versions 1 and 2 for the logs and backups of those clusters.
+// The version of a state that is empty or was imported from etcd. kvd 0.3.0 started every cluster
+// at this version and served clients before raising it. To replay the logs and backups of those
+// clusters, the state machine still implements versions 1 and 2.
 inline constexpr uint32_t kInitialClusterVersion = 1;
 
 // These constants are defined out of line so that upgrade tests can link in other values.
@@ -31,12 +31,12 @@ extern const uint32_t kMinClusterVersion;
 // This program does not try to join a running cluster whose version is lower than this.
 extern const uint32_t kOldestVersionToJoin;
 
-// Returns FAILED_PRECONDITION if `version` is above `newest`. `subject` names the owner of that
-// version in the message, for example "the state".
+// Returns FAILED_PRECONDITION if `version` is above `newest`. The error message uses `subject`,
+// such as "the state", to say what needs that version.
 absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t newest);
 
 // Checks the version of a data directory or backup before it is used. Like CheckCanApply, but also
-// rejects versions above kInitialClusterVersion and below kMinClusterVersion.
+// rejects versions below kMinClusterVersion, except for kInitialClusterVersion.
 absl::Status CheckClusterVersion(std::string_view subject, uint32_t version, uint32_t newest);
 
 }  // namespace kv

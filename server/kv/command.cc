@@ -20,7 +20,9 @@ bool VisitFields(std::string_view message, auto on_integer, auto on_bytes) {
   const auto end = static_cast<int>(message.size());
   google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(message.data()), end);
   while (in.CurrentPosition() < end) {
-    uint64_t wide_tag = 0;  // ReadTag would ignore a tag's high bits, unlike protobuf's parser.
+    // Read the tag as 64 bits to reject an oversized one. ReadTag would silently drop its high
+    // bits, unlike protobuf's parser.
+    uint64_t wide_tag = 0;
     if (!in.ReadVarint64(&wide_tag) || wide_tag > UINT32_MAX) return false;
     const auto tag = static_cast<uint32_t>(wide_tag);
     const int number = Wire::GetTagFieldNumber(tag);
@@ -50,7 +52,8 @@ std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t m
   return command.SerializeAsString();
 }
 
-// The body encodes ClusterVersion{version: 1}. This is a no-op, because no version is lower.
+// The body encodes ClusterVersion{version: 1}. That is a no-op, because every cluster is already at
+// version 1 or higher.
 const std::string& LandmarkCommand() {
   static const auto* command =
       new std::string(EncodeCommand(kvd::internal::CLUSTER_VERSION, "\x08\x01"));

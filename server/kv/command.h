@@ -19,7 +19,8 @@ namespace kv {
 // `min_version` is the lowest cluster version that supports the command (cluster_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
-// Returns a no-op command whose entry is always recorded in the Lineage (storage/mvcc/lineage.h).
+// Returns a no-op command whose log entry always becomes a landmark: a point at which two copies of
+// the log can be compared to detect a fork (storage/mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
 // Attaches the client's identity to a command, so that the state machine checks its permissions.
@@ -57,7 +58,7 @@ absl::StatusOr<Body> BodyOf(const CommandView& command) {
   return MalformedCommandError(Body::descriptor()->name());
 }
 
-// A decoded etcdserverpb.PutRequest. Puts have a fast decoder because they are the most common.
+// A decoded etcdserverpb.PutRequest. Puts are so common that they have their own fast decoder.
 struct PutView {
   std::string_view key;
   std::string_view value;

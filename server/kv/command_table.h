@@ -12,13 +12,14 @@ class Descriptor;
 namespace kv {
 
 struct CommandTraits {
-  // Who may issue the command. kMember commands are internal and occur even without clients, so
-  // they don't indicate that two logs have forked. The others carry client data: kAdmin commands
-  // require the root role, and kUser commands don't.
+  // Who may issue the command. kvd issues kMember commands itself, even without clients, so fork
+  // detection doesn't count them as new data. Clients issue the others: kAdmin commands require the
+  // root role, and kUser commands don't.
   enum class Issuer : uint8_t { kMember, kAdmin, kUser };
   // The alarms that block the command. NOSPACE blocks a transaction only if it contains a put.
   enum class Alarms : uint8_t { kNone, kCorrupt, kAll };
-  // A command that reads keys can fail on corrupt data, so it must modify only its Batch.
+  // Whether the command reads keys. If it does, corrupt data can make it fail midway, so it must
+  // modify nothing but its Batch, which can be discarded.
   enum class Reads : uint8_t { kNoKeys, kKeys };
   // The part of the state that the command changes, which determines the function that applies it.
   enum class Part : uint8_t {

@@ -69,8 +69,9 @@ bool IsDeclared(const Users& state, std::string_view user) {
 }
 
 UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
-  // Find declared roles that were granted to the wrong user, so that the command revokes them. Root
-  // can make such a grant through a member that has no valid users file.
+  // Find the declared roles that were granted to the wrong user. Listing their owners as changed
+  // triggers a DECLARE_USERS command, which revokes those grants. Root can make such a grant
+  // through a member that has no valid users file.
   std::set<std::string_view> misassigned_roles;
   for (const auto& [name, user] : state.users) {
     for (const std::string& role : user.roles) {

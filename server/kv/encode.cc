@@ -14,7 +14,7 @@ namespace {
 using google::protobuf::io::CodedOutputStream;
 using WireFormat = google::protobuf::internal::WireFormatLite;
 
-// Measures a nested message in a first pass, because protobuf needs its length prefix first.
+// Counts bytes instead of writing them, because a nested message must be prefixed with its length.
 struct ByteCounter {
   size_t bytes = 0;
   void Varint(uint64_t value) { bytes += WireFormat::UInt64Size(value); }
@@ -53,7 +53,8 @@ void WriteMessage(auto& out, int field, const auto& write_fields) {
   write_fields(out);
 }
 
-// Like WriteMessage. It grows `response` once, because appending each byte is slow.
+// Like WriteMessage, but appends to `response`. Resizes it only once, because appending byte by
+// byte is slow.
 void AppendMessage(std::string& response, int field, const auto& write_fields) {
   ByteCounter counter;
   write_fields(counter);

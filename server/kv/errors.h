@@ -23,7 +23,8 @@ inline absl::Status UnknownKindError(uint32_t kind) {
   return InvalidArgument("malformed command: its kind {} is unknown; nothing was changed", kind);
 }
 
-// An internal error: the revoke deleted only some of the keys and must be proposed again.
+// Tells the proposer that a lease revoke deleted only some of the lease's keys and must be proposed
+// again. This error is internal to kvd.
 inline absl::Status LeaseHasMoreError() {
   return absl::AbortedError("the lease has too many keys for one command; revoke it again");
 }

@@ -28,7 +28,8 @@ constexpr size_t kRowsPerCompactionStep = 256;
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionPause = absl::Milliseconds(30);
 
-// Returns the CheckedState of `latest`. Its hash is computed on first use, which releases the view.
+// Returns the CheckedState of `latest`. The hash is computed lazily, and the result holds on to the
+// view only until then.
 KvBackend::CheckedState CheckedStateOf(const View& latest) {
   auto compute = [kept = latest]() mutable -> absl::StatusOr<uint32_t> {
     const View view = std::move(kept);
@@ -102,14 +103,16 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     Waiter waiter(std::move(done), ToStatus(api::Error::kStopped));
     {
       const MutexLock lock(mutex_);
-      if (store_ == nullptr) return;  // Closed. Destroying `waiter` answers kStopped.
+      // After Close, drop `waiter`. Its destructor calls `done` with kStopped.
+      if (store_ == nullptr) return;
       waiters_.emplace(revision, std::move(waiter));
     }
     AnswerWaiters();
   }
 
   void Close() {
-    std::multimap<Revision, Waiter> waiters;  // Declared first, to be destroyed after unlock.
+    // These are declared before the lock, so that their destructors run after it is released.
+    std::multimap<Revision, Waiter> waiters;
     std::shared_ptr<Mvcc> store;
     const MutexLock lock(mutex_);
     store_.swap(store);
@@ -117,7 +120,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
  private:
-  using Waiter = Completion<absl::Status>;  // Answers kStopped if destroyed unanswered.
+  // A Waiter that is destroyed without an answer completes with kStopped.
+  using Waiter = Completion<absl::Status>;
 
   void PostStep(bool pause_first) {
     auto step = [weak = weak_from_this()] {
@@ -147,6 +151,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
       const MutexLock lock(mutex_);
       running_ = more.value_or(false) || restart_requested_;
       if (!running_) return;
+      // Pause if clients are writing, but too slowly to have earned another full step, and no
+      // caller is waiting for the compaction.
       const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
       earned_rows_ += kCompactionRowsPerChange * changes;
       pause_first = changes > 0 && earned_rows_ < kRowsPerCompactionStep && waiters_.empty();
@@ -160,7 +166,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     return store_;
   }
 
-  // Reports an error as corruption or as fatal, unless a snapshot has since replaced `used`.
+  // Reports an error from the store `used`, either as corruption or as fatal. Ignores the error if
+  // a snapshot has since replaced that store.
   void ReportIfFailed(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
     if (status.ok() || used != store()) return;
     if (ReportCorruption(corruption_.get(), StateCorruption::Kind::kFiles, status)) return;
@@ -194,7 +201,8 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);     // Null after Close.
   bool running_ ABSL_GUARDED_BY(mutex_) = false;            // A step is posted or running.
   bool restart_requested_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during a step.
-  // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
+  // The number of rows that compaction may delete without pausing. It grows as clients change keys,
+  // and each step spends from it.
   size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;
   std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
@@ -220,8 +228,8 @@ void KvBackend::Reclaim(Mvcc::Space space) {
 }
 
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
-  // Verify new values, except during a restore (no options_.corruption), which must not fail
-  // because of a single corrupt value.
+  // Verify the checksums of newly written large values. A restore has no options_.corruption and
+  // skips this, because a single corrupt value must not make it fail.
   if (options_.corruption && store_.health() == raft::Health::kHealthy)
     RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
   if (store_.health() == raft::Health::kHealthy) return mvcc()->Checkpoint(path);
@@ -291,6 +299,7 @@ void KvBackend::StartCompaction() { compactions_->Start(); }
 void KvBackend::KeepCheckedState() {
   if (!options_.corruption) return;  // There are no state checks during a restore.
   const CheckedState checked = CheckedStateOf(store_.Latest());
+  // Compute and cache the hash in the background now, so that its view is released soon.
   options_.work([checked] { checked.hash().IgnoreError(); });
   const MutexLock lock(mutex_);
   checked_ = checked;

@@ -52,9 +52,10 @@ class KvBackend {
   // Starts freeing disk space in the background if deleted data takes up a large share of it. Call
   // this about once a second.
   void Reclaim(Mvcc::Space space);
-  // See Mvcc::Purge. The caller must hold database() while it uses the pass.
+  // Returns a job that erases compacted history from the files on disk. The caller must hold the
+  // pointer from database() while it uses the job.
   absl::StatusOr<std::unique_ptr<PurgePass>> Purge() { return mvcc()->Purge(); }
-  // Installing a snapshot resets the cache size.
+  // Resizes the caches. Installing a snapshot resets them to their configured sizes.
   void SetCacheSize(CacheSize size) { mvcc()->SetCacheSize(size); }
 
   // Snapshots.
@@ -62,14 +63,15 @@ class KvBackend {
   // Verifies newly written large values, then creates a RocksDB checkpoint at `path`. Fails if the
   // state is corrupt.
   absl::StatusOr<View> Checkpoint(const std::string& path);
-  // Like Checkpoint, but adds the manifest that turns the checkpoint into a snapshot.
+  // Copy is like Checkpoint, but adds the manifest that turns the checkpoint into a snapshot.
   struct SnapshotCopy {
     Snapshot snapshot;
     AppliedState head;
     uint32_t cluster_version = kInitialClusterVersion;
   };
   absl::StatusOr<SnapshotCopy> Copy(const std::string& path);
-  // Reports an error from reading a checkpoint. On DataLoss, verifies the live files as well.
+  // Call this with the error from reading a checkpoint. If it is DataLoss, this checks whether the
+  // live database's files are corrupt too.
   void CheckSourceFiles(const absl::Status& error) const { mvcc()->CheckSourceFiles(error); }
 
   // Hashes, for comparing the members.
@@ -77,8 +79,8 @@ class KvBackend {
   // Hashes the keys as of `revision`, or the current revision if it is 0. See kFullHashVersion.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(
       Revision revision, KvStore::ShouldContinue should_continue = {}) const;
-  // The part of the state that has no MVCC history. Members can compare it only at equal log
-  // indexes.
+  // A summary of the state that has no MVCC history, such as leases and users. That state can't be
+  // read at a past revision, so members must compare it at the same log index.
   struct CheckedState {
     Index index = 0;
     Revision revision = 0;
@@ -89,11 +91,12 @@ class KvBackend {
   };
   // Returns the state at `index`, which must be the last applied entry or the last STATE_CHECK.
   absl::StatusOr<CheckedState> StateAt(Index index) const;
-  // Forgets which members this state was copied from (kSourcesRow), once a state check has
-  // confirmed it. `confirmed` is the checked database; if a snapshot has since replaced it, nothing
-  // happens.
+  // Clears the list of members whose snapshots this state was copied from (kSourcesRow). Call it
+  // once a state check (member/state_check.h) has found the database `confirmed` to be correct.
+  // Does nothing if a snapshot has since replaced that database.
   void ForgetSources(const Database* confirmed);
-  // The log index at which the members were last found to differ, or 0. Reads the disk.
+  // Returns the log index at which the members' states were last found to differ, or 0 if they
+  // never were. Reads the disk.
   Index LastMismatch() const;
 
  private:

@@ -24,9 +24,11 @@
 namespace kv {
 namespace {
 
-// The number of commands whose keys are prefetched together, small enough to fit in the CPU cache.
+// The number of commands whose records are prefetched together. It is small enough for the records
+// to fit in the CPU cache.
 constexpr size_t kPrefetchedCommands = 64;
-// Up to this Batch::cost, a batch is too small to slow down a transaction (see NeedsNewBatch).
+// A large transaction (see NeedsNewBatch) may join a batch whose cost is at most this, because such
+// a batch has too few changes to slow it down.
 constexpr uint64_t kSmallBatchCost = uint64_t{64} << 10;
 
 // Adds a value to the digest. The digest covers every applied entry and the revision after it, so
@@ -228,7 +230,7 @@ absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::Open(
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
   ASSIGN_OR_RETURN(StateMetadata metadata,
                    StateMetadata::Read(map->Latest(), options.max_cluster_version));
-  // Record the version in the STATE file, which lacks it after OpenSnapshot or a manual edit.
+  // The version in the STATE file can be too low after OpenSnapshot or a manual edit, so raise it.
   RETURN_IF_ERROR(directory.RaiseClusterVersion(metadata.cluster_version));
   return std::unique_ptr<KvStateMachine>(new KvStateMachine(
       std::move(options), std::move(directory), std::move(map), std::move(metadata)));
@@ -276,6 +278,8 @@ bool KvStateMachine::Require(const absl::Status& status) {
 absl::Status KvStateMachine::ClassifyError(const std::shared_ptr<Mvcc>& used,
                                            absl::Status status) const {
   if (status.ok()) return status;
+  // An error from a database that a snapshot has since replaced is not reported as corruption of
+  // the current one.
   const bool is_data_loss =
       used != mvcc() ||
       ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status);
@@ -440,8 +444,10 @@ absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& co
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
   const auto find_attached = [&](int64_t lease,
                                  std::string_view from) -> std::optional<std::string> {
-    if (HasTtlPuts(command)) return std::nullopt;  // `lease` is a TTL.
-    // No client can affect the other keys of a TTL lease, so they need no permission.
+    // In such a command, `lease` is a TTL in seconds rather than a lease ID.
+    if (HasTtlPuts(command)) return std::nullopt;
+    // kvd shares a TTL lease among unrelated keys (ttl_leases.h). Clients can't renew or revoke it,
+    // so they need no permission for its other keys.
     if (IsTtlLease(lease) && IsTtlLease(batch.FindLease(lease).value_or(Lease()))) {
       return std::nullopt;
     }
@@ -460,7 +466,8 @@ Reply KvStateMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   auto users = std::make_shared<Users>(*pending_.users);
   RETURN_IF_ERROR(ChangeUsers(*users, command));
   std::string row = Encode(*users);
-  // Reject a client command that grows the row beyond the limit. Internal commands must not fail.
+  // Reject a client command that grows the encoded users and roles beyond the limit. kvd's own
+  // commands are exempt, because they must not fail.
   const bool grows_past_limit =
       command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size();
   if (grows_past_limit) {
@@ -491,13 +498,15 @@ absl::Status KvStateMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
   RETURN_IF_ERROR(CheckFormat(command, options_.max_cluster_version));
-  // These two commands can't be forwarded to the leader, which must propose them itself:
-  // CLUSTER_VERSION stops outdated members, and DECLARE_USERS needs the consent of a quorum.
+  // The leader accepts these two commands only from itself, because it must check them first:
+  // raising the cluster version stops members that are too old, and DECLARE_USERS requires a quorum
+  // to have the same users file.
   const bool leader_only = command->kind == kvd::internal::CLUSTER_VERSION ||
                            command->kind == kvd::internal::DECLARE_USERS;
   const std::optional<CommandTraits> traits = TraitsOf(command->kind);
   if (!traits || leader_only) return UnknownKindError(command->kind);
-  // Limit the field count, because a slow parse would stall every member, also on log replay.
+  // Limit the field count. A command that is slow to parse would stall every member, and would do
+  // so again whenever the log is replayed.
   if (HasMoreFields(command->body, *traits->body(), options_.command_fields_max)) {
     return InvalidArgument(
         "malformed command: its body is damaged or has more than {} fields (see --max-txn-ops); "
@@ -512,7 +521,8 @@ Reply KvStateMachine::ExecuteStateCheck(Batch& batch, const CommandView& command
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StateCheck>(command));
   if (request.mismatch()) batch.SetMetadata(kMismatchRow, EncodeU64(index));
   check_index_ = index;
-  // End the batch, so that each member has a view at this index.
+  // Use up the batch's cost limit so that the batch ends here. Each member can then capture its
+  // state at exactly this index.
   batch.AddCost(options_.batch_cost_max);
   return {};
 }
@@ -569,7 +579,9 @@ absl::StatusOr<KvBackend::SnapshotCopy> KvStateMachine::CopyWith(std::span<const
   options.on_leases = nullptr;
   options.corruption = nullptr;
   RETURN_IF_ERROR(CreateDirectory(options.env, options.data_dir));
-  // Tolerate corrupt values, because they can only be deleted once the cluster has a leader again.
+  // Copy the state even if it has corrupt large values, because their keys can only be deleted once
+  // the cluster has a leader again. With any other corruption, backend_.Checkpoint returns an
+  // error.
   const std::string base_path = path + ".base";
   const bool usable = health() == raft::Health::kHealthy || options_.corruption->only_bad_values();
   ASSIGN_OR_RETURN(const View view,
@@ -603,6 +615,7 @@ absl::Status KvStateMachine::InstallSnapshot(const Snapshot& snapshot) {
   }
   ASSIGN_OR_RETURN(StateMetadata metadata,
                    StateMetadata::Read(next->Latest(), options_.max_cluster_version));
+  // Add the sender to the list of members that this state was copied from.
   ASSIGN_OR_RETURN(const auto sources, next->Latest().GetMetadata(kSourcesRow));
   RETURN_IF_ERROR(
       next->SetLocalMetadata(kSourcesRow, sources.value_or("") + EncodeU64(snapshot.sender)));
@@ -615,7 +628,7 @@ absl::Status KvStateMachine::InstallSnapshot(const Snapshot& snapshot) {
   // Closing the old database deletes its files, so keep it open until KeepOlderIn has run.
   const std::shared_ptr<Mvcc> replaced = store_.Replace(std::move(next), std::move(metadata));
   if (health() != raft::Health::kHealthy) {
-    // The corrupt files are kept only for diagnosis. If the move fails, they are removed later.
+    // The corrupt files are kept only for diagnosis, so it doesn't matter if moving them fails.
     directory_.KeepOlderIn(options_.corrupt_dir).IgnoreError();
     options_.corruption->OnReplaced();
   }

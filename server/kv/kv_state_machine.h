@@ -37,15 +37,16 @@ namespace kv {
 
 class KvStateMachine final : public StateMachine {
  public:
-  // Creates the durable state of a new member, with applied position `at`, `members` and no keys.
-  // Returns AlreadyExists if data_dir already has a state.
+  // Creates the durable state of a new member. It has no keys, its applied position is `at`, and
+  // its membership is `members`. Returns AlreadyExists if data_dir already has a state.
   static absl::Status Create(const KvStateMachineOptions& options, Position at,
                              const raft::Members& members);
   // CreateFromSnapshot is like Create, but restores the data from a verified snapshot.
   struct Origin {
     uint64_t revision_bump = 0;
     bool mark_compacted = false;
-    // Appended to the snapshot's KvStore::Ancestors(). An empty string clears the ancestors.
+    // The clusters that the new cluster replaces, encoded as in KvStore::Ancestors(). They are
+    // appended to the snapshot's list, but an empty string clears that list instead.
     std::string ancestors = {};
     // Describes this restore. Earlier restores and `last_write_ms` are taken from the snapshot.
     RestoreRecord record = {};
@@ -63,7 +64,7 @@ class KvStateMachine final : public StateMachine {
   static absl::StatusOr<std::unique_ptr<KvStateMachine>> OpenSnapshot(KvStateMachineOptions options,
                                                                       const Snapshot& snapshot);
 
-  // Both parts live as long as the state machine.
+  // The store and the backend live as long as the state machine.
   KvStore& store() { return store_; }
   const KvStore& store() const { return store_; }
   KvBackend& backend() { return backend_; }
@@ -84,8 +85,8 @@ class KvStateMachine final : public StateMachine {
   uint64_t data_bytes() const override { return store_.data_bytes(); }
   raft::Members members() const override { return store_.members(); }
 
-  // Like KvBackend::Copy, but also applies `entries`, which must start right after applied(), to
-  // the copy. Tolerates corrupt large values. Uses `path`.base and `path`.state as scratch space.
+  // Like KvBackend::Copy, but then applies `entries` to the copy. They must start right after
+  // applied(). Tolerates corrupt large values. Uses `path`.base and `path`.state as scratch space.
   absl::StatusOr<KvBackend::SnapshotCopy> CopyWith(std::span<const EntryPtr> entries,
                                                    const std::string& path);
 
@@ -97,7 +98,8 @@ class KvStateMachine final : public StateMachine {
   bool Require(const absl::Status& status);
   // Returns `status`, converted to DataLoss if the database `used` is corrupt or has been replaced.
   absl::Status ClassifyError(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
-  // Rolls back pending_ after a failed batch. Pass the values from before that batch.
+  // Rolls back pending_ after a failed batch. Pass the users and token expiries from before the
+  // batch, because the store may already have published the batch's changes to them.
   void RollBackPending(std::shared_ptr<const Users> users,
                        std::shared_ptr<const TokenExpiries> token_expiries);
   void NotifyListener(AppliedRevisions applied);

@@ -44,7 +44,7 @@ struct KvStateMachineOptions {
   // Collects reports of corruption. If null, corruption that blocks an entry is fatal.
   std::shared_ptr<StateCorruption> corruption = nullptr;
   std::string corrupt_dir = {};  // Where InstallSnapshot moves a corrupt state's files.
-  bool read_only = false;        // Open modifies no files, and only reads are allowed.
+  bool read_only = false;        // Opens the state for reads only, without modifying any file.
 };
 
 }  // namespace kv

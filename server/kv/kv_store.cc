@@ -81,7 +81,8 @@ Permissions KvStore::PermissionsWithLeases(const Principal& principal) const {
   auto find = [map = mvcc(), view = Latest()](
                   int64_t lease,
                   std::string_view from) -> absl::StatusOr<std::optional<std::string>> {
-    // No client can affect the other keys of a TTL lease, so they need no permission.
+    // kvd shares a TTL lease among unrelated keys (ttl_leases.h). Clients can't renew or revoke it,
+    // so they need no permission for its other keys.
     if (IsTtlLease(lease) && IsTtlLease(map->FindLease(lease).value_or(Lease()))) {
       return std::optional<std::string>();
     }

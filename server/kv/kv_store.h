@@ -46,8 +46,9 @@ class KvStore {
  public:
   // Keys and leases.
 
-  // Fails if the key-values take more than `bytes_max`. Long reads stop when `should_continue`
-  // returns false. `meter` counts the result's memory (View::WithMeter).
+  // Range answers a range request, and fails if the key-values exceed `bytes_max`. A long read
+  // stops when `should_continue` returns false. `meter` tracks the result's memory
+  // (View::WithMeter).
   using ShouldContinue = std::function<bool()>;
   absl::StatusOr<etcdserverpb::RangeResponse> Range(const etcdserverpb::RangeRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
@@ -64,8 +65,8 @@ class KvStore {
                                                         View::Meter sort_meter = {}) const;
   // Returns a consistent view for other reads. It may outlive the store for a short time.
   View Latest() const { return mvcc()->Latest(); }
-  // Returns the underlying multi-version map, which also has the leases, past revisions and size
-  // estimates. Don't keep the pointer, because installing a snapshot replaces the map.
+  // Returns the underlying MVCC store, which also has the leases, past revisions and size
+  // estimates. Don't keep the pointer, because installing a snapshot replaces that store.
   std::shared_ptr<const Mvcc> mvcc() const;
 
   // Authentication and quotas.
@@ -74,7 +75,7 @@ class KvStore {
   // reader that checks permissions after reading never returns data written after a revocation.
   std::shared_ptr<const Users> users() const;
   std::shared_ptr<const TokenExpiries> token_expiries() const;
-  // Returns Permissions that can also check the keys attached to a lease, which reads from disk.
+  // Returns Permissions that can also check access to a lease's keys. That check reads from disk.
   Permissions PermissionsWithLeases(const Principal& principal) const;
   std::shared_ptr<const Quotas> quotas() const { return mvcc()->quotas(); }  // Null if none is set.
 
@@ -97,7 +98,8 @@ class KvStore {
   // The data size that counts toward the storage quota.
   uint64_t data_bytes() const { return mvcc()->data_bytes(); }
   raft::Health health() const;
-  // Returns false if the state is a placeholder or has diverged, and so must not answer clients.
+  // Whether this state may be used to answer clients. It may not if it has diverged from the other
+  // members, or is the empty placeholder for a database that could not be opened.
   bool IsTrusted() const { return corruption() < StateCorruption::Kind::kLost; }
 
   // Notifications.
@@ -123,11 +125,12 @@ class KvStore {
   }
   std::shared_ptr<ApplyListener> apply_listener() const;
   StateMetadata metadata() const;
-  // Users and tokens are published as soon as a command changes them, the rest after Mvcc::Commit.
+  // Users and token expiries are published as soon as a command changes them. All other metadata is
+  // published after Mvcc::Commit.
   void PublishUsers(std::shared_ptr<const Users> next);
   void PublishTokenExpiries(std::shared_ptr<const TokenExpiries> next);
   void PublishMetadata(const StateMetadata& next);
-  // Switches readers to a snapshot's map and metadata in one step, and returns the previous map.
+  // Atomically switches readers to a snapshot's Mvcc and metadata, and returns the previous Mvcc.
   std::shared_ptr<Mvcc> Replace(std::shared_ptr<Mvcc> map, StateMetadata next);
 
   const std::shared_ptr<StateCorruption> corruption_;  // May be null.

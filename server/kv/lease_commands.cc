@@ -20,16 +20,17 @@ using Kind = LeaseChange::Kind;
 
 // The per-key overhead that DeleteLease charges to its budget, on top of the key and value.
 constexpr uint64_t kDeletedKeyOverhead = 1024;
-// From kWorkLimitsVersion on, a deletion uses at most this multiple of its budget in memory.
+// From cluster version kWorkLimitsVersion on, the memory needed to delete a lease's keys is limited
+// to this multiple of the byte budget.
 constexpr uint64_t kMemoryPerDeletedByte = 4;
 // An upper bound on the size of a deletion event, without its key.
 constexpr uint64_t kDeletionEventBytes = 64;
 // The cluster version that added lease owners.
 constexpr uint32_t kLeaseOwnerVersion = 2;
 
-// Deletes a lease and its keys in one revision (several for a large TTL lease), and subtracts their
-// size from `budget`. If the budget runs out, keeps the lease with its remaining keys, updates
-// `lease` and returns false.
+// Deletes a lease and its keys, and subtracts their size from `budget`. This takes one revision, or
+// several for a large TTL lease (ttl_leases.h). If the budget runs out, returns false and keeps the
+// lease with its remaining keys, marking `lease` as ended (see kEndedLeaseVersion).
 bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
   const bool splits_revisions = IsTtlLease(lease);
   uint64_t revision_bytes = 0;
@@ -45,7 +46,8 @@ bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget)
     uint64_t bytes = kDeletedKeyOverhead;
     for (const Batch::Deleted& deleted : batch.DeleteRange(KeyRange::FromRequest(key, {}))) {
       bytes += deleted.key.size() + deleted.record->value_bytes();
-      revision_bytes += deleted.record->value_bytes();  // A watcher may ask for previous values.
+      // Count the value too, because a watcher may ask for it with prev_kv.
+      revision_bytes += deleted.record->value_bytes();
       if (version < kWorkLimitsVersion) continue;
       bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerDeletedByte);
     }
@@ -96,6 +98,7 @@ Reply Grant(Batch& batch, const CommandView& command, Position at, uint32_t vers
 Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes& changes) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::LeaseRevokeRequest>(command));
   std::optional<Lease> lease = batch.FindLease(request.id());
+  // The continuation of a partial revoke must not hit a new lease that has reused the ID.
   const bool continues = command.continues_revoke && version >= kEndedLeaseVersion;
   if (!lease || (continues && !lease->ended())) return ToStatus(api::Error::kLeaseNotFound);
   if (IsTtlLease(*lease)) return TtlLeaseRevokeError();
@@ -123,14 +126,15 @@ Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t ver
     std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;
     if (IsOpenTtlLease(*lease)) {
-      // Close the lease and start its TTL. Changing `granted` makes a duplicate expiry a no-op.
+      // An open TTL lease is still collecting keys (ttl_leases.h), so instead of deleting it, close
+      // it and start its TTL. Changing `granted` makes a duplicate expiry a no-op.
       lease->granted = at.index;
       lease->remaining = lease->ttl;
       batch.SetLease(*lease);
       changes.push_back({.kind = Kind::kClosed, .lease = *lease});
       continue;
     }
-    // The leader proposes the expiry again for the leases that still have keys.
+    // If the budget runs out before all keys are deleted, the leader proposes the expiry again.
     const bool erased = DeleteLease(batch, *lease, version, budget);
     if (!erased && version < kEndedLeaseVersion) break;
     changes.push_back({.kind = erased ? Kind::kExpired : Kind::kPartlyRevoked, .lease = *lease});

@@ -25,13 +25,14 @@ namespace kv {
 inline constexpr uint64_t kLeaseDeletionBytesMax = uint64_t{32} << 20;
 // From this cluster version on, a partly deleted lease is marked as Lease::ended. The lease can
 // then no longer be renewed, listed, attached to keys or granted again, and any leader will finish
-// deleting it. Earlier versions leave it a TTL of one second, so a new leader may still renew it.
+// deleting it. In earlier versions it has one second left instead, so a new leader may renew it.
 inline constexpr uint32_t kEndedLeaseVersion = 4;
 
 // The effect of a command on a lease, for the leader's Lessor.
 struct LeaseChange {
   // kPartlyRevoked means that a revoke or an expiry has deleted only some of the lease's keys.
-  // kClosed means that the TTL of a TTL lease has started (ttl_leases.h).
+  // kClosed means that a lease shared by keys with a TTL has stopped collecting keys and started to
+  // count down (ttl_leases.h).
   enum class Kind : uint8_t {
     kGranted,
     kPartlyRevoked,
@@ -41,7 +42,7 @@ struct LeaseChange {
     kClosed
   };
   Kind kind = Kind::kGranted;
-  Lease lease;  // The new state, or the last one if the lease is gone.
+  Lease lease;  // The lease after the change, or just before it if the lease was deleted.
 };
 
 // The user who will own a newly granted lease.
@@ -59,7 +60,8 @@ inline constexpr int64_t kSharedLeases = 1'000'000;
 // rule requires a new cluster version.
 absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total);
 
-// Returns the number of leases that count toward the limits, which excludes TTL leases.
+// Returns the number of leases that count toward the limits. This excludes the leases that kvd
+// creates for keys with a TTL (ttl_leases.h).
 size_t CountClientLeases(const Mvcc& store);
 
 // Applies a LEASE_* command to the batch, possibly creating several revisions, and appends its

@@ -24,7 +24,8 @@ constexpr absl::Duration kTickInterval = absl::Milliseconds(100);
 constexpr absl::Duration kRetryInterval = absl::Milliseconds(50);
 constexpr absl::Duration kConfirmTimeout = absl::Seconds(5);
 constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
-// How long a renewal waits to commit the entry that clears a checkpoint, in case the log is full.
+// How long a renewal waits for the entry that clears the lease's checkpoint to commit. This is
+// short so that renewals are still answered when the log is full.
 constexpr absl::Duration kClearCheckpointTimeout = absl::Seconds(1);
 // The delay before retrying an expiry that an alarm has blocked.
 constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
@@ -32,8 +33,8 @@ constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
-// The number of leases to handle at a time, divided equally among the pending requests so that
-// large requests cannot delay a small one.
+// The total number of leases that pending requests may cover. Each request gets an equal share, so
+// that large requests cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
 constexpr size_t kLeasesPerRecheck = 256;  // Bounds how long DropUnauthorized holds the loop.
 constexpr int64_t kNoSuchLease = -1;       // Marks a missing lease in LeaseCallAnswer.more_seconds.
@@ -71,6 +72,8 @@ std::string Encode(const LeaseResult& answer) {
   return message.SerializeAsString();
 }
 
+// Returns nullopt if the leader's answer is malformed or has more results than `leases_asked`. The
+// first lease's result is in `seconds`, and the others are in `more_seconds`.
 std::optional<LeaseResult> Decode(std::string_view bytes, size_t leases_asked) {
   kvd::internal::LeaseCallAnswer message;
   if (!ParseFromPeer(bytes, message) ||
@@ -152,8 +155,9 @@ bool LeaseManager::LeadsIn(uint64_t term) const {
   return replica_.leading() && replica_.term() == term;
 }
 
-// Starts or stops the Lessor when leadership changes. It starts even without leases, because
-// Lessor::Begin would otherwise extend the first new lease by an election timeout.
+// Starts or stops the Lessor when leadership changes. The Lessor is started even if there are no
+// leases yet. If it waited for the first grant, Lessor::Begin would treat that lease as inherited
+// from the previous leader and extend it by an election timeout.
 void LeaseManager::CheckLeadership() {
   if (!replica_.leading()) return StopLeading();
   const uint64_t term = replica_.term();
@@ -163,8 +167,8 @@ void LeaseManager::CheckLeadership() {
   StopLeading();
   listening_.store(true);
   term_ = term;
-  // After the confirmation, this member knows all entries of earlier leaders, and no other leader
-  // renews leases.
+  // Wait for a quorum to confirm the leadership. After that, this member knows all committed
+  // entries of earlier leaders, and no other leader can renew leases.
   replica_.ConfirmLeadership(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
                                loop_->AssertCurrent();
                                OnEstablished(term, result);
@@ -208,7 +212,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
       case LeaseChange::Kind::kRevoked:
         lessor_.Ended(change.lease.id);
         break;
-      // The leader finishes the revoke, in case the member that began it crashes.
+      // The leader deletes the remaining keys, in case the member that began the revoke crashes.
       case LeaseChange::Kind::kPartlyRevoked:
         lessor_.ExpireNow(change.lease, Now());
         break;
@@ -262,7 +266,8 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   --expiries_in_flight_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-    // Forget leases that don't exist, such as one whose predicted grant was rejected.
+    // Forget the leases that aren't in the store. The lessor can have such a lease if
+    // PredictLiveness added it for a committed grant that the state machine then rejected.
     for (const Lease& lease : leases) {
       if (!store_.mvcc()->FindLease(lease.id)) lessor_.Ended(lease.id);
     }
@@ -270,6 +275,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
     return Expire();
   }
   if (result.error == ReplicaError::kNone) {
+    // The command was committed, but the state machine rejected it because of an alarm.
     COVER("lease.expiry_refused");
     loop_->PostAfter(kRefusedRetryInterval, [this, term, leases] {
       loop_->AssertCurrent();
@@ -286,8 +292,8 @@ void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
 }
 
 // Proposes one checkpoint command at a time. A failure isn't retried, because another checkpoint
-// will follow. Both this function and AnswerRenewal use Replica::Commit, so that a renewal can't
-// overtake the checkpoint that it clears.
+// will follow. This function and AnswerRenewal both use Replica::Commit, which preserves call
+// order, so a renewal's entry can't overtake the checkpoint that it is meant to clear.
 void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
@@ -393,8 +399,9 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
 }
 
 // Truncates the request at the first lease that the client may no longer renew. The member that
-// received the request has already checked it, but its users may have been stale, or a partition
-// may have delayed the request. Reads the disk only if the users have changed since that check.
+// received the request has already checked permissions, but its copy of the users and roles may
+// have been stale, or a partition may have delayed the request. Reads the disk only if the users or
+// roles have changed since that check.
 void LeaseManager::DropUnauthorized(Request& request) const {
   const std::optional<LeaseClient>& client = request.client;
   if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) return;
@@ -430,7 +437,8 @@ std::vector<bool> LeaseManager::PredictLiveness(const std::vector<int64_t>& ids)
 void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive) {
   LeaseResult answer;
   std::vector<Lease> checkpoints;
-  std::map<size_t, Lessor::Renewal> clearing;  // Keyed by index in answer.seconds.
+  // The renewals that must clear a checkpoint in the log, keyed by their index in answer.seconds.
+  std::map<size_t, Lessor::Renewal> clearing;
   for (size_t i = 0; i < alive.size(); ++i) {
     answer.seconds.emplace_back();
     if (!alive[i]) continue;
@@ -451,7 +459,7 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive
                        clearing = std::move(clearing),
                        request = std::move(request)](const ProposalResult& result) mutable {
     loop_->AssertCurrent();
-    // The state machine ignores checkpoints from another term.
+    // If the term has changed, the state machine may have ignored the command, so start over.
     if (!LeadsIn(term)) return RetryLater(std::move(request));
     for (const auto& [position, renewal] : clearing) {
       if (result.error == ReplicaError::kNone) {
@@ -493,7 +501,8 @@ void LeaseManager::Forward(Request request) {
                      }));
 }
 
-// Passes on the leader's answer. Retries if no leader answered, because requests are idempotent.
+// Passes on the leader's answer, or retries if no leader answered. Retrying is safe because lease
+// requests are idempotent.
 void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
   std::optional<LeaseResult> decoded;
   if (answer.ok()) decoded = Decode(*answer, request.ids.size());

@@ -3,8 +3,8 @@
 //
 // A new leader first confirms its leadership with a quorum, then starts the deadlines of all leases
 // in its Lessor, and from then on proposes LEASE_EXPIRE for those that run out. Renewals are
-// confirmed like linearizable reads, so a deposed leader can't renew anything. Neither step waits
-// for the apply loop (unapplied_leases.h).
+// confirmed like linearizable reads, so a deposed leader can't renew anything. Neither taking over
+// nor renewing waits for the apply loop (unapplied_leases.h).
 //
 // Public functions are thread-safe and never block. Every `done` callback is called exactly once,
 // with the error kStopped if the manager has been closed.
@@ -37,15 +37,17 @@ namespace kv {
 // The result of Renew or TimeLeft.
 struct LeaseResult {
   ReplicaError error = ReplicaError::kNone;
-  // The TTL or time left of the first N requested leases; nullopt if a lease does not exist. N >= 1
-  // unless `error` is set. The caller must ask again for the other leases.
+  // The TTL or time left of each requested lease, or nullopt if the lease does not exist. This may
+  // cover only the first few leases (at least one, unless `error` is set), in which case the caller
+  // must ask again for the rest.
   std::vector<std::optional<int64_t>> seconds = {};
 };
 
 // The client that is renewing leases, as authorized by the member that received its request.
 struct LeaseClient {
   Principal principal;
-  // RevisionEnforcedBy(users) at the time of that check. A leader with newer users checks again.
+  // RevisionEnforcedBy(users) at the time when that member authorized the request. If the leader
+  // has a higher value, it checks the client's permissions again.
   uint64_t users_revision = 0;
 };
 
@@ -92,8 +94,8 @@ class LeaseManager {
              std::optional<LeaseClient> client = {});
   // Like Renew, but only returns the remaining times.
   void TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done);
-  // Returns the ids of all leases, ordered by their remaining time. On followers this is the time
-  // at the last checkpoint.
+  // Returns the ids of all leases, ordered by their remaining time. Followers don't track
+  // deadlines, so they use the time that was left at each lease's last checkpoint.
   void InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done);
 
  private:

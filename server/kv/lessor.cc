@@ -8,8 +8,8 @@
 namespace kv {
 namespace {
 
-// Bounds for a lease's checkpoint interval, which is TTL / 2. A lease that is renewed more often
-// needs no checkpoint. The minimum keeps abandoned leases from filling the log.
+// A lease is checkpointed whenever it has gone unrenewed for TTL / 2, clamped to these bounds. The
+// minimum keeps abandoned leases from filling the log.
 constexpr absl::Duration kMinCheckpointInterval = absl::Seconds(5);
 constexpr absl::Duration kMaxCheckpointInterval = absl::Minutes(5);
 // The speeds of two clocks are assumed to differ by less than 1 / kClockAccuracy.
@@ -61,6 +61,7 @@ void Lessor::Granted(const Lease& lease, absl::Duration now) {
     Unschedule(at->second);
   }
   Entry& entry = leases_[lease.id] = {.lease = lease};
+  // If the log already has a checkpoint for this lease, the next renewal must clear it.
   if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints_taken = 1;
   if (IsOpenTtlLease(lease)) return SetDeadline(entry, TtlWindow(lease.ttl), now);
   SetDeadline(entry, absl::Seconds(lease.ended() ? 0 : lease.ttl), now);
@@ -84,6 +85,7 @@ std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
   const auto at = leases_.find(id);
   if (at == leases_.end()) return std::nullopt;
   Entry& entry = at->second;
+  // Clients can't extend a lease that kvd made for keys with a TTL, so just report the time left.
   if (IsTtlLease(entry.lease)) {
     const std::optional<int64_t> left = SecondsLeft(id, now);
     if (!left) return std::nullopt;
@@ -183,7 +185,8 @@ void Lessor::SetDeadline(Entry& entry, absl::Duration left, absl::Duration now) 
 void Lessor::ScheduleCheckpoint(Entry& entry, absl::Duration now) {
   checkpoint_schedule_.erase({entry.next_checkpoint, entry.lease.id});
   entry.next_checkpoint = now + CheckpointInterval(entry.lease);
-  // A checkpoint would close an open TTL lease, and leave it only the rest of its window.
+  // Skip the checkpoint if the lease expires first. Never checkpoint an open TTL lease
+  // (ttl_leases.h): that would mark it as closed, with only the rest of its short window to live.
   if (entry.next_checkpoint >= entry.deadline || IsOpenTtlLease(entry.lease)) {
     entry.next_checkpoint = absl::InfiniteDuration();
   } else {

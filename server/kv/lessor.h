@@ -10,7 +10,8 @@
 // 8% unless `maxslewrate` is lowered. With excess drift, an unrenewed lease expires early, so two
 // lock holders may overlap. Data, and leases that are renewed in time, don't depend on clocks.
 //
-// The deadline of an open TTL lease is the end of its window (ttl_leases.h).
+// Keys with a TTL share "TTL leases" (ttl_leases.h). Such a lease is first open to new keys for a
+// short window, and while it is open, its deadline is the end of that window.
 //
 // All times are Runtime::Uptime values. Not thread-safe; owned by LeaseManager.
 #pragma once
@@ -49,22 +50,24 @@ class Lessor {
   void Ended(int64_t id);
   void ExpireNow(const Lease& lease, absl::Duration now);
 
-  // Renew resets the lease to its full TTL. Returns nullopt if the lease is missing or expired. If
-  // `clears` is set, commit that checkpoint before answering the client. Otherwise a new leader
-  // would start from an older checkpoint and expire the lease early. A TTL lease is not
-  // renewed, and reports the time that it has left.
+  // Renew resets the lease to its full TTL, or returns nullopt if the lease is missing or expired.
+  // If the result has `clears`, the caller must commit that checkpoint before answering the client,
+  // or a new leader would start from an older checkpoint and expire the lease early. For a TTL
+  // lease (ttl_leases.h), Renew changes nothing and returns the time left.
   struct Renewal {
     int64_t ttl = 0;
     std::optional<Lease> clears;    // The checkpoint that restores the full TTL.
-    int64_t ttl_until_cleared = 0;  // The TTL a new leader would honor without `clears`.
+    int64_t ttl_until_cleared = 0;  // The TTL a new leader would honor until `clears` commits.
     uint64_t after = 0;             // How many checkpoints `clears` overrides; see Cleared.
   };
   std::optional<Renewal> Renew(int64_t id, absl::Duration now);
-  // Reports that Renewal::clears is in the log, after all earlier checkpoints of the lease.
+  // Call this with a Renewal's `clears` and `after` once `clears` is committed. It must follow all
+  // earlier checkpoints of the lease in the log.
   void Cleared(const Lease& lease, uint64_t after);
   // Returns a lower bound on the seconds left, or nullopt if the lease is missing or expired.
   std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now) const;
-  // Returns all IDs by remaining time, including overdue leases but not partly deleted ones.
+  // Returns the lease IDs ordered by remaining time. Includes overdue leases, but omits partly
+  // deleted ones (Lease::ended).
   std::vector<int64_t> InOrder() const;
 
   // Returns up to `max` expired leases, earliest deadline first. They can no longer be renewed. If
@@ -85,8 +88,8 @@ class Lessor {
     // When the next checkpoint is due. Listed in checkpoint_schedule_ if finite.
     absl::Duration next_checkpoint = absl::InfiniteDuration();
     bool expiring = false;             // TakeExpired has returned the lease.
-    uint64_t checkpoints_taken = 0;    // Checkpoints with less than the full TTL.
-    uint64_t checkpoints_cleared = 0;  // How many of them renewals have overwritten in the log.
+    uint64_t checkpoints_taken = 0;    // The number of checkpoints with less than the full TTL.
+    uint64_t checkpoints_cleared = 0;  // How many of those a renewal has since cleared in the log.
   };
   void SetDeadline(Entry& entry, absl::Duration left, absl::Duration now);
   void ScheduleCheckpoint(Entry& entry, absl::Duration now);

@@ -72,7 +72,8 @@ Reply DoRestartLock(MaintenanceState& state, const CommandView& command) {
     return FailedPrecondition("member {:x} has the permit to stop", held.member_id());
   }
   *state.mutable_permit() = request;
-  state.mutable_permit()->DiscardUnknownFields();  // Every release must store the same bytes.
+  // Drop fields from newer kvd versions, so that all members store the same bytes.
+  state.mutable_permit()->DiscardUnknownFields();
   return {};
 }
 

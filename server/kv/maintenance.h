@@ -32,11 +32,12 @@ std::optional<RestartLock> HeldRestartLock(const MaintenanceState& state);
 // that index, it has lost data.
 Index AcknowledgedIndex(const MaintenanceState& state, MemberId member);
 
-// Return a command that raises or clears an alarm.
+// These functions make a command that raises or clears an alarm.
 std::string RaiseAlarmCommand(int32_t type, MemberId member);
 std::string ClearAlarmCommand(int32_t type, MemberId member);
 
-// Makes a command that acquires the restart lock, or releases it if `given_back` is set.
+// Makes a command that acquires the restart lock, or releases it if `given_back` is set. The lock
+// permits one member at a time to stop for a restart.
 std::string RestartLockCommand(RestartLock permit, bool given_back);
 
 // Makes a command that replaces MaintenanceState.acknowledged. Members not listed are dropped.

@@ -22,6 +22,8 @@ Permissions::Permissions(std::shared_ptr<const Users> state, const Principal& pr
     : state_(std::move(state)), find_attached_(std::move(find_attached)) {
   unlimited_ = !state_->enabled;
   if (unlimited_) return;
+  // Credentials are valid unless the password was changed or authentication was disabled after they
+  // were checked. A certificate that names an unknown user is authenticated, but has no roles.
   const User* user = state_->Find(principal.user);
   if (principal.anonymous()) {
     auth_status_ = ToStatus(api::Error::kUserEmpty);
@@ -62,8 +64,8 @@ absl::Status Permissions::CheckRoot() const {
 std::optional<std::string_view> Permissions::FirstDenied(Access access,
                                                          std::string_view from) const {
   if (user_ == nullptr) return from;
-  // Ranges from different roles may be adjacent, so cycle through the roles until none advances
-  // `from`.
+  // Advance `from` past each permitted range that contains it. Another role's range may continue
+  // where that one ends, so keep cycling through the roles until none advances `from`.
   size_t roles_tried = 0;
   for (auto name = user_->roles.begin(); roles_tried < user_->roles.size(); ++name) {
     ++roles_tried;
@@ -99,6 +101,8 @@ absl::Status Permissions::CheckRead(const KeyRange& range) const {
 std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
   if (unlimited_) return {range};
   if (user_ == nullptr) return {};
+  // Each readable part starts at the beginning of `range` or of a role's readable range, and
+  // extends to the next denied key.
   std::set<std::string_view> start_keys = {range.first};
   for (const std::string& name : user_->roles) {
     const auto role = state_->roles.find(name);
@@ -120,7 +124,8 @@ std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
 
 absl::Status Permissions::CheckLease(Access access, int64_t lease) const {
   if (unlimited_ || !auth_status_.ok() || lease == 0 || !find_attached_) return auth_status_;
-  // Alternate between the next denied key and the next attached key until they meet or run out.
+  // Look for a key that is both attached to the lease and denied to the user. Instead of visiting
+  // every attached key, seek to the next denied key, then to the next attached key, and so on.
   for (auto next_denied = FirstDenied(access, kLeastKey); next_denied;) {
     ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *next_denied));
     if (!key) break;

@@ -30,7 +30,8 @@ class TxnRequest;
 
 namespace kv {
 
-// From this cluster version on, commands are rejected if their certificate names an unknown user.
+// From this cluster version on, a command is rejected if the client's TLS certificate names an
+// unknown user.
 inline constexpr uint32_t kUserRequiredVersion = 3;
 
 class Permissions {
@@ -40,7 +41,7 @@ class Permissions {
   using FindAttached = std::function<absl::StatusOr<std::optional<std::string>>(
       int64_t lease, std::string_view from)>;
 
-  // Without `find_attached`, the keys of leases are not checked.
+  // If `find_attached` is empty, access to the keys attached to a lease is not checked.
   Permissions(std::shared_ptr<const Users> state, const Principal& principal,
               FindAttached find_attached = {});
 
@@ -51,7 +52,8 @@ class Permissions {
   // certificate is good only for health checks.
   absl::Status CheckUser() const;
   absl::Status CheckRoot() const;
-  // Whether the user may see load statistics, which name keys and users (root or kObserverRole).
+  // Whether the user may see load statistics. They reveal key and user names, so this requires root
+  // or kObserverRole.
   bool MayObserve() const { return unlimited_ || HasRole(kObserverRole); }
   absl::Status CheckObserver() const { return MayObserve() ? absl::OkStatus() : CheckRoot(); }
   bool HasRole(std::string_view role) const;
@@ -74,7 +76,8 @@ class Permissions {
 
  private:
   std::optional<std::string_view> FirstDenied(Access access, std::string_view from) const;
-  // Checks only the keys, and collects the leases of the puts.
+  // Checks access to the transaction's keys, and adds the leases of its puts to `leases` for the
+  // caller to check.
   absl::Status CheckOps(const etcdserverpb::TxnRequest& request, std::set<int64_t>& leases) const;
   absl::Status CheckPut(std::string_view key, int64_t lease, bool prev_kv) const;
 

@@ -49,6 +49,7 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& usage,
     if (old != nullptr && put.ignore_value) bytes += static_cast<int64_t>(old->value_bytes());
   }
   if (ExceedsLimit(usage.bytes() + bytes, quota.bytes)) return BytesError(quota, usage, bytes);
+  // Deleting a single existing key makes room for a new one. Range deletions are not credited.
   for (const KeyRange& range : writes.deletions) {
     const std::string& key = range.first;
     if (!key.starts_with(quota.prefix) || range != KeyRange::FromRequest(key, {})) continue;

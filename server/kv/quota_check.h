@@ -26,7 +26,7 @@ struct QuotaDemand {
   size_t quota = 0;  // The index in Quotas.
   int64_t puts = 0;
   int64_t bytes = 0;
-  bool keeps_values = false;  // A put has ignore_value, so `bytes` is too low.
+  bool keeps_values = false;  // A put has ignore_value, so `bytes` omits the value that it keeps.
 };
 using QuotaDemands = absl::InlinedVector<QuotaDemand, 1>;
 QuotaDemands DemandsOf(const Quotas& quotas, const Writes& writes);

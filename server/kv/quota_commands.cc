@@ -10,7 +10,8 @@
 namespace kv {
 namespace {
 
-// Clients may not change a quota from the members' settings, because the leader would revert it.
+// A quota that is declared in the members' configuration can't be changed by clients, because the
+// leader would revert the change.
 absl::Status CheckMayChange(const Quotas::Entry& entry, const CommandView& command) {
   if (!entry.declared || !command.user) return absl::OkStatus();
   return FailedPrecondition("the members' settings declare the quota of {}; change it there",
@@ -41,7 +42,8 @@ absl::Status RemoveQuota(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto request, BodyOf<kvd::v1::QuotaRemoveRequest>(command));
   Quotas& quotas = batch.ChangeQuotas();
   const std::optional<size_t> index = quotas.FindPrefix(request.prefix());
-  // A leader acting on stale state must not remove a quota that a client has since created.
+  // A command without a user comes from the leader, and may remove only a declared quota. Otherwise
+  // a leader acting on stale state could remove a quota that a client has since created.
   if (!index || (!command.user && !quotas[*index].declared)) {
     return NotFound("no quota has the prefix {}; \"kvctl quota list\" shows the prefixes",
                     QuoteForLog(request.prefix()));
@@ -58,6 +60,7 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index log_i
     const std::optional<size_t> index = quotas.FindPrefix(difference.prefix());
     if (!index) continue;
     Quotas::Entry& entry = quotas.MutableEntry(*index);
+    // Skip the difference if the quota has been corrected or recreated since it was measured.
     if (entry.correction_index != difference.stamp()) continue;
     // correction_index must always grow, even though log indexes start over after a restore.
     entry.correction_index = std::max(log_index, entry.correction_index + 1);

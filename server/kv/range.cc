@@ -168,7 +168,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
       }
     }
     RETURN_IF_ERROR(builder.CheckFits(bytes));
-    // Charge twice, because the response copies the entries.
+    // Charge the memory meter for twice the growth, because the response will copy the entries.
     if (bytes > charged) {
       RETURN_IF_ERROR(source.Charge(2 * (bytes - charged)));
       charged = bytes;
@@ -248,6 +248,7 @@ absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, 
                          RangeResponse& response) {
   if (request.range_end().empty()) {
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(request.key()));
+    // Load the value and charge for its memory only if the key-value goes into the response.
     const bool returned =
         record != nullptr && !request.count_only() && MatchesFilters(request, ViewOf(*record));
     if (returned && !request.keys_only()) record = source.WithValue(std::move(record));
@@ -316,8 +317,8 @@ absl::Status RangePages::Sort() {
   }
   RETURN_IF_ERROR(status);
   for (const mvccpb::KeyValue& kv : sorted_->kvs()) sorted_bytes_ += BytesOf(kv);
-  // If the result fits etcd's first page, report etcd's count: the number of returned keys plus the
-  // number of keys greater than the last returned key.
+  // If the limit truncated a result that fits in etcd's first page, match the count that etcd
+  // reports: the number of returned keys plus the number of keys greater than the last of them.
   if (sorted_->more() && sorted_->kvs_size() <= kEtcdFirstPageKeys) {
     rest_.first = sorted_->kvs().rbegin()->key() + '\0';
     ASSIGN_OR_RETURN(const int64_t after, view_.Count(rest_));
@@ -333,7 +334,8 @@ absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
     mvccpb::KeyValue& kv = *page.add_kvs();
     kv.Swap(sorted_->mutable_kvs(static_cast<int>(sent_)));
     bytes += BytesOf(kv);
-    sorted_bytes_ -= kv.key().size() + kv.value().size();  // The frame bytes stay allocated.
+    // Keep counting kKeyValueFrameBytes, because the emptied message stays in sorted_.
+    sorted_bytes_ -= kv.key().size() + kv.value().size();
   }
   page.set_more(sorted_->more());
   page.set_count(sorted_->count());

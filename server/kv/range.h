@@ -38,13 +38,15 @@ class ReadSource {
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
-  absl::Status Charge(uint64_t bytes) const {  // See View::WithMeter.
+  // Accounts for `bytes` more memory in the result (see View::WithMeter).
+  absl::Status Charge(uint64_t bytes) const {
     return view_ != nullptr ? view_->Charge(bytes) : absl::OkStatus();
   }
-  // Always true for a view, which has no leases and leaves this check to the state machine.
+  // Whether the lease exists. A View can't look up leases, so it always returns true and leaves the
+  // check to the state machine.
   bool HasLease(int64_t id) const { return batch_ == nullptr || batch_->HasLease(id); }
-  // Returns its argument. A read error also fails the batch, because it is local to this member and
-  // must not become the command's result.
+  // Returns `read`. If it is an error, also marks the batch as failed: a read error is local to
+  // this member, so it must not become the result of a replicated command.
   absl::Status Require(absl::Status read) const {
     if (batch_ != nullptr) batch_->Require(read);
     return read;
@@ -53,7 +55,9 @@ class ReadSource {
  private:
   const View* view_ = nullptr;
   Batch* batch_ = nullptr;
-  Revision at_ = 0;  // The revision to read. 0 means the newest, with the current command's writes.
+  // The revision at which to read the batch. 0 means the newest one, including the current
+  // command's writes.
+  Revision at_ = 0;
 };
 
 // Whether the request filters keys by create or mod revision.
@@ -71,7 +75,8 @@ absl::Status AnswerOneKey(const KeyRecord* record, const etcdserverpb::RangeRequ
                           uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
 // MeasureRange returns lower bounds for the bytes that AnswerRange would return and the keys that
-// it would scan. It reads no large value, and stops once either count exceeds `most`.
+// it would scan. It doesn't read large values, and stops once either count exceeds its limit in
+// `most`.
 struct RangeSize {
   uint64_t bytes = 0;
   uint64_t keys = 0;
@@ -82,11 +87,11 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const etcdserverpb::Ran
 void FillKeyValue(std::string_view key, const RecordView& record, mvccpb::KeyValue& kv);
 
 // Produces a range response in pages, all from one View. Call Next until it returns true. A page
-// ends with the key-value that reaches `page_bytes`. The caller must reject requests that have
-// filters or a sort order other than ascending keys.
+// ends once its key-values reach `page_bytes`. The caller must reject requests that have filters,
+// or an explicit sort_order other than ascending by key.
 //
-// With a sort target other than the key, the first call of Next reads and sorts the whole result.
-// It fails if that takes more than `sort_bytes_max`.
+// A request without a sort_order may still have a sort_target other than the key. The first call of
+// Next then reads and sorts the whole result, and fails if that exceeds `sort_bytes_max`.
 class RangePages {
  public:
   RangePages(View view, etcdserverpb::RangeRequest request, uint64_t page_bytes,

@@ -37,8 +37,9 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     const Quota& quota = (*quotas)[*index];
     const auto rate = static_cast<double>(quota.writes_per_second);
     Bucket& bucket = buckets_[quota.prefix];
-    // If the rate has changed, refill completely. Otherwise a lower rate could block writes for
-    // long.
+    // Refill the bucket for the time that has passed. If the rate has changed, refill it
+    // completely, because tokens taken at a higher rate could otherwise block writes for a long
+    // time.
     const double still_taken = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
     const bool rate_changed = rate != bucket.rate;
     bucket = {.rate = rate, .taken = rate_changed ? 0 : std::max(still_taken, 0.0), .at = now};
@@ -46,6 +47,8 @@ absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
     // A full bucket admits a transaction of any size, and then takes longer to refill.
     if (bucket.taken == 0 || bucket.taken + puts <= rate) continue;
     if (action == OverRate::kRefuse) return RateError(quota);
+    // Admit the command without taking tokens, but mark it so that the state machine rejects it if
+    // it would put a key under a rate-limited prefix.
     kvd::internal::Command mark;
     mark.set_over_rate(true);
     command += mark.SerializeAsString();

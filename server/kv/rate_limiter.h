@@ -16,8 +16,9 @@ namespace kv {
 
 class KvStore;
 
-// What to do with a command that exceeds a rate limit. kMark is for a transaction that is expected
-// to take a deleting branch: deletions are always allowed, so it is logged with Command.over_rate.
+// What to do with a command that exceeds a rate limit. kMark is for a transaction whose expected
+// branch only deletes, which is always allowed. It enters the log with Command.over_rate set, and
+// the state machine rejects it if it turns out to put a rate-limited key after all.
 enum class OverRate : uint8_t { kRefuse, kMark };
 
 // Returns a command suffix that lists the puts to charge, so that the Raft loop doesn't have to

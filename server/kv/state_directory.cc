@@ -27,8 +27,9 @@ std::optional<uint64_t> NumberOf(std::string_view name) {
   return ParseNumber<uint64_t>(name.substr(kPrefix.size()));
 }
 
-// Returns the part of STATE after the directory name. Version N is written with N digits, because
-// the file has no checksum and a flipped bit must not produce another valid version.
+// Returns the part of the STATE file after the directory name. Version N is zero-padded to N digits
+// ("003"), because the file has no checksum and a flipped bit must not produce another valid
+// version. Version 1 has no suffix.
 std::string VersionSuffix(uint32_t version) {
   constexpr uint32_t kDigitsMax = 100;
   return version == 1 ? "" : fmt::format(" {:0{}}", version, std::clamp(version, 2U, kDigitsMax));
@@ -98,6 +99,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
   DatabaseOptions options = options_;
   options.create_if_missing = create;
   next_ = std::make_shared<State>(State{.name = name});
+  // Wrap both error callbacks so that they ignore errors once this state has been replaced.
   for (auto* report : {&options.on_corruption, &options.on_background_error}) {
     *report = [inner = *report, replaced = next_->replaced](const absl::Status& error) {
       if (inner && !*replaced) inner(error);
@@ -152,7 +154,8 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::CreatePlaceholder() {
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Place(const Snapshot& snapshot) {
   KV_CHECK(current_ != nullptr, "a snapshot can only be adopted if there is a current state");
   ASSIGN_OR_RETURN(std::vector<std::string> names, ListDirectory(env_, data_dir_));
-  // Pick an unused number. Include STATE and current_, in case their directories have been lost.
+  // Pick a number above all that are in use. Also count the names in the STATE file and in
+  // current_, in case their directories have been lost.
   names.push_back(ReadStateFile(env_, data_dir_).value_or(State()).name);
   names.push_back(current_->name);
   uint64_t highest = 0;

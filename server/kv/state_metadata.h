@@ -21,10 +21,12 @@ inline constexpr std::string_view kMaintenanceRow = "maintenance";
 inline constexpr std::string_view kAncestorsRow = "ancestors";
 inline constexpr std::string_view kMismatchRow = "mismatch";
 inline constexpr std::string_view kTokensRow = "token-ends";
-// The members whose snapshots this state was copied from (StateHash::sources). Not replicated.
+// This row lists the members whose snapshots this state was copied from (see StateHash::sources).
+// Unlike the other rows, it is local to this member.
 inline constexpr std::string_view kSourcesRow = "sources";
 
-// Copies share the pointed-to objects, so replace those objects instead of modifying them.
+// Copies of this struct share the objects behind its pointers. To change one of those objects,
+// replace it instead of modifying it in place.
 struct StateMetadata {
   // Fails if a row is corrupt, or if the cluster version is above `max_cluster_version`.
   static absl::StatusOr<StateMetadata> Read(const View& view, uint32_t max_cluster_version);

@@ -11,7 +11,8 @@
 namespace kv {
 namespace {
 
-// An ID consists of this prefix ("kttl"), the class in 11 bits, and a slot in 21 bits.
+// The ID of a TTL lease consists of this 32-bit prefix ("kttl"), 11 bits for the TTL class, and 21
+// bits for a slot number that tells apart the leases of that class.
 constexpr int64_t kTtlIdPrefix = 0x6b74746c;
 constexpr int64_t kSlotsPerTtlClass = int64_t{1} << 21;
 // TTLs are grouped into classes by rounding them up to this many significant bits.
@@ -25,11 +26,12 @@ int DroppedTtlBits(int64_t ttl) {
 
 int64_t FirstIdOfTtlClass(int64_t rounded_ttl) {
   const int dropped = DroppedTtlBits(rounded_ttl);
+  // Number the classes consecutively, by encoding the TTL like a float: exponent, then mantissa.
   const int64_t number = (int64_t{dropped} << (kTtlClassBits - 1)) + (rounded_ttl >> dropped);
   return (kTtlIdPrefix << 32) + number * kSlotsPerTtlClass;
 }
 
-// Returns the ID of the open lease for `ttl`, which it grants if necessary.
+// Returns the ID of the open lease in the class of `ttl`. Grants a new lease if none is open.
 int64_t EnsureOpenTtlLease(Batch& batch, Index index, int64_t ttl,
                            std::vector<LeaseChange>& changes) {
   const int64_t rounded = RoundUpTtl(ttl);
@@ -38,7 +40,7 @@ int64_t EnsureOpenTtlLease(Batch& batch, Index index, int64_t ttl,
   const std::optional<int64_t> open_id =
       batch.FindLeaseIf(first, first + kSlotsPerTtlClass, IsOpenTtlLease);
   if (open_id) return *open_id;
-  // Search for a free slot starting at the log index, so that IDs are rarely reused.
+  // Derive the first slot to try from the log index, so that IDs are rarely reused.
   auto slot = static_cast<int64_t>(index % uint64_t{kSlotsPerTtlClass});
   while (batch.FindLease(first + slot)) slot = (slot + 1) % kSlotsPerTtlClass;
   const Lease lease{
@@ -86,7 +88,8 @@ std::string EncodeTtlPuts() {
 }
 
 bool HasTtlPuts(const CommandView& command) {
-  // Members that run 0.3.0 ignore ttl_puts, so honor it only with a min_version that they reject.
+  // kvd 0.3.0 ignores ttl_puts. To keep members from diverging, the flag counts only if the
+  // command's min_version is high enough that 0.3.0 rejects the whole command.
   return command.ttl_puts && command.min_version >= kTtlLeaseVersion &&
          command.kind == kvd::internal::TXN;
 }
@@ -100,8 +103,9 @@ absl::Status ResolveTtls(Batch& batch, Index index, etcdserverpb::TxnRequest& re
       }
       if (!op.has_request_put()) continue;
       etcdserverpb::PutRequest& put = *op.mutable_request_put();
+      // Unlike in etcd, ignore_lease is allowed for a missing key, and then has no effect.
       if (put.ignore_lease() && batch.Get(put.key()) == nullptr) put.set_ignore_lease(false);
-      const int64_t ttl = put.lease();
+      const int64_t ttl = put.lease();  // In a TTL put, the lease field holds the TTL.
       if (ttl < 0 || ttl > kKeyTtlMax) {
         return InvalidArgument("the TTL must be between 1 and {} seconds", kKeyTtlMax);
       }

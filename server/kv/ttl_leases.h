@@ -1,5 +1,6 @@
-// TTL leases give keys the TTLs of kvd.v1. Keys with similar TTLs that were put at about the same
-// time share one lease, so the number of leases doesn't depend on the number of keys or puts.
+// TTL leases implement the per-key TTLs of the kvd.v1 API. Keys with similar TTLs that were put at
+// about the same time share one lease, so the number of leases doesn't depend on the number of keys
+// or puts.
 //
 // TTLs are rounded up to about 1,500 classes. A TTL lease goes through two phases:
 //
@@ -9,9 +10,10 @@
 //      state machine deletes nothing and grants the lease again, now with the full TTL.
 //
 // The TTL starts only after the last put has been applied, so no key expires early. Commands carry
-// no time, so neither clock skew nor a delayed put can affect other keys. A key is late by at most
-// the rounding (1.6%), the window (2% or 0.4 s), the drift margin (0.5%) and two of the leader's
-// ticks and commits. A class in constant use has about 50 leases, plus one per recent failover.
+// no timestamps, so neither clock skew nor a delayed put can affect other keys. A key can expire
+// late, by at most the sum of the rounding (1.6%), the window (2% or 0.4 s), the clock drift margin
+// (0.5%) and two of the leader's ticks and commits. A class in constant use has about 50 leases,
+// plus one per recent failover.
 //
 // Clients can't renew or revoke a TTL lease. They may attach keys to it, which doesn't extend it.
 #pragma once
@@ -38,15 +40,17 @@ inline constexpr uint32_t kTtlLeaseVersion = 4;     // The cluster version that 
 inline constexpr int64_t kKeyTtlMax = 315'360'000;  // Ten years, in seconds.
 // The Lease::owner of all TTL leases.
 inline constexpr std::string_view kTtlLeaseOwner = "(keys with a TTL)";
-// A TTL lease expires in revisions of about this many bytes of keys and values, because a watcher
-// gets each revision in one message.
+// When a TTL lease expires, the deletion of its keys is split into revisions of about this many
+// bytes of keys and values, because a watcher gets each revision in one message.
 inline constexpr uint64_t kTtlRevisionBytes = uint64_t{1} << 20;
 
-// Whether the ID is reserved for TTL leases. A lease from 0.3.0 or etcd may have such an ID too,
-// and remains an ordinary lease, so use the second overload to decide how to treat a lease.
+// The first overload only checks whether the ID is in the range reserved for TTL leases. An
+// ordinary lease created by kvd 0.3.0 or etcd may have such an ID too, so use the second overload
+// to decide how to treat an existing lease.
 bool IsTtlLease(int64_t id);
 bool IsTtlLease(const Lease& lease);
-// An open lease has no checkpoint. Closing it sets Lease::remaining to the full TTL.
+// Whether this is a TTL lease that new puts still attach keys to. Lease::remaining is 0 while the
+// lease is open, and closing the lease sets it to the full TTL.
 bool IsOpenTtlLease(const Lease& lease);
 
 absl::Status ReservedLeaseIdError();
@@ -57,12 +61,12 @@ int64_t RoundUpTtl(int64_t ttl);
 // How long a lease with this rounded TTL stays open.
 absl::Duration TtlWindow(int64_t ttl);
 
-// Returns a command suffix that sets Command::ttl_puts and the min_version that it needs.
+// Returns bytes to append to an encoded Command. They set ttl_puts and the min_version it needs.
 std::string EncodeTtlPuts();
 bool HasTtlPuts(const CommandView& command);
-// Turns a request with TTL puts into an ordinary transaction, by replacing each TTL with the
-// ID of an open lease. New leases are granted at log index `index` and appended to `changes`. They
-// remain even if the transaction then fails, and later puts use them.
+// Turns a request with TTL puts into an ordinary transaction, by replacing each TTL with the ID of
+// an open lease. New leases are granted at log index `index` and appended to `changes`. Those
+// leases stay even if the transaction then fails, and later puts use them.
 absl::Status ResolveTtls(Batch& batch, Index index, etcdserverpb::TxnRequest& request,
                          std::vector<LeaseChange>& changes);
 

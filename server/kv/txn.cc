@@ -77,7 +77,7 @@ class CommandWork {
   uint64_t compared_bytes_ = 0;
 };
 
-// Whether the value must be read. A test for equality needs it only if the lengths are equal.
+// Whether `compare` needs the record's value. An equality test needs it only if the lengths match.
 bool NeedsValue(const Compare& compare, const RecordView& record) {
   return OrdersValues(compare) ||
          (compare.target() == Compare::VALUE && record.value_bytes() == compare.value().size());
@@ -97,6 +97,7 @@ bool EvaluateCompare(const Compare& compare, const RecordView& record) {
       order = record.mod <=> compare.mod_revision();
       break;
     case Compare::VALUE:
+      // If the value isn't needed, the lengths differ, so any order other than "equal" will do.
       order = NeedsValue(compare, record) ? record.value <=> compare.value()
                                           : std::strong_ordering::greater;
       break;
@@ -120,6 +121,7 @@ bool EvaluateCompare(const Compare& compare, const RecordView& record) {
   }
 }
 
+// As in etcd, a missing key fails every value comparison, and its other fields count as zero.
 bool EvaluateForMissingKey(const Compare& compare) {
   return compare.target() != Compare::VALUE && EvaluateCompare(compare, RecordView{});
 }
@@ -153,7 +155,8 @@ absl::StatusOr<bool> EvaluateCompare(const ReadSource& source, const Compare& co
   return found_key || EvaluateForMissingKey(compare);
 }
 
-// The branch that each nested or outer transaction takes, in pre-order. True means `success`.
+// Records which branch a transaction and each of its nested transactions take, in pre-order. True
+// stands for the `success` branch.
 using Path = std::vector<bool>;
 
 absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& request,
@@ -174,8 +177,8 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
 // Reads the branches of a Path in order, during a later pass over the same transaction.
 using PathReader = Path::const_iterator;
 
-// Fails if the revision is in the future or compacted. As in etcd, a negative revision can fail as
-// compacted, even though it means the newest revision.
+// Fails if the revision is in the future or compacted. A negative revision means "the newest", but
+// as in etcd, it is still compared with the compacted revision and may fail that check.
 absl::Status CheckRead(const RangeRequest& request, const AppliedState& state) {
   if (request.revision() == 0) return absl::OkStatus();
   if (request.revision() > state.revision) return FutureRevisionError();
@@ -191,7 +194,8 @@ absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork&
   return put.ignore_value ? work.KeepValue(*record) : absl::OkStatus();
 }
 
-// Counts the deletion against the limits. For a range, also adds the keys to `found` if non-null.
+// Counts the deletion against the limits of `work`. If the request is for a range and `found` is
+// given, also collects the keys of that range in `found`.
 absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& request,
                            CommandWork& work, std::vector<Batch::Deleted>* found = nullptr) {
   if (request.range_end().empty()) {
@@ -220,7 +224,7 @@ PutView ViewOf(const etcdserverpb::PutRequest& put) {
           .ignore_lease = put.ignore_lease()};
 }
 
-// Checks the operations in order and returns the first error.
+// Validates the operations in the branches on `path`, in order, and returns the first error.
 absl::Status Check(const ReadSource& source, const AppliedState& state, const TxnRequest& request,
                    PathReader& path, CommandWork& work) {
   const bool succeeded = *path++;
@@ -271,6 +275,7 @@ Writes WritesOnPath(const TxnRequest& request, const Path& path) {
   return writes;
 }
 
+// Builds the response of a read-only transaction, following the branches on `path`.
 absl::Status AnswerBranch(const View& view, const TxnRequest& request, PathReader& path,
                           uint64_t& bytes_left, TxnResponse& response) {
   response.set_succeeded(*path++);
@@ -288,6 +293,7 @@ absl::Status AnswerBranch(const View& view, const TxnRequest& request, PathReade
       RETURN_IF_ERROR(
           AnswerBranch(view, op.request_txn(), path, bytes_left, *answer.mutable_response_txn()));
     } else if (op.has_request_delete_range()) {
+      // The caller of AnswerTxn guarantees that this deletion matches no keys.
       answer.mutable_response_delete_range()->mutable_header()->set_revision(view.revision());
     } else {
       return absl::InternalError("a transaction with writes was sent to the read path");
@@ -302,7 +308,8 @@ absl::Status ReplyTooLargeError() {
                   kReplyBytesMax));
 }
 
-// The space left in a response. When it is used up, the command continues but adds no more results.
+// The space left in a response. Once it is used up, the command still runs to the end, but it
+// collects no more results, and the client gets the error in `refusal` instead.
 struct ReplyBudget {
   explicit ReplyBudget(bool is_wanted) : wanted(is_wanted) {}
 
@@ -339,7 +346,7 @@ void Put(Batch& batch, const PutView& put, ReplyBudget& budget, PutResponse& res
   }
 }
 
-// `deleted` holds the keys in the range if the caller has already read them.
+// If the caller has already read the keys in the range, it passes them in `deleted`.
 void DeleteRange(Batch& batch, const DeleteRangeRequest& request, ReplyBudget& budget,
                  DeleteRangeResponse& response, std::vector<Batch::Deleted> deleted = {}) {
   if (deleted.empty()) {
@@ -374,6 +381,7 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
     return;
   }
   if (!status.ok()) {
+    // Any error other than an oversized response is a failed read, which fails the whole batch.
     if (status.code() != absl::StatusCode::kResourceExhausted) batch.Require(status);
     budget.refusal = ReplyTooLargeError();
     return;
@@ -450,7 +458,8 @@ class ReplyEstimate {
     const Revision at = request.revision();
     if (at > view_.revision() || (at > 0 && at < view_.applied_state().compacted))
       return absl::OkStatus();
-    // Skip a range that overlaps an earlier delete of this command: view_ still has those keys.
+    // Don't measure a range that overlaps an earlier deletion in this command. view_ still has the
+    // deleted keys, so the estimate would be too high.
     const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
     const auto overlaps = [&range](const KeyRange& deleted) {
       return deleted.Contains(range.first) || range.Contains(deleted.first);
@@ -530,6 +539,8 @@ absl::StatusOr<WritePrecheck> PrecheckWrite(const View& view, const Request& req
     if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request, estimated));
     PathReader checked = path.begin();
     precheck.refusal = Check(source, view.applied_state(), request, checked, work);
+    // An error in the command itself is returned in `refusal`. Any other error, such as an exceeded
+    // limit, fails the precheck.
     const bool is_command_error =
         absl::IsInvalidArgument(precheck.refusal) || absl::IsOutOfRange(precheck.refusal);
     if (!is_command_error) RETURN_IF_ERROR(precheck.refusal);
@@ -558,7 +569,7 @@ bool OrdersValues(const Compare& compare) {
 }
 
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
-  CommandWork work(std::nullopt);  // One put rewrites at most one value.
+  CommandWork work(std::nullopt);  // No limits are needed, as a put writes only one value.
   const ReadSource source(batch, 0);
   RETURN_IF_ERROR(CheckPut(source, put, work));
   if (batch.quotas() != nullptr) {
@@ -573,7 +584,8 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
 Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, const WorkLimits& limits,
                     bool wants_reply) {
   CommandWork work(limits);
-  // Keep the keys for the deletion, but only if a limit bounds their memory.
+  // Collect the keys during the check, so that the deletion need not read them again. This is safe
+  // only if a byte limit bounds their memory.
   std::vector<Batch::Deleted> found;
   RETURN_IF_ERROR(
       CheckDeletion(ReadSource(batch, 0), request, work, work.counts_bytes() ? &found : nullptr));
@@ -616,7 +628,8 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
   const ReadSource source(view);
-  // Apply the limits of a write to a nested transaction, which can have thousands of comparisons.
+  // Reads normally have no work limits. Nested transactions can hold thousands of comparisons,
+  // though, so they get the same limits as a write.
   const bool nested = std::ranges::any_of(request.success(), &RequestOp::has_request_txn) ||
                       std::ranges::any_of(request.failure(), &RequestOp::has_request_txn);
   CommandWork work(nested ? std::optional(WorkLimits()) : std::nullopt);

@@ -34,7 +34,8 @@ namespace kv {
 inline constexpr int64_t kCommandKeysMax = 100'000;
 // Each range counts as this many extra keys, for the cost of opening its iterator.
 inline constexpr int64_t kRangeKeys = 16;
-// A DELETE_RANGE with this min_version gets kLargeDeletionKeysMax. It occurs only in old logs.
+// A DELETE_RANGE command with exactly this min_version may delete up to kLargeDeletionKeysMax keys.
+// Such commands occur only in old logs.
 inline constexpr uint32_t kLargeDeletionVersion = 2;
 // The key limit for a large deletion by root (server/api/limits/admission.h).
 inline constexpr int64_t kLargeDeletionKeysMax = 2'000'000;
@@ -42,22 +43,25 @@ inline constexpr int64_t kLargeDeletionKeysMax = 2'000'000;
 inline constexpr uint64_t kIgnoreValueBytesMax = uint64_t{16} << 20;
 // The most bytes of keys and values that the comparisons of one transaction may read.
 inline constexpr uint64_t kComparedBytesMax = uint64_t{32} << 20;
-// The most rows that the range reads of a writing transaction may scan. Above it, the writes still
-// take effect, but the client gets an error instead of the response.
+// The most rows that the range reads of a writing transaction may scan. If they scan more, the
+// writes still take effect, but the client gets an error instead of the response.
 inline constexpr uint64_t kReadRowsMax = 200'000;
 // The size limit of a write's response, which the leader holds in memory and may have to forward.
 inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 
-// From this cluster version on, commands carry their own WorkLimits, and key sizes count too.
+// From this cluster version on, commands carry their own WorkLimits, which cover the size of keys
+// as well as their number.
 inline constexpr uint32_t kWorkLimitsVersion = 3;
 struct WorkLimits {
   int64_t keys = kCommandKeysMax;  // The most keys to compare and delete.
-  // The limit on the total MemoryToDelete of the deleted keys. If unset, key sizes aren't counted.
+  // The most memory that deleting the keys may take, as estimated by MemoryToDelete. If unset, key
+  // sizes count against no limit.
   std::optional<uint64_t> deletion_bytes = {};
 };
 WorkLimits LimitsOf(const CommandView& command);
-// Returns a command suffix that sets `limits`. The suffix is empty below kWorkLimitsVersion, where
-// the command would be rejected. That happens while a 0.3.0 leader keeps the cluster at version 1.
+// Returns bytes to append to an encoded Command to set its `limits`. Returns an empty string if
+// `cluster_version` is below kWorkLimitsVersion (for example, while the leader still runs kvd
+// 0.3.0), because such a cluster would reject a command that carries limits.
 std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version);
 
 // These functions apply a command to the batch; call Batch::Finish afterwards. They build a

@@ -31,6 +31,7 @@ std::vector<UnappliedLeases::Change> UnappliedLeases::ChangesOf(const Entry& ent
     if (revoke.ok() && !command.continues_revoke) add(kRevoke, {.id = revoke->id()});
   } else if (command.kind == kvd::internal::LEASE_EXPIRE) {
     const auto expiry = BodyOf<kvd::internal::LeaseExpiry>(command);
+    // The state machine ignores expiries and checkpoints that were decided in another term.
     if (!expiry.ok() || expiry->term() != entry.term) return {};
     for (const auto& each : expiry->leases()) {
       add(kExpire, {.id = each.id(), .granted = each.granted()});
@@ -72,18 +73,22 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
     const bool is_same_grant = predicted.lease && predicted.lease->granted == change.lease.granted;
     switch (change.kind) {
       case kGrant:
-        if (exists) break;  // The grant will be rejected, or has just been applied.
+        // If the lease exists, the grant changes nothing: either it is a duplicate that will be
+        // rejected, or it is the very grant that created the lease and has just been applied.
+        if (exists) break;
         predicted.granted = true;
-        // The lessor can hold only one lease with this id.
+        // If the grant reuses the ID of an ended lease, make no prediction, because the Lessor
+        // can't track the old and the new lease at once.
         if (predicted.lease) predicted.known = false;
         if (!predicted.lease) predicted.lease = change.lease;
         break;
       case kRevoke:
-        if (exists && IsTtlLease(*predicted.lease)) break;  // The revoke will be rejected.
+        if (exists && IsTtlLease(*predicted.lease)) break;  // TTL leases can't be revoked.
         if (exists && !change.authorized) predicted.known = false;
         predicted.ended = predicted.lease.has_value();
         break;
       case kExpire:
+        // The expiry of an open TTL lease only starts its TTL and doesn't end it (ttl_leases.h).
         if (is_same_grant && !IsOpenTtlLease(*predicted.lease)) predicted.ended = true;
         break;
       case kCheckpoint:
@@ -94,6 +99,7 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
         break;
     }
   }
+  // A pending alarm could make the state machine reject the change that was just predicted.
   if (alarms_ > 0 && (predicted.granted || predicted.ended)) predicted.known = false;
   return predicted;
 }

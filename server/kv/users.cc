@@ -37,7 +37,9 @@ absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
     ++state.revision;
     state.disabled_revision = state.revision;
   }
-  state.signing_key = {};  // Drop the secret, because any client may now download a snapshot.
+  // Erase the token signing key. Without authentication, any client can download a snapshot, which
+  // would reveal the key.
+  state.signing_key = {};
   return absl::OkStatus();
 }
 
@@ -103,6 +105,7 @@ absl::Status GrantPermission(Users& state,
   const auto role = state.roles.find(request.name());
   if (role == state.roles.end()) return ToStatus(api::Error::kRoleNotFound);
   std::vector<Permission>& permissions = role->second.permissions;
+  // The permissions are sorted by key. Update the one for the same range, or insert a new one.
   const auto same_key = std::ranges::equal_range(permissions, granted.key, {}, &Permission::key);
   const auto same = std::ranges::find(same_key, granted.range_end, &Permission::range_end);
   if (same != same_key.end()) {
@@ -136,6 +139,7 @@ absl::Status SetSigningKey(Users& state, const kvd::internal::SigningKey& reques
 
 absl::Status SetRootPassword(Users& state, const kvd::internal::Password& request) {
   User& root = state.users[kRoot];
+  // This is a compare-and-swap, because several members may try to set the password at once.
   if (root.password_hash != request.replaced_hash()) {
     return absl::AbortedError("another member has set the password of root");
   }
@@ -172,6 +176,8 @@ bool OnlyAddsPermissions(const Users& before, const Users& after) {
       return next != now.end();
     });
   };
+  // Enabling authentication revokes anonymous access, and disabling it in between or changing the
+  // signing key invalidates tokens.
   return before.enabled && before.disabled_revision == after.disabled_revision &&
          before.signing_key.secret == after.signing_key.secret &&
          std::ranges::all_of(before.users, user_keeps_access) &&

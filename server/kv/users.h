@@ -16,14 +16,16 @@
 
 namespace kv {
 
-// Whether the change from `before` to `after` revokes nothing: no credential, permission or
-// signing key.
+// Returns true if all credentials, permissions and tokens that were valid in `before` are still
+// valid in `after`.
 bool OnlyAddsPermissions(const Users& before, const Users& after);
 
-// Applies a command of CommandTraits::Part::kUsers. After an error, `state` must be discarded.
+// Applies a command that changes users or roles (CommandTraits::Part::kUsers). After an error,
+// `state` may be partly modified and must be discarded.
 absl::Status ChangeUsers(Users& state, const CommandView& command);
 
-// A 128-bit hash of a token. Backups contain these ids, so finding a preimage must be infeasible.
+// A 128-bit hash of a token. Backups contain these hashes, so it must be infeasible to recover a
+// token from one.
 using TokenId = std::pair<uint64_t, uint64_t>;
 // The expiry time of each issued token, in Unix milliseconds.
 using TokenExpiries = std::map<TokenId, int64_t>;
@@ -31,7 +33,8 @@ inline constexpr size_t kRecordedTokensMax = 100'000;  // Further tokens are not
 
 std::string Encode(const TokenExpiries& expiries);
 std::optional<TokenExpiries> DecodeTokenExpiries(std::string_view bytes);
-// Makes a command that records the expiry times in `later`, and drops tokens expired before `now`.
+// Makes a command that extends each token in `later` to the expiry time given there, and forgets
+// the tokens that expired before `now`.
 std::string ExtendTokensCommand(const TokenExpiries& later, int64_t now);
 absl::Status ExtendTokens(TokenExpiries& expiries, const CommandView& command);
 

@@ -11,7 +11,7 @@ namespace kv {
 // Estimates the memory of an event: its key and values, plus the structs that hold them.
 size_t MemoryOf(const KeyEvent& event);
 
-// Only the hub's loop uses this class.
+// Not thread-safe. Used only on the loop of WatchHub.
 class SharedEvent {
  public:
   SharedEvent(Revision revision, KeyEvent event) : revision_(revision), event_(std::move(event)) {}
@@ -26,7 +26,7 @@ class SharedEvent {
   // Appends the event to an encoded WatchResponse. Includes prev_kv if `previous` is set and the
   // event has a previous version with its value.
   void AppendTo(std::string& response, bool previous) const;
-  size_t EncodedBytesMax(bool previous) const;  // An estimate of AppendTo's maximum output.
+  size_t EncodedBytesMax(bool previous) const;  // Estimates the most that AppendTo appends.
 
  private:
   const Revision revision_;

@@ -11,13 +11,13 @@
 namespace kv {
 namespace {
 
-// The total memory of the unsynced watchers that share one page (about 15,000 watchers). This
-// bounds the size of the copy of their keys and the running time of SendPage.
+// Limits how many unsynced watchers share one page of history, by their total memory (about 15,000
+// watchers). This bounds the size of the page's WatchedKeys and the running time of SendPage.
 constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
 constexpr absl::Duration kMemoryPollInterval = absl::Milliseconds(5);
-// One poll stops unblocking streams once they need this much memory, because further streams would
-// only block again.
+// PollForMemory unblocks streams only until their combined need reaches this many bytes. Any
+// further streams would just run out of memory and block again.
 constexpr size_t kBytesPerPoll = size_t{16} << 20;
 
 size_t CostOf(const KeyRange& range) {
@@ -25,12 +25,13 @@ size_t CostOf(const KeyRange& range) {
   return sizeof(Watcher) + 128 + 2 * (range.first.size() + range.end.size());
 }
 
+// Whether the range is [key, key + "\0"), which contains exactly one key.
 bool IsOneKey(const KeyRange& range) {
   return range.end.size() == range.first.size() + 1 && range.end.back() == '\0' &&
          range.end.starts_with(range.first);
 }
 
-// The events of a page, indexed by key, so that a watcher pays only for its own events.
+// Indexes a page of history by key, so that a watcher finds its events without scanning them all.
 class PageIndex {
  public:
   // `events` must be in the order of the history, and must outlive the index.
@@ -40,7 +41,7 @@ class PageIndex {
     std::ranges::sort(by_key_, {}, [events](size_t i) -> const auto& { return events[i]->key(); });
   }
 
-  // Returns the events that the watcher lacks, in the order of the history.
+  // Returns the events that the watcher wants and has not received yet, in revision order.
   std::vector<const SharedEvent*> EventsFor(const Watcher& watcher) const {
     const auto begin = std::ranges::partition_point(
         by_key_, [&](size_t i) { return events_[i]->key() < watcher.range.first; });
@@ -67,7 +68,8 @@ class PageIndex {
 
 // Only the hub's loop uses this struct.
 struct WatchStream {
-  // The revision for the header of a response without events. It never decreases within a stream.
+  // Returns the header revision for a response without events: `revision`, or the highest one that
+  // this stream has already sent if that is greater.
   Revision HeaderRevision(Revision revision) {
     header_revision = std::max(header_revision, revision);
     return header_revision;
@@ -79,13 +81,13 @@ struct WatchStream {
   std::optional<Principal> principal;
   bool progress_notify = false;  // Whether the timer for progress notifications runs.
   int64_t next_id = 0;
-  // The highest revision sent in a response header so far. Responses with events may carry a lower
-  // one, but other responses never do.
+  // The highest revision sent in a response header so far. Only a response with events may go back
+  // to a lower revision.
   Revision header_revision = 0;
   // Watchers by id. Not a hash table, because clients choose the ids and could force collisions.
   std::map<int64_t, std::unique_ptr<Watcher>> watchers;
   WatcherList blocked;      // Watchers that wait until the sink accepts events.
-  size_t wanted_bytes = 0;  // The memory that the stream is waiting for, or 0.
+  size_t wanted_bytes = 0;  // How much memory the stream is waiting for, or 0 if it isn't waiting.
 };
 
 // Passes events from the apply loop to the hub. May outlive the hub.
@@ -143,7 +145,8 @@ WatchHub::WatchHub(Runtime* runtime, KvStore* store, Executor* work, const Watch
 WatchHub::~WatchHub() { Stop(); }
 
 void WatchHub::Stop() {
-  if (!inbox_->handle.With([](Loop&) {})) return;  // Already stopped; store_ may dangle.
+  // A closed handle means that Stop has run before, and store_ may have been destroyed since.
+  if (!inbox_->handle.With([](Loop&) {})) return;
   store_->SetApplyListener(nullptr);
   inbox_->handle.Close();
   loop_->Stop();
@@ -278,8 +281,8 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   SetWantsEvents(true);
   const AppliedState state = store_->applied_state();
   if (watchers_open_ == 0 && state.revision > revision_) {
-    // This is the first watcher, so nobody needs the events in between. Jump to the newest
-    // revision.
+    // There were no watchers until now, so nobody needs the events that the hub has missed. Jump to
+    // the newest revision.
     SkipTo(state.revision);
     applied_ = std::max(applied_, revision_);
   }
@@ -342,7 +345,8 @@ void WatchHub::Cancel(StreamId stream, int64_t id) {
   });
 }
 
-// Whether the watcher has received everything up to revision_, and its start revision is reached.
+// Whether the watcher has received everything up to revision_, and isn't waiting for a start
+// revision in the future. Only then may it get a progress notification.
 bool WatchHub::IsCurrent(const Watcher& watcher) const {
   return watcher.state == Watcher::State::kSynced && (watcher.begun || watcher.next <= revision_);
 }
@@ -350,6 +354,8 @@ bool WatchHub::IsCurrent(const Watcher& watcher) const {
 void WatchHub::RequestProgress(StreamId stream) {
   PostFor(stream, [this](WatchStream& found) {
     loop_->AssertCurrent();
+    // As in etcd, respond only if every watcher on the stream is up to date. The reported revision
+    // must also be no lower than one that the stream has already sent.
     bool all_current =
         !found.watchers.empty() && !found.sink->full() && revision_ >= found.header_revision;
     for (auto at = found.watchers.begin(); all_current && at != found.watchers.end(); ++at) {
@@ -373,6 +379,8 @@ void WatchHub::ScheduleProgress(StreamId id, absl::Duration interval) {
 void WatchHub::NotifyProgress(WatchStream& stream) {
   for (const auto& [id, watcher] : stream.watchers) {
     if (!watcher->progress_notify) continue;
+    // Notify a watcher that was idle for the whole interval and is up to date, unless the stream's
+    // header revision would go backwards or its sink is full.
     if (watcher->progress_due && IsCurrent(*watcher) && revision_ >= stream.header_revision &&
         !stream.sink->full()) {
       stream.sink->Progress(id, stream.HeaderRevision(revision_));
@@ -404,7 +412,8 @@ void WatchHub::SetWantsEvents(bool events) {
   if (!events) SkipTo(revision_);
 }
 
-// Sets revision_ without sending events. Clears recent_, which must not have a gap.
+// Sets revision_ without sending events. Also clears the recent_ cache, which would otherwise have
+// a gap.
 void WatchHub::SkipTo(Revision revision) {
   revision_ = recent_after_ = revision;
   recent_.clear();
@@ -439,7 +448,8 @@ void WatchHub::Erase(Watcher& watcher) {
   watcher.stream->watchers.erase(watcher.id);
 }
 
-// Whether the watcher's sink can take `events` now. If not, the caller must block the watcher.
+// Whether the watcher's sink can take `events` now. If not, the caller must block the watcher. If
+// the reason is a lack of memory, this also queues the stream for PollForMemory.
 bool WatchHub::MaySend(const Watcher& watcher, std::span<const SharedEvent* const> events) {
   WatchStream& stream = *watcher.stream;
   if (stream.sink->full()) return false;
@@ -481,6 +491,7 @@ void WatchHub::PollForMemory() {
 void WatchHub::OnApplied(AppliedRevisions applied) {
   applied_ = std::max(applied_, applied.after);
   if (applied.after <= revision_) return;
+  // Use the events if they continue from revision_ without a gap. Otherwise, read the history.
   if (applied.complete && applied.before <= revision_) {
     Advance(std::move(applied.events), applied.after);
   } else {
@@ -488,6 +499,7 @@ void WatchHub::OnApplied(AppliedRevisions applied) {
   }
 }
 
+// Reads the revisions that the hub itself has missed from the history, one page at a time.
 void WatchHub::CatchUp() {
   if (reading_for_hub_ || applied_ <= revision_) return;
   COVER("watch.hub_reads_history");
@@ -552,6 +564,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
       Send(watcher, gathered.events, through);
     }
     gathered.events.clear();
+    // The list is reused, so release its memory only if it has grown unusually large.
     if (gathered.events.capacity() > 4 * options_.page_events) gathered.events.shrink_to_fit();
   }
   TrimRecent();
@@ -613,7 +626,8 @@ std::vector<Watcher*> WatchHub::FirstUnsynced() const {
   return first;
 }
 
-// Handles one page, so that other tasks of the loop can run between steps.
+// Sends one page of events to unsynced watchers, then reschedules itself so that the loop's other
+// tasks can run in between.
 void WatchHub::SyncWatchers() {
   if (reading_for_watchers_) return;
   std::vector<const Watcher*> behind;
@@ -627,14 +641,16 @@ void WatchHub::SyncWatchers() {
     }
   }
   if (behind.empty()) return ScheduleSync();
-  // Every other page goes to the watcher that is furthest behind, so that it catches up and can
-  // share pages with the others. The remaining pages go round-robin, so that nobody starves.
+  // Alternate between two ways to choose the watcher that the page starts at. Choosing the one
+  // furthest behind lets it catch up with the others and share their pages. Choosing the one that
+  // has waited longest ensures that no watcher starves.
   oldest_first_ = !oldest_first_;
   const Watcher* const chosen =
       oldest_first_ ? std::ranges::min(behind, {}, &Watcher::next) : behind.front();
   const Revision first = chosen->next;
   const auto max_distance = static_cast<Revision>(options_.page_events * View::kSkippedPerEvent);
-  // Keep only the watchers that can share a page with `chosen`.
+  // Keep only the watchers that can share a page with `chosen`: those that need the same revision
+  // next, or one not far after it.
   std::erase_if(behind, [=](const Watcher* watcher) {
     if (chosen->alone || watcher->alone) return watcher != chosen;
     return watcher->next < first || watcher->next - first >= max_distance;
@@ -653,7 +669,7 @@ void WatchHub::SyncWatchers() {
   });
 }
 
-// Sends a page that begins at revision `first`, from the hub's memory.
+// Sends a page that begins at revision `first`, taking its events from the recent_ cache.
 void WatchHub::SendRecent(WatchedKeys keys, Revision first) {
   Page page{.keys = std::move(keys), .first = first, .through = revision_};
   std::vector<const SharedEvent*> events;
@@ -697,11 +713,14 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
       Erase(watcher);
       continue;
     }
-    // The page is empty because of a compaction. This watcher is past it and gets a later page.
+    // The page is empty because its first revision was compacted. This watcher needs only revisions
+    // that still exist, so it waits for a later page.
     if (page.compacted != 0) continue;
     if (watcher.next < page.first || watcher.next > page.through) continue;
-    if (!page.keys.Includes(watcher)) continue;  // This watcher gets a later page.
-    // A shared page may have failed on another watcher's corrupt keys, so retry this one alone.
+    // If the page doesn't cover all of this watcher's keys, the watcher waits for a later page.
+    if (!page.keys.Includes(watcher)) continue;
+    // If a shared page could not be read, another watcher's keys may be the corrupt ones. So retry
+    // with a page for this watcher alone, and fail the watcher only if that read fails too.
     watcher.alone = !page.status.ok();
     if (!page.status.ok()) {
       if (page.shared) continue;
@@ -720,8 +739,9 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
   }
 }
 
-// Sends `events` in responses of about page_bytes, never splitting a revision. `events` must be all
-// that the watcher lacks up to `through`, which becomes the last header's revision.
+// Sends `events` in responses of about page_bytes, never splitting a revision. The last response
+// reports revision `through` in its header, so `events` must include every event that the watcher
+// still needs up to that revision.
 void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events,
                     Revision through) {
   events_sent_ += events.size();

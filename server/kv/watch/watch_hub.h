@@ -49,9 +49,11 @@ struct WatchSpec {
   bool deletions = true;
   bool fragments = false;
   bool progress_notify = false;
-  bool progress_before_start = false;    // Unlike etcd, report progress before `start` exists.
-  bool token_expired = false;            // The stream's token has expired, so reject the watcher.
-  std::shared_ptr<void> hold = nullptr;  // Freed with the watcher, e.g. its memory charge.
+  // Send progress notifications even while `start` is still in the future, which etcd doesn't do.
+  bool progress_before_start = false;
+  bool token_expired = false;  // The stream's token has expired, so reject the watcher.
+  // Kept alive as long as the watcher exists, for example to hold a memory reservation.
+  std::shared_ptr<void> hold = nullptr;
 };
 
 enum class WatchRejection : uint8_t {
@@ -67,8 +69,9 @@ enum class WatchRejection : uint8_t {
 // Events for one watcher: complete revisions, in order.
 struct WatchEvents {
   int64_t id = 0;
-  // The revision for the response header. The watcher has now received all events up to it. The
-  // store's newest revision would be unsafe here, because some clients resume from the header.
+  // The revision for the response header. With these events, the watcher has everything up to this
+  // revision. Reporting the store's newest revision instead would make clients that resume from the
+  // header's revision miss events.
   Revision revision = 0;
   bool previous = false;
   bool fragments = false;
@@ -99,11 +102,13 @@ class WatchSink {
   virtual void Compacted(int64_t id, Revision compacted) = 0;
   virtual void Failed(int64_t id, const absl::Status& status) = 0;
   virtual void OnEvents(const WatchEvents& events) = 0;
-  // The watcher `id` has received everything up to `revision`. Without an id, all watchers have.
+  // Reports that watcher `id` has received everything up to `revision`. If `id` is unset, this
+  // holds for all watchers of the stream.
   virtual void Progress(std::optional<int64_t> id, Revision revision) = 0;
-  // Called after each create, cancel or progress request. The stream may then read the next one.
+  // Called when the hub has handled a create, cancel or progress request. The stream may then read
+  // the client's next request.
   virtual void Handled() = 0;
-  virtual void NameClient(LaggingWatcher&) const {}
+  virtual void NameClient(LaggingWatcher&) const {}  // Fills in the address, port and user.
 };
 
 struct WatchHubOptions {
@@ -112,8 +117,8 @@ struct WatchHubOptions {
   size_t page_events = 1000;                     // Events per page of the history.
   size_t page_bytes = size_t{1} << 20;           // Bytes per page of the history, and per response.
   size_t watcher_bytes_max = size_t{512} << 20;  // Memory for all watchers together.
-  // Limits the total length of the per-watcher event lists that Advance builds. A list of up to
-  // `page_events` is always allowed.
+  // Limits the total length of the per-watcher event lists that WatchHub::Advance builds. A
+  // watcher's list may always hold `page_events` events, regardless of this limit.
   size_t gathered_events_max = size_t{8} << 20;
 };
 
@@ -133,7 +138,7 @@ class WatchHub {
   void CreateWatcher(StreamId stream, WatchSpec spec);
   void Cancel(StreamId stream, int64_t id);
   void RequestProgress(StreamId stream);
-  void Resume(StreamId stream);  // The sink accepts events again.
+  void Resume(StreamId stream);  // Call this when the stream's sink is no longer full.
   // Removes the stream and its watchers. The sink may still get a few calls.
   void Close(StreamId stream);
 
@@ -151,18 +156,19 @@ class WatchHub {
     uint64_t events_sent = 0;   // Events sent, counted once per watcher.
   };
   Counts counts() const;
-  // Passes the `most` slowest watchers to `done`, on the hub's loop. After Stop, drops `done`.
+  // Calls `done` on the hub's loop with up to `most` watchers that are furthest behind. If the hub
+  // has been stopped, `done` is never called.
   void FindLagging(size_t most, absl::AnyInvocable<void(std::vector<LaggingWatcher>) &&> done);
 
  private:
   class Inbox;
-  // The events of `keys` in the revisions [first, through].
+  // A page of history: the events for `keys` in the revisions [first, through].
   struct Page {
     absl::Status status = absl::OkStatus();
     WatchedKeys keys;
     Revision first = 0;
     Revision through = 0;
-    Revision compacted = 0;  // The compacted revision if it is above `first`, or else 0.
+    Revision compacted = 0;  // If `first` has been compacted, the compaction revision. Otherwise 0.
     bool shared = false;     // The page was read for more than one watcher.
     std::vector<RevisionEvents> revisions = {};
   };
@@ -222,8 +228,11 @@ class WatchHub {
   std::atomic<size_t> watchers_slow_ = 0;
   std::atomic<uint64_t> events_sent_ = 0;
 
-  Revision revision_ ABSL_GUARDED_BY(*loop_) = 0;  // Synced watchers have everything up to it.
-  Revision applied_ ABSL_GUARDED_BY(*loop_) = 0;  // The newest applied revision that the hub knows.
+  // Synced watchers have received all events up to this revision.
+  Revision revision_ ABSL_GUARDED_BY(*loop_) = 0;
+  // The newest revision that the hub knows to be applied. If it is above revision_, the hub has to
+  // catch up from the history.
+  Revision applied_ ABSL_GUARDED_BY(*loop_) = 0;
   std::unordered_map<StreamId, std::unique_ptr<WatchStream>> streams_ ABSL_GUARDED_BY(*loop_);
   WatcherIndex synced_ ABSL_GUARDED_BY(*loop_);
   WatcherList unsynced_ ABSL_GUARDED_BY(*loop_);

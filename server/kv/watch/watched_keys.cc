@@ -13,6 +13,7 @@ WatchedKeys::WatchedKeys(std::span<const Watcher* const> watchers) : ranges_() {
     all.push_back(watcher->one_key ? KeyRange::FromRequest(range.first, {}) : range);
   }
   std::ranges::sort(all, {}, &KeyRange::first);
+  // Merge overlapping ranges.
   for (KeyRange& range : all) {
     if (ranges_.empty() || !ranges_.back().Contains(range.first)) {
       ranges_.push_back(std::move(range));

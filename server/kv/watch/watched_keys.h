@@ -14,11 +14,12 @@ namespace kv {
 // Holds its own copy of the keys, so it can be passed to another thread.
 class WatchedKeys {
  public:
-  WatchedKeys() = default;  // Contains all keys.
+  WatchedKeys() = default;  // The default set contains every possible key.
   explicit WatchedKeys(std::span<const Watcher* const> watchers);
 
   bool Contains(std::string_view key) const { return Find(key) != nullptr; }
-  bool Includes(const Watcher& watcher) const;  // Whether the set has all keys of the watcher.
+  // Whether this set contains every key in the watcher's range.
+  bool Includes(const Watcher& watcher) const;
 
  private:
   const KeyRange* Find(std::string_view key) const;  // Returns the range with the key, or null.

@@ -15,20 +15,21 @@ struct WatchStream;
 
 struct Watcher {
   // A synced watcher receives each revision as it is applied. An unsynced one must first read older
-  // revisions. A blocked one waits because its client does not read fast enough, or for memory.
+  // revisions. A blocked one is waiting, either for a slow client or for memory to become free.
   enum class State : uint8_t { kSynced, kUnsynced, kBlocked };
 
   KeyRange range;     // The end is empty if `one_key` is set.
   Revision next = 0;  // The first revision that was not delivered yet.
   int64_t id = 0;
   WatchStream* stream = nullptr;
-  std::shared_ptr<void> hold;  // Freed with the watcher, e.g. its memory charge.
+  std::shared_ptr<void> hold;  // Lives as long as the watcher (see WatchSpec::hold).
 
   // Links for the intrusive WatcherList.
   Watcher* before = nullptr;
   Watcher* after = nullptr;
 
-  uint32_t gathered = 0;  // The watcher's index in WatchHub::gathered_ plus 1, or 0 if it has none.
+  // The 1-based position of this watcher's entry in WatchHub::gathered_, or 0 if it has no entry.
+  uint32_t gathered = 0;
   State state = State::kUnsynced;
   bool one_key : 1 = false;
   bool begun : 1 = false;     // False while its start revision is in the future.

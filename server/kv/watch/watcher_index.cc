@@ -41,7 +41,7 @@ void WatcherIndex::Remove(Watcher& watcher) {
   if (at->second.empty()) {
     keys_.erase(at);
   } else if (owned_the_key) {
-    // The map key points into the removed watcher, so point it into the next one.
+    // The map key is a view of the removed watcher's key, so repoint it at the next watcher's key.
     auto node = keys_.extract(at);
     node.key() = node.mapped().front()->range.first;
     keys_.insert(std::move(node));

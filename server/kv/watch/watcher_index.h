@@ -16,7 +16,7 @@ namespace kv {
 
 class WatcherIndex {
  public:
-  // `hash` needs a random secret, because clients choose the keys.
+  // Seed `hash` with a random secret, so that clients can't choose keys that collide.
   explicit WatcherIndex(KeyedHash hash = KeyedHash()) : hash_(hash), keys_(0, hash) {}
 
   // The index keeps pointers to the watcher and its range, so neither may move until Remove.
@@ -33,9 +33,9 @@ class WatcherIndex {
   }
 
  private:
-  // The ranges, without duplicates, in a binary search tree ordered by their first keys. It is an
-  // interval tree: each node knows the greatest end of the ranges below it. It is also a treap:
-  // random priorities keep it balanced for any input, because no client can guess them.
+  // Each distinct range has a node in a binary search tree, ordered by first key. The tree is an
+  // interval tree: each node knows the greatest range end in its subtree. It is also a treap: it
+  // stays balanced for any input, because no client can guess the random node priorities.
   struct Node {
     KeyRange range;
     const std::string* max_end = nullptr;  // The greatest range end in this node's subtree.
@@ -46,11 +46,12 @@ class WatcherIndex {
   };
   using NodePtr = std::unique_ptr<Node>;
 
+  // An empty `end` means that the range is unbounded.
   static bool EndsAfter(const std::string& end, std::string_view key) {
     return end.empty() || end > key;
   }
   static bool Less(const KeyRange& a, const KeyRange& b);
-  static void Refresh(Node& node);
+  static void Refresh(Node& node);  // Recomputes node.max_end from its range and children.
   static void Insert(NodePtr& at, NodePtr node);
   static void Split(NodePtr tree, const KeyRange& by, NodePtr& below, NodePtr& above);
   static NodePtr Merge(NodePtr below, NodePtr above);
@@ -70,8 +71,8 @@ class WatcherIndex {
   }
 
   const KeyedHash hash_;
-  // The watchers of single keys. Each string_view points to range.first of its list's first
-  // watcher. Do not iterate over the map, because its order is not deterministic.
+  // The watchers of single keys. Each map key is a view of the key string owned by the first
+  // watcher in its list. Do not iterate over the map, because its order is not deterministic.
   std::unordered_map<std::string_view, WatcherList, KeyedHash> keys_;
   NodePtr root_;
   uint64_t priority_counter_ = 0;  // A counter that is hashed to get each new node's priority.
